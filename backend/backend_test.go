@@ -108,7 +108,7 @@ func TestWrapOrdersLayersAndAsLooksBelowThem(t *testing.T) {
 
 // One node's answer does not decide the quorum's answer (case 36). The table lists which errors
 // each QuorumError matches (case 40).
-func TestQuorumErrorIsWhatAMajorityAnswered(t *testing.T) {
+func TestQuorumErrorMatchesTheVerdictOfTheMajority(t *testing.T) {
 	on := func(node string, err error) error {
 		return &backend.Error{Op: "acquire", Key: "k", Node: node, Err: err}
 	}

@@ -33,7 +33,7 @@ func TestClientClosedKeepsTheErrorAndItsText(t *testing.T) {
 	}
 }
 
-func TestQuorumIsClosedWithoutAMajorityOfOpenNodes(t *testing.T) {
+func TestQuorumErrorMatchesErrClientClosedIfTooFewNodesAreOpen(t *testing.T) {
 	closed, down := backend.ClientClosed(io.ErrClosedPipe), backend.Unavailable(io.EOF)
 	for name, c := range map[string]struct {
 		nodes []error

@@ -65,7 +65,7 @@ type pastDeadlineContext struct{ context.Context }
 
 func (pastDeadlineContext) Deadline() (time.Time, bool) { return time.Unix(1, 0), true }
 
-func TestWrapErrorSetsTheMarks(t *testing.T) {
+func TestWrapErrorMatchesTheRightSentinelError(t *testing.T) {
 	live := t.Context()
 	cancelled, cancel := context.WithCancel(live)
 	cancel()

@@ -38,9 +38,9 @@ func ExampleStack_Describe() {
 	// Output: web-3 4711 <nil>
 }
 
-// renameKeysByHand wraps b in a hand-written layer that changes keys. The layer follows the
+// handWrittenPrefixLayer wraps b in a hand-written layer that changes keys. The layer follows the
 // contract of Middleware: it offers Wait if b does. It implements no other optional interface.
-func renameKeysByHand(b backend.Backend) backend.Backend {
+func handWrittenPrefixLayer(b backend.Backend) backend.Backend {
 	d := backendtest.Through(b, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 		c.Lease.Key = "billing/" + c.Lease.Key
 		return next(ctx, c.Lease)
@@ -65,8 +65,8 @@ type inspectorWithoutWait struct {
 func TestInspectDoesNotBypassALayerThatChangesKeys(t *testing.T) {
 	m := memory.New(nil)
 	for name, b := range map[string]backend.Backend{
-		"with Wait": renameKeysByHand(m),
-		"without":   renameKeysByHand(inspectorWithoutWait{m, m, m}),
+		"with Wait": handWrittenPrefixLayer(m),
+		"without":   handWrittenPrefixLayer(inspectorWithoutWait{m, m, m}),
 	} {
 		if seen, err := backend.Inspect(t.Context(), b, "report"); !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("%s: %+v, %v; want errors.ErrUnsupported", name, seen, err)

@@ -209,8 +209,8 @@ func (s *Stack) sendThroughHooks(ctx context.Context, c Call, send func(context.
 	return r, cmp.Or(err, r.err)
 }
 
-// sendForError is like sendThroughHooks, but returns only the error.
-func (s *Stack) sendForError(ctx context.Context, op Op, l Lease, send func(context.Context, Call) Reply) error {
+// sendIgnoringReply is like sendThroughHooks, but returns only the error.
+func (s *Stack) sendIgnoringReply(ctx context.Context, op Op, l Lease, send func(context.Context, Call) Reply) error {
 	_, err := s.sendThroughHooks(ctx, Call{Op: op, lease: l}, send)
 	return err
 }

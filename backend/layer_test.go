@@ -65,7 +65,7 @@ func TestAroundCannotFakeSuccess(t *testing.T) {
 	}
 }
 
-func TestReplyAnswersOnlyItsOwnCall(t *testing.T) {
+func TestReplyCannotBeReusedForAnotherCall(t *testing.T) {
 	var first *backend.Reply
 	caching := aroundLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if first == nil {
@@ -82,7 +82,7 @@ func TestReplyAnswersOnlyItsOwnCall(t *testing.T) {
 	}
 }
 
-func TestAroundMayDropTheReplyOfAnError(t *testing.T) {
+func TestAroundMayReturnAZeroReplyWithAnError(t *testing.T) {
 	store := memory.New(nil)
 	wrapping := aroundLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Keys()[0] == "refused" {
@@ -123,7 +123,7 @@ func TestRefusedCallIsUnsentAndCannotBeSentLater(t *testing.T) {
 	}
 }
 
-func TestErrorOfARepeatedNextCoversEveryAttempt(t *testing.T) {
+func TestRetriedNextReportsWhetherAnEarlierAttemptWasSent(t *testing.T) {
 	lostReply, unsent := errors.New("no reply"), &backend.Error{Err: backend.ErrUnavailable, Unsent: true}
 	for _, c := range []struct {
 		attempts  []error
@@ -149,7 +149,7 @@ func TestErrorOfARepeatedNextCoversEveryAttempt(t *testing.T) {
 	}
 }
 
-func TestAroundErrorDeclinesABatchOnlyBeforeNext(t *testing.T) {
+func TestHookErrorDeclinesABatchOnlyIfItWasNotSent(t *testing.T) {
 	errOwn, wants := errors.New("the layer's own"), leasesOf("o", "a", "b")
 	before := aroundLayer(func(context.Context, backend.Call) (backend.Reply, error) { return backend.Reply{}, errOwn })
 	if _, err := backend.AcquireBatch(t.Context(), before(memory.New(nil)), wants); !errors.Is(err, errors.ErrUnsupported) {
@@ -175,7 +175,7 @@ func TestLayerOffersNoMoreThanItsBackend(t *testing.T) {
 	}
 }
 
-func TestListThroughKeyIsSortedAndFiltered(t *testing.T) {
+func TestListWithAKeyHookIsSortedAndFiltered(t *testing.T) {
 	m := memory.New(nil)
 	b := backend.NewLayer(backend.Hooks{
 		Key:   func(key string) string { return key + "~" },

@@ -97,14 +97,14 @@ func (e *QuorumError) ErrorType() string {
 	return "unreachable"
 }
 
-// sharedCause is the text of a failure, and the nodes that have failed in that way.
-type sharedCause struct {
+// failureGroup is the text of a failure, and the nodes that have failed in that way.
+type failureGroup struct {
 	text  string
 	nodes []string
 }
 
 // groupByCause groups the nodes whose errors differ only in their addresses.
-func (e *QuorumError) groupByCause() (all []sharedCause) {
+func (e *QuorumError) groupByCause() (all []failureGroup) {
 	for i, err := range e.Nodes {
 		if err == nil {
 			continue
@@ -114,11 +114,11 @@ func (e *QuorumError) groupByCause() (all []sharedCause) {
 			text = strings.TrimPrefix(text, e.Verdict.Error()+": ")
 		}
 		general := errtext.WithoutAddresses(text)
-		same := slices.IndexFunc(all, func(c sharedCause) bool { return errtext.WithoutAddresses(c.text) == general })
+		same := slices.IndexFunc(all, func(c failureGroup) bool { return errtext.WithoutAddresses(c.text) == general })
 		if same < 0 {
-			all = append(all, sharedCause{text, []string{node}})
+			all = append(all, failureGroup{text, []string{node}})
 		} else {
-			all[same] = sharedCause{general, append(all[same].nodes, node)}
+			all[same] = failureGroup{general, append(all[same].nodes, node)}
 		}
 	}
 	return all

@@ -105,7 +105,7 @@ type route[T any] struct {
 	// bypassTarget is the backend that a bypassing call reaches, or nil if that is unknown.
 	bypassTarget Backend
 
-	refuted atomic.Bool
+	failedVerification atomic.Bool
 }
 
 // find looks for the outermost T, but not below a layer for which stop is true.
@@ -157,7 +157,7 @@ func (r *route[T]) detectBypass(b Backend) {
 }
 
 func (r *route[T]) isUsable(s *Stack) bool {
-	return r.found && !r.refuted.Load() && !(r.skipsUnsafeLayer && s.skippingDisabled.Load())
+	return r.found && !r.failedVerification.Load() && !(r.skipsUnsafeLayer && s.skippingDisabled.Load())
 }
 
 // checkUsable returns errors.ErrUnsupported unless the route is usable.
@@ -207,7 +207,7 @@ func (r *route[T]) verifyByRenew(ctx context.Context, s *Stack, op Op, l Lease, 
 		_ = r.bypassTarget.Release(ctx, l) // if this fails, the grant expires
 	}
 	s.skippingDisabled.Store(true)
-	if !r.refuted.Swap(true) {
+	if !r.failedVerification.Swap(true) {
 		bypass.Report(ctx, l.Key, fmt.Errorf("%s %q: %w of %T, and a Renew through all layers contradicts "+
 			"its answer, so it is not used any more; make the layer with backend.NewLayer", op, l.Key, bypass.ErrBypassed, s.top))
 	}

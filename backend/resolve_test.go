@@ -27,7 +27,7 @@ func TestWaitStaysSupportedIfAGrantExpiresBeforeItsCheck(t *testing.T) {
 	})
 }
 
-func TestCheckedParkOfAnEndedLeaseIsLost(t *testing.T) {
+func TestVerifiedParkOfAnExpiredLeaseReturnsErrLost(t *testing.T) {
 	s := backend.Resolve(backendtest.Layer{Double: backendtest.New(memory.New(nil))})
 	ended := backend.Lease{Key: "k", Owner: "a", TTL: time.Second, Start: time.Now().Add(-time.Hour)}
 	if err := s.Park(t.Context(), ended, time.Hour, backend.Holder{}); !errors.Is(err, backend.ErrLost) {
@@ -37,7 +37,7 @@ func TestCheckedParkOfAnEndedLeaseIsLost(t *testing.T) {
 
 type privateWaiter interface{ backend.Waiter }
 
-func TestWaitOfAPrivateEmbeddedFieldIsChecked(t *testing.T) {
+func TestWaitInheritedFromAnUnexportedFieldIsVerified(t *testing.T) {
 	m := memory.New(nil)
 	b := struct {
 		backend.Backend
@@ -59,7 +59,7 @@ type renewRefusingLayer struct{ Base }
 
 func (*renewRefusingLayer) Renew(context.Context, backend.Lease) error { return backend.ErrLost }
 
-func TestRefutedGrantOfAnEmbeddedValueIsReleased(t *testing.T) {
+func TestGrantFromAnEmbeddedStructIsReleasedIfVerificationFails(t *testing.T) {
 	m := memory.New(nil)
 	_, err := backend.Resolve(&renewRefusingLayer{Base{m}}).Waiter().Wait(t.Context(), leasesOf("o", "k")[0])
 	if seen, _ := m.Inspect(t.Context(), "k"); !errors.Is(err, errors.ErrUnsupported) || seen.Held {
@@ -68,7 +68,7 @@ func TestRefutedGrantOfAnEmbeddedValueIsReleased(t *testing.T) {
 }
 
 // A copy of the Release may still be on its way when the caller goes on with Acquire.
-func TestRefutedGrantIsReleasedWithoutAToken(t *testing.T) {
+func TestGrantThatFailsVerificationIsReleasedWithoutAToken(t *testing.T) {
 	m := memory.New(nil)
 	want := backend.Lease{Key: "k", Owner: "o", TTL: time.Hour}
 	var released backend.Lease
@@ -83,7 +83,7 @@ func TestRefutedGrantIsReleasedWithoutAToken(t *testing.T) {
 	}
 }
 
-func TestNoCallSkipsARefutedLayerBelowAnother(t *testing.T) {
+func TestNoCallSkipsAnInnerLayerAfterAFailedVerification(t *testing.T) {
 	for name, layer := range builtInLayers(t) {
 		foreign := backendtest.New(memory.New(nil))
 		foreign.OnRenew(func(context.Context, backend.Lease) error { return backend.ErrLost })

@@ -34,7 +34,7 @@ func TestRevokeDoesNotBypassALayerThatChangesKeysOrTokens(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, b := range map[string]backend.Backend{
-		"keys":   renameKeysByHand(m),
+		"keys":   handWrittenPrefixLayer(m),
 		"tokens": backend.Wrap(m, fencing.Middleware(fencing.NewCounter(0))),
 	} {
 		if _, err := backend.Revoke(t.Context(), b, "report", held.Token); !errors.Is(err, errors.ErrUnsupported) {

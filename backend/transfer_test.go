@@ -35,11 +35,11 @@ func TestTransferDoesNotBypassALayerThatChangesKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = backend.Transfer(t.Context(), renameKeysByHand(m), from, backend.Lease{Key: "report", Owner: "b", TTL: time.Second})
+	_, err = backend.Transfer(t.Context(), handWrittenPrefixLayer(m), from, backend.Lease{Key: "report", Owner: "b", TTL: time.Second})
 	if !errors.Is(err, errors.ErrUnsupported) || m.Renew(t.Context(), from) != nil {
 		t.Errorf("got %v; want errors.ErrUnsupported, and the holder as before", err)
 	}
-	if backend.CanTransfer(renameKeysByHand(m)) {
+	if backend.CanTransfer(handWrittenPrefixLayer(m)) {
 		t.Error("CanTransfer: got true, want false")
 	}
 }

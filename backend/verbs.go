@@ -22,12 +22,12 @@ func (s *Stack) Acquire(ctx context.Context, want Lease) (Lease, error) {
 
 // Renew implements [Backend].
 func (s *Stack) Renew(ctx context.Context, held Lease) error {
-	return s.sendForError(ctx, OpRenew, held, func(ctx context.Context, c Call) Reply { return Reply{err: c.stack.top.Renew(ctx, c.lease)} })
+	return s.sendIgnoringReply(ctx, OpRenew, held, func(ctx context.Context, c Call) Reply { return Reply{err: c.stack.top.Renew(ctx, c.lease)} })
 }
 
 // Release implements [Backend].
 func (s *Stack) Release(ctx context.Context, held Lease) error {
-	return s.sendForError(ctx, OpRelease, held, func(ctx context.Context, c Call) Reply {
+	return s.sendIgnoringReply(ctx, OpRelease, held, func(ctx context.Context, c Call) Reply {
 		defer c.stack.undoUncheckedWait(ctx, c.lease)
 		return Reply{err: c.stack.top.Release(ctx, c.lease)}
 	})
@@ -80,7 +80,7 @@ func (s *Stack) Park(ctx context.Context, held Lease, d time.Duration, by Holder
 	if err := ValidatePark(held, d); err != nil {
 		return err
 	}
-	return s.sendForError(ctx, OpPark, held, func(ctx context.Context, c Call) (r Reply) {
+	return s.sendIgnoringReply(ctx, OpPark, held, func(ctx context.Context, c Call) (r Reply) {
 		r.err = s.parker.checkUsable(s, c.Op, c.lease.Key)
 		if r.err == nil {
 			// If the call bypasses a layer and so names the wrong key, it returns ErrLost.
@@ -96,7 +96,7 @@ func (s *Stack) Describe(ctx context.Context, held Lease, by Holder) error {
 	if err := cmp.Or(held.Validate(), s.describer.checkUsable(s, OpDescribe, held.Key)); err != nil {
 		return err
 	}
-	return s.sendForError(ctx, OpDescribe, held, func(ctx context.Context, c Call) Reply {
+	return s.sendIgnoringReply(ctx, OpDescribe, held, func(ctx context.Context, c Call) Reply {
 		return Reply{err: s.describer.target.Describe(ctx, c.lease, by)}
 	})
 }
@@ -106,7 +106,7 @@ func (s *Stack) Inspect(ctx context.Context, key string) (seen Inspection, err e
 	if err := cmp.Or(ValidateKey(key), s.inspector.checkUsable(s, OpInspect, key)); err != nil {
 		return seen, err
 	}
-	err = s.sendForError(ctx, OpInspect, Lease{Key: key}, func(ctx context.Context, c Call) (r Reply) {
+	err = s.sendIgnoringReply(ctx, OpInspect, Lease{Key: key}, func(ctx context.Context, c Call) (r Reply) {
 		seen, r.err = s.inspector.target.Inspect(ctx, c.lease.Key)
 		return r
 	})
@@ -122,7 +122,7 @@ func (s *Stack) Revoke(ctx context.Context, key string, token Token) (left time.
 	if err := cmp.Or(ValidateKey(key), err, s.revoker.checkUsable(s, OpRevoke, key)); err != nil {
 		return 0, err
 	}
-	err = s.sendForError(ctx, OpRevoke, Lease{Key: key, Token: token}, func(ctx context.Context, c Call) (r Reply) {
+	err = s.sendIgnoringReply(ctx, OpRevoke, Lease{Key: key, Token: token}, func(ctx context.Context, c Call) (r Reply) {
 		left, r.err = s.revoker.target.Revoke(ctx, c.lease.Key, token)
 		return r
 	})
@@ -134,7 +134,7 @@ func (s *Stack) List(ctx context.Context, prefix string) (all []Listing, err err
 	if err := cmp.Or(ValidatePrefix(prefix), s.lister.checkUsable(s, OpList, prefix)); err != nil {
 		return nil, err
 	}
-	err = s.sendForError(ctx, OpList, Lease{Key: prefix}, func(ctx context.Context, _ Call) (r Reply) {
+	err = s.sendIgnoringReply(ctx, OpList, Lease{Key: prefix}, func(ctx context.Context, _ Call) (r Reply) {
 		all, r.err = s.hooks.list(ctx, s.lister.target, prefix)
 		return r
 	})

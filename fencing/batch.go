@@ -8,9 +8,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// maxConcurrentDraws limits the concurrent calls of the Source for one batch. A Source often has a
+// maxConcurrentSourceCalls limits the concurrent calls of the Source for one batch. A Source often has a
 // small pool of connections.
-const maxConcurrentDraws = 16
+const maxConcurrentSourceCalls = 16
 
 func (l *layer) Batches(self backend.Backend) bool { return l.stack.Batches(self) }
 
@@ -30,7 +30,7 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 	var sent []backend.Lease
 	var batched, single []int
 	for i, want := range wants {
-		if _, raises := l.holds.renewalForRaise(want); raises || want.Validate() != nil {
+		if _, raises := l.holds.renewalToRaiseToken(want); raises || want.Validate() != nil {
 			// Leave it out of the batch: the layer renews or refuses this lease itself.
 			single = append(single, i)
 		} else {
@@ -44,7 +44,7 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 			return nil, err
 		}
 		var draws sync.WaitGroup
-		drawing := make(chan struct{}, maxConcurrentDraws)
+		drawing := make(chan struct{}, maxConcurrentSourceCalls)
 		for j, i := range batched {
 			want := wants[i]
 			want.Start = sent[j].Start

@@ -113,7 +113,7 @@ func TestATokenThatCameTooLateIsNotHandedOut(t *testing.T) {
 	}
 }
 
-func TestARaiseThatFailsLeavesTheTokenAsItWas(t *testing.T) {
+func TestFailedTokenRaiseKeepsTheOldToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, down := fencing.NewCounter(0), false
 		b := fencing.Middleware(sourceFunc(func(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {

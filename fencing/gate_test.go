@@ -87,7 +87,7 @@ func TestDoWritesOnlyWhatIsNotStale(t *testing.T) {
 	}
 }
 
-func TestDoLeavesTheGateOpenAfterAPanic(t *testing.T) {
+func TestGateStaysUsableAfterAPanicInDo(t *testing.T) {
 	var g fencing.Gate
 	func() {
 		defer func() { recover() }()

@@ -46,11 +46,11 @@ func (hs *holdTable) knownToken(l backend.Lease) (Token, bool) {
 	return h.token, true
 }
 
-// renewalForRaise handles an Acquire l that asks for a larger token than its hold has. It returns
+// renewalToRaiseToken handles an Acquire l that asks for a larger token than its hold has. It returns
 // the lease for a Renew that raises the token without shortening the term. It returns false if no
 // hold is known, or if l asks for no larger token. It also returns false for a reader, since a
 // Renew does not say whether the lease is shared.
-func (hs *holdTable) renewalForRaise(l backend.Lease) (backend.Lease, bool) {
+func (hs *holdTable) renewalToRaiseToken(l backend.Lease) (backend.Lease, bool) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	h := hs.byID[holdID{l.Key, l.Owner}]

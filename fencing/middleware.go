@@ -83,7 +83,7 @@ func (l *layer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 		return backend.Lease{}, err
 	}
 	want = want.Started()
-	if held, ok := l.holds.renewalForRaise(want); ok {
+	if held, ok := l.holds.renewalToRaiseToken(want); ok {
 		if got, err := l.raiseToken(ctx, want, held); !errors.Is(err, backend.ErrLost) {
 			return got, err
 		} // the hold is lost, so a grant from here on begins a new hold
@@ -134,7 +134,7 @@ func (l *layer) Renew(ctx context.Context, held backend.Lease) error {
 	// term that had ended here. No other owner has held the key meanwhile, so the token is safe if
 	// the Source advances past it before another owner can get the key.
 	held = held.Clone()
-	if _, err := l.drawToken(ctx, held, held.Token); err != nil {
+	if _, err := l.fetchToken(ctx, held, held.Token); err != nil {
 		return callError("renew", held.Key, err)
 	}
 	if !l.holds.remember(held) {
@@ -190,7 +190,7 @@ func (l *layer) assignToken(ctx context.Context, op string, want, got backend.Le
 		token, known = l.holds.sharedToken(got.Key, inner)
 	}
 	if !known || token < want.Token {
-		drawn, err := l.drawToken(ctx, got, want.Token)
+		drawn, err := l.fetchToken(ctx, got, want.Token)
 		if err != nil {
 			return backend.Lease{}, callError(op, want.Key, err)
 		}
@@ -208,10 +208,10 @@ func (l *layer) assignToken(ctx context.Context, op string, want, got backend.Le
 
 var errTokenTooLate = errors.New("the lease was not valid any more when its token had been drawn")
 
-// drawToken asks the Source for a token while the lease is valid. If ctx or the validity ends
+// fetchToken asks the Source for a token while the lease is valid. If ctx or the validity ends
 // first, it abandons the call. A token that the abandoned call draws later only leaves a gap in the
 // sequence.
-func (l *layer) drawToken(ctx context.Context, lease backend.Lease, floor Token) (Token, error) {
+func (l *layer) fetchToken(ctx context.Context, lease backend.Lease, floor Token) (Token, error) {
 	within, stop := context.WithDeadline(ctx, lease.Until())
 	defer stop()
 	var token Token

@@ -68,7 +68,7 @@ func wantReleaseCleansUp(t *testing.T, b backend.Backend, w backend.Lease) {
 	mustRelease(t, b, mustAcquire(t, b, newLease("the next")))
 }
 
-func TestOneDrawServesTheWholeHold(t *testing.T) {
+func TestSourceIsCalledOncePerHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		draws := 0
 		b := fencing.Middleware(countingSource(&draws))(newTokenlessBackend())
@@ -113,7 +113,7 @@ func TestRaisedTokenEqualsTheFloor(t *testing.T) {
 
 // The owner's lease expires, and another owner acquires and releases the key. When the first owner
 // gets the key again, it must get a new token, whatever the timing of calls and timers.
-func TestATokenEndsWithItsValidity(t *testing.T) {
+func TestTokenIsNotReusedAfterTheLeaseExpires(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		pause, lag    time.Duration // the delays before the call and in the network
@@ -199,7 +199,7 @@ func TestNothingIsRememberedOfAnEndedHold(t *testing.T) {
 }
 
 // Renew advances the Source past a token that the Source did not issue, and does so only once.
-func TestRenewPutsTheSourceAboveAForeignToken(t *testing.T) {
+func TestRenewAdvancesTheSourcePastAnUnknownToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		draws := 0
 		store := newTokenlessBackend()

@@ -12,7 +12,7 @@ import (
 
 // The key is deleted by hand, and another owner holds it for a moment. The first owner then asks
 // for a larger token within its old validity. That is a new grant, so it must get a new token.
-func TestRaiseOfADeletedKeyGetsAFreshToken(t *testing.T) {
+func TestTokenRaiseAfterKeyDeletionGetsAFreshToken(t *testing.T) {
 	for name, source := range map[string]fencing.Source{
 		"that counts": fencing.NewCounter(0),
 		"by the clock": sourceFunc(func(_ context.Context, _ string, floor fencing.Token) (fencing.Token, error) {
@@ -45,7 +45,7 @@ func TestRaiseOfADeletedKeyGetsAFreshToken(t *testing.T) {
 
 // The layer raises a token by sending the backend a Renew. A Renew may shorten the term, but the
 // caller's Acquire must not.
-func TestARaiseShortensNoTerm(t *testing.T) {
+func TestRaisingTheTokenDoesNotShortenTheLease(t *testing.T) {
 	store := backendtest.New(newTokenlessBackend())
 	b := fencing.Middleware(fencing.NewCounter(0))(store)
 	raised := mustAcquire(t, b, newLease("a"))

@@ -28,7 +28,7 @@ func TestReadersThatOverlapHaveOneToken(t *testing.T) {
 }
 
 // The first reader's lease is deleted by hand, so its layer still considers the lease valid.
-func TestReadersTokenIsAboveTheLastWriters(t *testing.T) {
+func TestReaderGetsALargerTokenThanTheLastWriter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, store := range []backend.Backend{memory.New(nil), newTokenlessBackend()} {
 			layer := fencing.Middleware(fencing.NewCounter(0))

@@ -91,11 +91,11 @@ func (e *LostError) Is(target error) bool { return target == ErrLost }
 func (e *LostError) Unwrap() error        { return e.Err }
 
 var (
-	errBehindOutage  = errors.New("another goroutine is waiting for the server")
-	errBehindBacklog = fail.WithText("another goroutine asks for it first, and is waiting to send its request", ErrHeld)
-	errNested        = fmt.Errorf("%w: the caller's context is that of a hold of the same key, and locks are not re-entrant", ErrHeld)
-	errUpgrade       = fmt.Errorf("%w: the caller's context is that of a reader of the same key, which can't become a writer: unlock first", ErrHeld)
-	errReaderExport  = fmt.Errorf("%w: a reader's hold can't be exported", errors.ErrUnsupported)
+	errOtherCallerAwaitsServer = errors.New("another goroutine is waiting for the server")
+	errOtherCallerBacklogged   = fail.WithText("another goroutine asks for it first, and is waiting to send its request", ErrHeld)
+	errNested                  = fmt.Errorf("%w: the caller's context is that of a hold of the same key, and locks are not re-entrant", ErrHeld)
+	errUpgrade                 = fmt.Errorf("%w: the caller's context is that of a reader of the same key, which can't become a writer: unlock first", ErrHeld)
+	errReaderExport            = fmt.Errorf("%w: a reader's hold can't be exported", errors.ErrUnsupported)
 )
 
 // withContextError adds the error of ctx to err, if ctx has ended and err does not say so.

@@ -129,7 +129,7 @@ func (c *groupCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, err
 	}
 
 	for i, key := range c.keys {
-		e := Event{Op: OpLock, Key: key, Try: c.try, Batched: c.decided(i)}
+		e := Event{Op: OpLock, Key: key, Try: c.try, Batched: c.isOutcomeKnown(i)}
 		_, err := observeLock(ctx, c.s, e, func(ctx context.Context) (*Hold, error) { return c.lockKey(ctx, i) })
 		if err != nil {
 			return nil, err
@@ -138,12 +138,12 @@ func (c *groupCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, err
 	return c.parts, nil
 }
 
-// decided reports whether the ith key is locked, or is known to fail.
-func (c *groupCall) decided(i int) bool { return i < len(c.parts) || c.failure != nil }
+// isOutcomeKnown reports whether the ith key is locked, or is known to fail.
+func (c *groupCall) isOutcomeKnown(i int) bool { return i < len(c.parts) || c.failure != nil }
 
 // lockKey returns the hold of the ith key. All keys before it are locked.
 func (c *groupCall) lockKey(ctx context.Context, i int) (*Hold, error) {
-	for !c.decided(i) {
+	for !c.isOutcomeKnown(i) {
 		c.lockMore(ctx)
 	}
 	if i < len(c.parts) {
@@ -166,7 +166,7 @@ func (c *groupCall) lockMore(ctx context.Context) {
 	}
 
 	next := c.keys[len(c.parts)]
-	h, err := c.gathered.lock(ctx, request{key: next, opts: c.opts, waits: unlessTry(c.try, acquire.ForHolder), unobserved: true})
+	h, err := c.gathered.lock(ctx, request{key: next, opts: c.opts, waits: waitModeUnlessTry(c.try, acquire.ForHolder), unobserved: true})
 	if err != nil {
 		c.failure = err
 		return
@@ -199,7 +199,7 @@ func (c *groupCall) lockBatch(ctx context.Context, keys []string) {
 		c.batchLimit = 1 // the batches start small again, so that few keys are locked only to be given back
 	}
 
-	refused := errors.Is(err, ErrHeld) || errors.Is(err, errBehindOutage)
+	refused := errors.Is(err, ErrHeld) || errors.Is(err, errOtherCallerAwaitsServer)
 	switch {
 	case errors.Is(err, fail.ErrLate):
 		// Go on with one key at a time. A single key may be granted in time where a batch is not.
@@ -279,7 +279,7 @@ func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *
 			tries[j].giveUp(errOutOfOrder)
 		}
 	}
-	r := request{key: t.key, opts: c.opts, waits: unlessTry(c.try, acquire.ForServer), unobserved: true, batched: batched}
+	r := request{key: t.key, opts: c.opts, waits: waitModeUnlessTry(c.try, acquire.ForServer), unobserved: true, batched: batched}
 	r.onAttempt = giveUpLater
 	// Only a Hold gives back the later keys while this key is retried. A TryHold would try those
 	// keys again while their releases are still under way, and be refused.

@@ -13,14 +13,14 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// serialSource draws one token at a time, as a database with one connection does.
-type serialSource struct {
+// serialTokenSource draws one token at a time, as a database with one connection does.
+type serialTokenSource struct {
 	fencing.Source
 	conn     chan struct{}
 	drawTime time.Duration
 }
 
-func (s serialSource) Next(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
+func (s serialTokenSource) Next(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
 	select {
 	case s.conn <- struct{}{}:
 	case <-ctx.Done():
@@ -31,18 +31,18 @@ func (s serialSource) Next(ctx context.Context, key string, floor fencing.Token)
 	return s.Source.Next(ctx, key, floor)
 }
 
-var groupCalls = map[string]struct {
+var groupLockCases = map[string]struct {
 	try      bool
 	patience time.Duration
 }{"Hold": {}, "TryHold": {try: true}, "Hold without patience": {patience: -1}}
 
 // Drawing the tokens for a batch takes longer than a term, although a single token is quick.
 func TestGroupSucceedsIfItsBatchOutlastsTheTerm(t *testing.T) {
-	for name, c := range groupCalls {
+	for name, c := range groupLockCases {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				store := memory.New(nil)
-				b := fencing.Middleware(serialSource{fencing.NewCounter(0), make(chan struct{}, 1), 30 * ms})(newBatchingBackend(store))
+				b := fencing.Middleware(serialTokenSource{fencing.NewCounter(0), make(chan struct{}, 1), 30 * ms})(newBatchingBackend(store))
 				group := newSession(t, b, &mutex.Options{TTL: time.Second, Patience: c.patience}).All(manyKeys(50)...)
 				get := group.Hold
 				if c.try {
@@ -78,8 +78,8 @@ func lockGroupThroughRetry(t *testing.T, b backend.Backend, patience time.Durati
 
 // The server of the key "b" is unavailable for two seconds. With a negative Patience, only the
 // layer repeats calls. A try keeps its later keys, as it does when it repeats a call itself.
-func TestHoldKeepsNoLaterKeyWhileOneIsRetried(t *testing.T) {
-	for name, c := range groupCalls {
+func TestGroupHoldReleasesLaterKeysWhileRetryingAKey(t *testing.T) {
+	for name, c := range groupLockCases {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				b, end := newBatchingBackend(memory.New(nil)), time.Now().Add(2*time.Second)
@@ -112,8 +112,8 @@ func (b *slowReleaseBatcher) Release(ctx context.Context, held backend.Lease) er
 
 // The first replies for "c" and "d" are lost. If the group gave up "d" and tried it again, its
 // first lease would refuse the second.
-func TestGroupIsNotRefusedByItsPostponedLease(t *testing.T) {
-	for name, c := range groupCalls {
+func TestGroupRetryIsNotBlockedByItsOwnEarlierLease(t *testing.T) {
+	for name, c := range groupLockCases {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				b := &slowReleaseBatcher{newBatchingBackend(memory.New(nil))}

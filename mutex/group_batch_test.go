@@ -232,7 +232,7 @@ func TestGroupsWithAndWithoutBatchesDoNotDeadlock(t *testing.T) {
 	})
 }
 
-func TestOneOfSeveralTriesGetsAGroup(t *testing.T) {
+func TestExactlyOneConcurrentGroupTryHoldSucceeds(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		store, won := memory.New(nil), make(chan *mutex.Holds, 4)
 		var all sync.WaitGroup
@@ -434,7 +434,7 @@ func TestMostlyFreeSemaphoreIsNotProbed(t *testing.T) {
 	})
 }
 
-func TestTryFindsScatteredSlotsOfSeveralProbes(t *testing.T) {
+func TestTryAcquireFindsFreeSlotsAcrossSeveralProbes(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b, want := newBatchingBackend(memory.New(nil)), []int{0, 1022, 1023, 1024, 2099}
 		fillSlots(t, b.Backend, 2100, want...)
@@ -539,7 +539,7 @@ func TestIdleWaiterOnlyProbes(t *testing.T) {
 }
 
 // A rival takes the only slot that changes hands the moment it is free, so no probe sees it free.
-func TestOvertakenWaiterQueues(t *testing.T) {
+func TestSemaphoreWaiterJoinsSlotQueuesAfterBeingOvertaken(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		store := memory.New(nil)
 		fillSlots(t, store, 100, 17)
@@ -669,7 +669,7 @@ func TestReadOnlyServerDoesNotResetPatience(t *testing.T) {
 	})
 }
 
-func TestTryOfASemaphoreThatItsSessionHasFilledSendsNothing(t *testing.T) {
+func TestTryAcquireSendsNothingIfItsSessionHoldsAllSlots(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := newBatchingBackend(memory.New(nil))
 		pool := newSession(t, b, nil).Semaphore("k", 40)

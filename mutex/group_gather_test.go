@@ -26,7 +26,7 @@ var multiKeyLockers = map[string]func(context.Context, *mutex.Session) (*mutex.H
 	},
 }
 
-func TestCollectedLocksAreGivenBackBehindAHolderThatHangs(t *testing.T) {
+func TestCollectedLocksAreReleasedIfALocalHolderHangs(t *testing.T) {
 	for name, collect := range multiKeyLockers {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {

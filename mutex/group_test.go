@@ -58,7 +58,7 @@ func TestLossOfOneKeyIsALossOfAll(t *testing.T) {
 
 // While the group waits for its last key, another client takes its first key. The group releases
 // its other keys at once.
-func TestGroupStartsAnewWhenAPartIsLost(t *testing.T) {
+func TestGroupStartsOverWhenOneOfItsKeysIsLost(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		b := newMutexForKey(t, n.Inner, "b")

@@ -51,7 +51,7 @@ func TestLeaseThatNobodyTakesIsReleased(t *testing.T) {
 
 // Before the request for more tokens arrives, the lease expires and another client holds the key.
 // The request then gets a new grant, and the lower tokens don't belong to this lease.
-func TestTokenRaiseAfterALossSkipsTheTokensOfOthers(t *testing.T) {
+func TestTokensReservedAfterALossExceedThoseOfOtherHolders(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		m := newMutex(t, n, &mutex.Options{TTL: time.Second, RenewEvery: -1})
@@ -68,7 +68,7 @@ func TestTokenRaiseAfterALossSkipsTheTokensOfOthers(t *testing.T) {
 			}
 			return n.Inner.Acquire(ctx, want)
 		})
-		tokens := holdInTurns(t, m, 2, ms)
+		tokens := holdOneAfterAnother(t, m, 2, ms)
 		switch {
 		case theirs == 0:
 			t.Error("no raise was asked for")
@@ -78,7 +78,7 @@ func TestTokenRaiseAfterALossSkipsTheTokensOfOthers(t *testing.T) {
 	})
 }
 
-func TestFailedTokenRaiseFallsBackToANewLease(t *testing.T) {
+func TestHandOverGetsANewLeaseIfReservingTokensFails(t *testing.T) {
 	for name, result := range map[string]error{"unknown": errLinkDown, "held": backend.ErrHeld} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
@@ -89,8 +89,8 @@ func TestFailedTokenRaiseFallsBackToANewLease(t *testing.T) {
 					}
 					return n.Inner.Acquire(ctx, want)
 				})
-				tokens := holdInTurns(t, newMutex(t, n, nil), 5, ms)
-				if wantRising(t, tokens); len(tokens) != 5 {
+				tokens := holdOneAfterAnother(t, newMutex(t, n, nil), 5, ms)
+				if wantIncreasingTokens(t, tokens); len(tokens) != 5 {
 					t.Errorf("%d had the lock; want 5", len(tokens))
 				}
 				time.Sleep(time.Second)
@@ -106,7 +106,7 @@ func TestLeaseNearItsExpiryIsNotPassedOn(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		m := newMutex(t, n, &mutex.Options{TTL: time.Second, RenewEvery: -1, HandOver: time.Minute})
-		holdInTurns(t, m, 2, 600*ms)
+		holdOneAfterAnother(t, m, 2, 600*ms)
 		if got := len(n.Calls("release")); got != 2 {
 			t.Errorf("%d releases; want 2", got)
 		}
@@ -114,7 +114,7 @@ func TestLeaseNearItsExpiryIsNotPassedOn(t *testing.T) {
 }
 
 // A session that closes leaves no lease in its local locks.
-func TestClosedSessionPassesNothingOn(t *testing.T) {
+func TestClosedSessionDoesNotHandOverItsLease(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		m := newMutex(t, n, nil)

@@ -34,7 +34,7 @@ func TestLingeringLeaseIsTakenWithoutACall(t *testing.T) {
 				t.Fatalf("repeated Unlock: %v", err)
 			}
 		}
-		wantRising(t, tokens)
+		wantIncreasingTokens(t, tokens)
 		// One grant, and raises of 16, 64 and 256 tokens.
 		if got := len(n.Calls()); got != 4 {
 			t.Errorf("%d calls while somebody came again each time; want 4", got)
@@ -221,7 +221,7 @@ func TestLockSucceedsJustAsLingeringEnds(t *testing.T) {
 			before.Unlock(t.Context())
 			time.Sleep(ms)
 			after := mustHold(t, m)
-			wantRising(t, []backend.Token{before.Token(), after.Token()})
+			wantIncreasingTokens(t, []backend.Token{before.Token(), after.Token()})
 			after.Unlock(t.Context())
 			time.Sleep(time.Second)
 			synctest.Wait()

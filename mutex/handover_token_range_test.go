@@ -44,7 +44,7 @@ func TestHandOverOfADeletedLeaseKeepsTokensRising(t *testing.T) {
 }
 
 // A backend that does not set Lease.First grants a single token.
-func TestTokenRaiseWithoutFirstGivesOneToken(t *testing.T) {
+func TestHandOverUsesOnlyOneTokenIfLeaseFirstIsZero(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

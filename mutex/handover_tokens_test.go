@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// holdInTurns makes n goroutines queue for m and hold it for length each. It returns their tokens
+// holdOneAfterAnother makes n goroutines queue for m and hold it for length each. It returns their tokens
 // in the order of the holds.
-func holdInTurns(t *testing.T, m *mutex.Leased, n int, length time.Duration) []backend.Token {
+func holdOneAfterAnother(t *testing.T, m *mutex.Leased, n int, length time.Duration) []backend.Token {
 	t.Helper()
 	var tokens []backend.Token
 	var wg sync.WaitGroup
@@ -44,7 +44,7 @@ func holdInTurns(t *testing.T, m *mutex.Leased, n int, length time.Duration) []b
 	return tokens
 }
 
-func wantRising(t *testing.T, tokens []backend.Token) {
+func wantIncreasingTokens(t *testing.T, tokens []backend.Token) {
 	t.Helper()
 	for i, token := range tokens {
 		if i > 0 && token <= tokens[i-1] {
@@ -57,8 +57,8 @@ func TestGoroutinesPassALeaseAmongThemselves(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		m := newMutex(t, n, nil)
-		tokens := holdInTurns(t, m, 100, 0)
-		wantRising(t, tokens)
+		tokens := holdOneAfterAnother(t, m, 100, 0)
+		wantIncreasingTokens(t, tokens)
 		if len(tokens) != 100 {
 			t.Errorf("%d had the lock; want 100", len(tokens))
 		}
@@ -74,14 +74,14 @@ func TestGoroutinesPassALeaseAmongThemselves(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer next.Unlock(t.Context())
-		wantRising(t, append(tokens, next.Token()))
+		wantIncreasingTokens(t, append(tokens, next.Token()))
 	})
 }
 
 func TestUnfencedLeaseIsPassedWithoutACall(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := backendtest.Tokenless(memory.New(nil))
-		holdInTurns(t, newMutex(t, n, nil), 10, 0)
+		holdOneAfterAnother(t, newMutex(t, n, nil), 10, 0)
 		if got := len(n.Calls()); got != 2 {
 			t.Errorf("%d calls; want an Acquire and a Release", got)
 		}
@@ -95,7 +95,7 @@ func TestHandOverDelaysOtherSessionsForABoundedTime(t *testing.T) {
 		b := memory.New(nil)
 		here, there := newMutex(t, b, nil), newMutex(t, b, nil)
 		var wg sync.WaitGroup
-		wg.Go(func() { holdInTurns(t, here, 200, ms) })
+		wg.Go(func() { holdOneAfterAnother(t, here, 200, ms) })
 		time.Sleep(ms / 2)
 		for range 5 {
 			begin := time.Now()
@@ -113,7 +113,7 @@ func TestHandOverDelaysOtherSessionsForABoundedTime(t *testing.T) {
 func TestSessionYieldsTheKeyAfterHandOverEnds(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
-		holdInTurns(t, newMutex(t, n, nil), 50, ms)
+		holdOneAfterAnother(t, newMutex(t, n, nil), 50, ms)
 		released, acquired := n.Calls("release"), n.Calls("acquire")
 		for _, r := range released[:len(released)-1] {
 			for _, a := range acquired {
@@ -136,7 +136,7 @@ func TestHandOverCanBeTurnedOff(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				n := newDouble()
-				holdInTurns(t, newMutex(t, n, o), 5, 2*ms)
+				holdOneAfterAnother(t, newMutex(t, n, o), 5, 2*ms)
 				if got := len(n.Calls("release")); got != 5 {
 					t.Errorf("%d releases; want one for each turn", got)
 				}
@@ -146,7 +146,7 @@ func TestHandOverCanBeTurnedOff(t *testing.T) {
 }
 
 // A renewal asserts the last reserved token, which covers all past and future holds of the lease.
-func TestRenewalOfAPassedLeaseAssertsItsLastToken(t *testing.T) {
+func TestRenewalAfterAHandOverSendsTheHighestReservedToken(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		m := newMutex(t, n, nil)
@@ -180,11 +180,11 @@ func TestRenewalOfAPassedLeaseAssertsItsLastToken(t *testing.T) {
 }
 
 // The lease lasts for longer than MaxHold, but no single hold does.
-func TestMaxHoldCountsForEachTurn(t *testing.T) {
+func TestMaxHoldRestartsAtEachHandOver(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, newDouble(), &mutex.Options{TTL: time.Second, MaxHold: time.Second, HandOver: time.Minute})
-		tokens := holdInTurns(t, m, 5, 500*ms)
-		wantRising(t, tokens)
+		tokens := holdOneAfterAnother(t, m, 5, 500*ms)
+		wantIncreasingTokens(t, tokens)
 		h := mustHold(t, m)
 		time.Sleep(2 * time.Second)
 		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
@@ -214,7 +214,7 @@ func TestTryLockDoesNotTakeALeaseMeantForAWaiter(t *testing.T) {
 
 // The lease that comes with ErrHeld may have the holder's token, which is not this session's to
 // use.
-func TestRefusedRaiseBeginsNoHold(t *testing.T) {
+func TestHandOverFailsIfReservingTokensIsRefused(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		m := newMutex(t, n, nil)

@@ -29,9 +29,9 @@ type holdState struct {
 	// can't refer to this hold.
 	localLock *localLock
 
-	// current is set if Lock or TryLock began the hold. The local lock then keeps the hold for
+	// keptForUnlock is set if Lock or TryLock began the hold. The local lock then keeps the hold for
 	// Leased.Unlock.
-	current bool
+	keptForUnlock bool
 
 	reader bool // the hold belongs to a reader group
 }

@@ -71,7 +71,7 @@ func enclosingHolds(ctx context.Context) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for ctx := ctx; ; {
 			sc, ok := ctx.Value(holdScopeKey{}).(*holdScope)
-			if !ok || ctx.Err() != nil || !endsWith(ctx, sc.done) {
+			if !ok || ctx.Err() != nil || !isCancelledBy(ctx, sc.done) {
 				return
 			}
 			for _, h := range sc.parts {
@@ -84,13 +84,13 @@ func enclosingHolds(ctx context.Context) iter.Seq[*Hold] {
 	}
 }
 
-// endsWith reports whether ctx is known to end when done is closed.
+// isCancelledBy reports whether ctx is known to end when done is closed.
 //
 // Package context can't answer that: after WithTimeout, a detached context looks like any other.
-// But a standard context that ends with its parent embeds that parent, so endsWith follows the
-// embedded parents. A context from another package may end for any reason, so endsWith follows it
+// But a standard context that ends with its parent embeds that parent, so isCancelledBy follows the
+// embedded parents. A context from another package may end for any reason, so isCancelledBy follows it
 // only if it shares its parent's Done channel.
-func endsWith(ctx context.Context, done <-chan struct{}) bool {
+func isCancelledBy(ctx context.Context, done <-chan struct{}) bool {
 	for ctx.Done() != done {
 		v := reflect.Indirect(reflect.ValueOf(ctx))
 		parent := embeddedContext(v)

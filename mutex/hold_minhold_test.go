@@ -80,7 +80,7 @@ func newSlowAcquireDouble() *backendtest.Double {
 
 // A grant that arrives late has too little of its term left for MinHold. MaxHold still counts from
 // the grant.
-func TestMinHoldRenewsATermThatCameLate(t *testing.T) {
+func TestMinHoldRenewsALeaseWhoseGrantArrivedLate(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newSlowAcquireDouble()
 		h := mustHold(t, newMutex(t, n, &mutex.Options{TTL: 10 * time.Second, MinHold: 5 * time.Second, MaxHold: 12 * time.Second}))
@@ -222,7 +222,7 @@ func TestCloseReleasesOtherLocksBeforeItWaits(t *testing.T) {
 
 // The renewal has arrived, so the term on the server is longer than the one that the session relies
 // on.
-func TestRenewalWithoutAnswerDoesNotOutlastMinHold(t *testing.T) {
+func TestKeyIsFreeAfterMinHoldDespiteAnUnansweredRenewal(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b, begin := newParkingBackend(), time.Now()
 		b.OnReply(func(ctx context.Context, c backendtest.Call) error {
@@ -238,7 +238,7 @@ func TestRenewalWithoutAnswerDoesNotOutlastMinHold(t *testing.T) {
 	})
 }
 
-func TestLeadKeepsOnlyItsOwnMinHold(t *testing.T) {
+func TestLeadAppliesTheLocksMinHoldButNotTheSessions(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b, own := newParkingBackend(), mutex.LockOptions{MinHold: time.Minute}
 		m := newMutex(t, b, &mutex.Options{MinHold: time.Hour})

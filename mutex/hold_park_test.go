@@ -226,7 +226,7 @@ func TestExportSurvivesOneLostRequest(t *testing.T) {
 }
 
 // The park of an Export that got no answer adds nothing to the hold, and Unlock ends it.
-func TestParkOfAFailedExportEndsWithUnlock(t *testing.T) {
+func TestUnlockReleasesAKeyParkedByAFailedExport(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := newParkingBackend()
 		h := mustHold(t, newMutex(t, b, nil))
@@ -258,7 +258,7 @@ func TestExportsThatFailDoNotPutOffRenewals(t *testing.T) {
 }
 
 // The park of an Export has arrived, and then the server is unavailable for longer than a term.
-func TestParkOfAFailedExportIsNotForgotten(t *testing.T) {
+func TestKeyParkedByAFailedExportIsReleasedAfterAnOutage(t *testing.T) {
 	for _, minHold := range []time.Duration{0, 5 * time.Second} {
 		runInBubble(t, func(t *testing.T) {
 			b := newParkingBackend()

@@ -58,7 +58,7 @@ func (s slowEndObserver) Observe(ctx context.Context, e mutex.Event) (context.Co
 	return ctx, nil
 }
 
-func TestSlowObserverOfOneLossDelaysNoOther(t *testing.T) {
+func TestSlowObserverDoesNotDelayOtherHoldsLossSignals(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		s, err := mutex.NewSession(slowEndObserver{memory.New(nil), "first"}, &mutex.Options{RenewEvery: -1})
 		if err != nil {

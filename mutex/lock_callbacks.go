@@ -37,7 +37,7 @@ func (c holdCallbacks) Attach() bool {
 	l.holder = c.h
 	l.backendCtx = nil
 	l.current = nil // an earlier Leased.Unlock can't be repeated any more
-	if c.h.current {
+	if c.h.keptForUnlock {
 		l.current = c.h
 	}
 	return true

@@ -120,7 +120,7 @@ func TestTryLockNeverJoinsTheQueue(t *testing.T) {
 	})
 }
 
-func TestAcquireFollowsAFailedJoinWithoutAPause(t *testing.T) {
+func TestLockCallsAcquireImmediatelyIfItsFirstWaitFails(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		r := newContendedLock(t)
 		r.contendRepeatedly()
@@ -133,7 +133,7 @@ func TestAcquireFollowsAFailedJoinWithoutAPause(t *testing.T) {
 	})
 }
 
-func TestCancelledJoinReportsTheHolderAndLeavesTheQueue(t *testing.T) {
+func TestLockCancelledInItsFirstWaitReturnsErrHeldAndLeavesTheQueue(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		r := newContendedLock(t)
 		r.contendRepeatedly()
@@ -153,13 +153,13 @@ func TestCancelledJoinReportsTheHolderAndLeavesTheQueue(t *testing.T) {
 	})
 }
 
-// acquireGuard refuses every Acquire once err is set, and relies on an Acquire before each Wait.
-type acquireGuard struct {
+// acquireRejecter refuses every Acquire once err is set, and relies on an Acquire before each Wait.
+type acquireRejecter struct {
 	backend.Backend
 	err error
 }
 
-func (g *acquireGuard) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (g *acquireRejecter) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if g.err != nil {
 		return backend.Lease{}, g.err
 	}
@@ -169,7 +169,7 @@ func (g *acquireGuard) Acquire(ctx context.Context, want backend.Lease) (backend
 // embeddingBackend inherits all methods of a backend except Acquire.
 type embeddingBackend struct {
 	waitFirstBackend
-	guard *acquireGuard
+	guard *acquireRejecter
 }
 
 func (e embeddingBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -181,30 +181,30 @@ type unwrapper struct{ inner backend.Backend }
 
 func (u unwrapper) Unwrap() backend.Backend { return u.inner }
 
-func TestJoiningAtOnceSkipsNoLayer(t *testing.T) {
+func TestContendedLockDoesNotBypassAWrappersAcquire(t *testing.T) {
 	type layer struct {
-		*acquireGuard
+		*acquireRejecter
 		unwrapper
 	}
-	for name, wrap := range map[string]func(*acquireGuard, waitFirstBackend) backend.Backend{
-		"a layer": func(g *acquireGuard, b waitFirstBackend) backend.Backend { return layer{g, unwrapper{b}} },
-		"a layer below a Waiter": func(g *acquireGuard, b waitFirstBackend) backend.Backend {
+	for name, wrap := range map[string]func(*acquireRejecter, waitFirstBackend) backend.Backend{
+		"a layer": func(g *acquireRejecter, b waitFirstBackend) backend.Backend { return layer{g, unwrapper{b}} },
+		"a layer below a Waiter": func(g *acquireRejecter, b waitFirstBackend) backend.Backend {
 			return backend.Wrap(layer{g, unwrapper{b}}, backend.Prefix(""))
 		},
-		"a layer with a Wait": func(g *acquireGuard, b waitFirstBackend) backend.Backend {
+		"a layer with a Wait": func(g *acquireRejecter, b waitFirstBackend) backend.Backend {
 			return struct {
 				layer
 				backend.Waiter
 			}{layer{g, unwrapper{b}}, b}
 		},
-		"a wrapper with a Wait": func(g *acquireGuard, b waitFirstBackend) backend.Backend {
+		"a wrapper with a Wait": func(g *acquireRejecter, b waitFirstBackend) backend.Backend {
 			return struct {
-				*acquireGuard
+				*acquireRejecter
 				backend.Waiter
 			}{g, b}
 		},
-		"a type that embeds the backend": func(g *acquireGuard, b waitFirstBackend) backend.Backend { return embeddingBackend{b, g} },
-		"a layer that embeds the backend": func(g *acquireGuard, b waitFirstBackend) backend.Backend {
+		"a type that embeds the backend": func(g *acquireRejecter, b waitFirstBackend) backend.Backend { return embeddingBackend{b, g} },
+		"a layer that embeds the backend": func(g *acquireRejecter, b waitFirstBackend) backend.Backend {
 			return struct {
 				embeddingBackend
 				unwrapper
@@ -214,7 +214,7 @@ func TestJoiningAtOnceSkipsNoLayer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				r := newContendedLock(t)
-				g := &acquireGuard{Backend: r.double}
+				g := &acquireRejecter{Backend: r.double}
 				r.mine = newMutex(t, wrap(g, r.double), nil)
 				r.contendRepeatedly()
 				g.err = errors.New("this host is being drained")

@@ -15,7 +15,7 @@ import (
 // storeError returns the caller's error for a call that got the local lock, but no hold.
 func (c *lockCall) storeError(err error) error {
 	found := c.call.Findings()
-	found.Contended = found.Contended || c.heldBack
+	found.Contended = found.Contended || c.yieldedToWriters
 	hasNoCause := !found.Contended && found.Unavailable == nil && !errors.Is(err, ErrBacklog)
 	if hasNoCause && errors.Is(err, c.ctx.Err()) {
 		// Add only the text: a call whose own deadline has ended its request is not ErrUnavailable.
@@ -37,22 +37,22 @@ func (c *lockCall) localError(err error) error {
 		return c.callerError(&backend.Error{Op: "acquire", Key: c.key, Err: cause, Unsent: true}, acquire.Findings{})
 	}
 	if failure == nil {
-		failure = c.silenceAhead()
+		failure = c.silentServerError()
 		switch refused := err == ErrHeld; {
 		case refused && failure != nil:
-			err = joinInOneLine([]error{errBehindOutage, failure})
+			err = joinInOneLine([]error{errOtherCallerAwaitsServer, failure})
 		case refused && backlogged:
-			err = errBehindBacklog
+			err = errOtherCallerBacklogged
 		}
 	}
 	return c.callerError(err, acquire.Findings{Contended: failure == nil, Unavailable: failure})
 }
 
-// silenceAhead returns an error if the goroutine ahead does not hold the key, but is asking a
+// silentServerError returns an error if the goroutine ahead does not hold the key, but is asking a
 // server that does not answer.
-func (c *lockCall) silenceAhead() error {
+func (c *lockCall) silentServerError() error {
 	silence := c.s.acquirer.Silence(c.key, &c.local.lock.outage)
-	if silence == nil || c.s.locals.isHeldAgainst(c.local.lock, c.opts) {
+	if silence == nil || c.s.locals.hasConflictingHold(c.local.lock, c.opts) {
 		return nil
 	}
 	return silence

@@ -89,7 +89,7 @@ func (t *localLockTable) interruptGrace(key string) (localGrant, bool) {
 // resumePending gives a caller l and its pending acquisition, if the caller can continue the
 // acquisition. localLockTable.mu is locked.
 func (t *localLockTable) resumePending(l *localLock, opts *settings) (localGrant, bool) {
-	if l.grace == nil || !sharesQueueEntry(opts, l.grace.kept.pending.opts) {
+	if l.grace == nil || !canShareQueueEntry(opts, l.grace.kept.pending.opts) {
 		return localGrant{}, false
 	}
 	left, ok := t.takeGrace(l)

@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The deadline and the pause of each call in loopUntilGrace, and the length of the resulting grace.
+// The deadline and the pause of each call in retryUntilGracePeriod, and the length of the resulting grace.
 const (
 	loopWait  = 50 * ms
 	loopPause = 20 * ms
@@ -31,8 +31,8 @@ func missDeadlines(t *testing.T, do doFunc, n int, wait, pause time.Duration) {
 	}
 }
 
-// loopUntilGrace loops on a held lock until the session keeps its place for a further call.
-func loopUntilGrace(t *testing.T, do doFunc) {
+// retryUntilGracePeriod loops on a held lock until the session keeps its place for a further call.
+func retryUntilGracePeriod(t *testing.T, do doFunc) {
 	t.Helper()
 	missDeadlines(t, do, 4, loopWait, loopPause)
 }
@@ -57,14 +57,14 @@ func TestCallerThatDoesNotLoopLeavesNothingBehind(t *testing.T) {
 				for range 2 { // like a function whose process is frozen between its runs
 					time.Sleep(2 * time.Second)
 					missDeadlines(t, m.Do, c.tries, c.wait, c.pause)
-					wantInQueue(t, b, 0)
+					wantQueueLength(t, b, 0)
 				}
 			})
 		})
 	}
 }
 
-func TestRunsOfAJobDoNotAddUpToALoop(t *testing.T) {
+func TestSeparateJobRunsAreNotTreatedAsARetryLoop(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		other := newMutex(t, b, nil)
@@ -72,7 +72,7 @@ func TestRunsOfAJobDoNotAddUpToALoop(t *testing.T) {
 		for range 5 {
 			h := mustHold(t, other)
 			missDeadlines(t, job.Do, 2, loopWait, 0)
-			wantInQueue(t, b, 0)
+			wantQueueLength(t, b, 0)
 			wantNoErr(t, h.Unlock(t.Context()))
 			wantNoErr(t, doWithin(t, loopWait, job.Do))
 			time.Sleep(2 * time.Second)
@@ -80,7 +80,7 @@ func TestRunsOfAJobDoNotAddUpToALoop(t *testing.T) {
 	})
 }
 
-func TestGraceEndsByTimeOutCloseOrTryLock(t *testing.T) {
+func TestGracePeriodEndsOnTimeoutCloseOrTryLock(t *testing.T) {
 	const release = 7 * ms
 	for name, end := range map[string]func(*testing.T, *mutex.Leased){
 		"by itself": func(*testing.T, *mutex.Leased) { time.Sleep(grace) },
@@ -95,13 +95,13 @@ func TestGraceEndsByTimeOutCloseOrTryLock(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
-				w, _ := newHeldWaitingDouble(t)
+				w, _ := newDoubleWithHeldKey(t)
 				delayReleases(w.Double, release)
 				m := newMutex(t, w, nil)
-				loopUntilGrace(t, m.Do)
-				wantInQueue(t, w.Inner, 1)
+				retryUntilGracePeriod(t, m.Do)
+				wantQueueLength(t, w.Inner, 1)
 				end(t, m)
-				wantInQueue(t, w.Inner, 0)
+				wantQueueLength(t, w.Inner, 0)
 				time.Sleep(time.Second)
 				if got := w.Calls("release"); len(got) != 4 {
 					t.Errorf("got %v; want a release of each queue entry", got)
@@ -111,7 +111,7 @@ func TestGraceEndsByTimeOutCloseOrTryLock(t *testing.T) {
 	}
 }
 
-func TestTryGetsAKeyThatWasGrantedInAGrace(t *testing.T) {
+func TestTryLockGetsAKeyGrantedDuringAGracePeriod(t *testing.T) {
 	for name, try := range map[string]func(context.Context, *mutex.Session) error{
 		"TryLock":  func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").TryLock(ctx) },
 		"TryRLock": func(ctx context.Context, s *mutex.Session) error { return s.RWMutex("k").TryRLock(ctx) },
@@ -122,10 +122,10 @@ func TestTryGetsAKeyThatWasGrantedInAGrace(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
-				w, other := newHeldWaitingDouble(t)
+				w, other := newDoubleWithHeldKey(t)
 				delayReleases(w.Double, 7*ms)
 				s := newSession(t, w, nil)
-				loopUntilGrace(t, s.Mutex("k").Do)
+				retryUntilGracePeriod(t, s.Mutex("k").Do)
 				wantNoErr(t, other.Unlock(t.Context()))
 				wantNoErr(t, try(t.Context(), s))
 			})
@@ -133,7 +133,7 @@ func TestTryGetsAKeyThatWasGrantedInAGrace(t *testing.T) {
 	}
 }
 
-func TestGracesDelayALockByABoundedTime(t *testing.T) {
+func TestGracePeriodsDelayOtherCallersByABoundedTime(t *testing.T) {
 	for processes, want := range map[int]time.Duration{1: 5 * ms, 200: grace} {
 		runInBubble(t, func(t *testing.T) {
 			b := memory.New(nil)
@@ -141,7 +141,7 @@ func TestGracesDelayALockByABoundedTime(t *testing.T) {
 			var all sync.WaitGroup
 			for range processes {
 				m := newMutex(t, b, nil)
-				all.Go(func() { loopUntilGrace(t, m.Do) })
+				all.Go(func() { retryUntilGracePeriod(t, m.Do) })
 			}
 			all.Wait()
 			wantNoErr(t, h.Unlock(t.Context()))
@@ -152,7 +152,7 @@ func TestGracesDelayALockByABoundedTime(t *testing.T) {
 	}
 }
 
-func TestLoopGetsAFreeLockWhoseGrantArrivesInItsPause(t *testing.T) {
+func TestRetryLoopGetsAGrantThatArrivesBetweenItsCalls(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
@@ -168,7 +168,7 @@ func TestLoopGetsAFreeLockWhoseGrantArrivesInItsPause(t *testing.T) {
 	})
 }
 
-func TestRankLastsForASecondAndOneTurn(t *testing.T) {
+func TestSavedQueuePositionExpiresAfterOneSecondOrOneUse(t *testing.T) {
 	for name, c := range map[string]struct {
 		pause time.Duration
 		want  time.Duration // how long the caller waits after the first unlock
@@ -200,11 +200,11 @@ func TestRankLastsForASecondAndOneTurn(t *testing.T) {
 
 // A backend that knows no ranks must never get the ticket of a queue entry that it was told to give
 // up.
-func TestOnlyARankOutlivesItsQueueEntry(t *testing.T) {
+func TestRetryReusesATicketOnlyIfItIsARankTicket(t *testing.T) {
 	rank := backend.RankTicket(7)
 	for returned, want := range map[string]string{"7": "", rank: rank} {
 		runInBubble(t, func(t *testing.T) {
-			w, _ := newHeldWaitingDouble(t)
+			w, _ := newDoubleWithHeldKey(t)
 			w.OnWait(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
 				<-ctx.Done()
 				return backend.Lease{Ticket: returned}, ctx.Err()

@@ -26,7 +26,7 @@ func newTransferringDouble() transferringDouble {
 	return transferringDouble{backendtest.New(m), m}
 }
 
-func TestAHoldGoesOnInAnotherProcess(t *testing.T) {
+func TestExportedHoldContinuesInAnotherProcess(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := newTransferringDouble()
 		giver, worker, other := newSession(t, b, nil), newSession(t, b, nil), newMutex(t, b, nil)
@@ -113,7 +113,7 @@ func TestImportDoesNotWaitForTheLocalLock(t *testing.T) {
 	})
 }
 
-func TestAfterAnExportThatFailedTheHoldGoesOn(t *testing.T) {
+func TestHoldRemainsValidAfterAFailedExport(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := newTransferringDouble()
 		h := mustHold(t, newMutex(t, b, nil))

@@ -10,7 +10,7 @@ import (
 )
 
 // An overloaded machine lets a process read its grant only when the term is over.
-func TestLockOutlivesOneStall(t *testing.T) {
+func TestLockRetriesOnceIfItsGrantArrivesTooLate(t *testing.T) {
 	for name, tc := range map[string]struct {
 		lock             func(*mutex.Leased, context.Context) error
 		patience         time.Duration

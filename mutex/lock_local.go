@@ -213,7 +213,7 @@ func (t *localLockTable) failWaiters(l *localLock, called time.Duration, err err
 // lease, the attempt or the pending acquisition in g, unlock has it released in the background.
 func (t *localLockTable) unlock(ctx context.Context, g localGrant) {
 	if g.pending != nil {
-		if t.passOn(g) {
+		if t.passPendingOn(g) {
 			return
 		}
 		g.pending.abandon(ctx)
@@ -292,9 +292,9 @@ func (t *localLockTable) state(key string) localState {
 	return s
 }
 
-// isHeldAgainst reports whether a goroutine of the session has a hold that excludes a caller with
+// hasConflictingHold reports whether a goroutine of the session has a hold that excludes a caller with
 // opts.
-func (t *localLockTable) isHeldAgainst(l *localLock, opts *settings) bool {
+func (t *localLockTable) hasConflictingHold(l *localLock, opts *settings) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return l.holder != nil || l.reading != nil && !opts.Reader
@@ -409,7 +409,7 @@ func (l *localLock) dequeue(w *localWaiter, g localGrant) {
 // refusalError returns the error of a try that can't have l.
 func (l *localLock) refusalError() error {
 	if failure := l.outage.Failure(); failure != nil {
-		return fmt.Errorf("%w: %w", errBehindOutage, failure)
+		return fmt.Errorf("%w: %w", errOtherCallerAwaitsServer, failure)
 	}
 	return ErrHeld
 }

@@ -11,7 +11,7 @@ import (
 // A session remembers missed deadlines, to decide which calls get a rank and which get a grace.
 // lock_pending.go says what those are for.
 const (
-	missRetention = time.Second
+	missedDeadlineRetention = time.Second
 
 	// minLoopComebacks is the number of comebacks from which a caller counts as looping. A job that
 	// tries three times and exits does not count.
@@ -42,7 +42,7 @@ type missRecord struct {
 	at        time.Time // the time of the last miss, or of the success that followed it
 	served    bool      // a call has succeeded since the last miss
 	rank      int64     // see backend.RankTicket
-	comebacks int       // the number of misses that were followed by another call within missRetention
+	comebacks int       // the number of misses that were followed by another call within missedDeadlineRetention
 }
 
 // missTable remembers missed deadlines. It has no timer, so that a failed Lock leaves nothing
@@ -90,7 +90,7 @@ func (ms *missTable) findComeback(id missID) comeback {
 	}
 	now := time.Now()
 	paused := now.Sub(last.at)
-	if paused > missRetention {
+	if paused > missedDeadlineRetention {
 		delete(ms.byID, id)
 		return comeback{}
 	}
@@ -108,7 +108,7 @@ func (ms *missTable) rank(id missID) int64 {
 }
 
 // noteSuccess notes that a call has got the lock, which uses up the rank. The count of comebacks
-// stays for missRetention, so that a loop need not miss three more deadlines for each turn.
+// stays for missedDeadlineRetention, so that a loop need not miss three more deadlines for each turn.
 func (ms *missTable) noteSuccess(id missID) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
@@ -126,15 +126,15 @@ func (ms *missTable) noteMiss(id missID, c comeback, rank int64) {
 	ms.byID[id] = missRecord{at: now, rank: cmp.Or(rank, last.rank), comebacks: max(c.count, last.comebacks)}
 
 	if len(ms.byID) >= max(ms.sweepAt, minSweepSize) {
-		maps.DeleteFunc(ms.byID, func(_ missID, m missRecord) bool { return now.Sub(m.at) > missRetention })
+		maps.DeleteFunc(ms.byID, func(_ missID, m missRecord) bool { return now.Sub(m.at) > missedDeadlineRetention })
 		ms.sweepAt = 2 * len(ms.byID)
 	}
 }
 
 func (c *lockCall) missID() missID { return missID{c.key, c.opts.TTL, c.opts.Reader} }
 
-// recallMisses finds out whether a call that waits for the holder follows a missed deadline.
-func (c *lockCall) recallMisses() {
+// lookUpMissedDeadline finds out whether a call that waits for the holder follows a missed deadline.
+func (c *lockCall) lookUpMissedDeadline() {
 	if !c.isTry() {
 		c.comeback = c.s.misses.findComeback(c.missID())
 	}

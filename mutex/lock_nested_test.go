@@ -87,7 +87,7 @@ func TestNestedLockWaitsOnlyWithADetachedContext(t *testing.T) {
 			return timed(t, struct{ context.Context }{ctx})
 		}, waits: false},
 		"within another lock": {derive: func(t *testing.T, ctx context.Context) context.Context {
-			ctx, cancel := mustRHold(t, newRW(t, memory.New(nil), nil)).Context(timed(t, ctx))
+			ctx, cancel := mustRHold(t, newTestRWMutex(t, memory.New(nil), nil)).Context(timed(t, ctx))
 			t.Cleanup(cancel)
 			return timed(t, ctx)
 		}, waits: false},
@@ -104,7 +104,7 @@ func TestNestedLockWaitsOnlyWithADetachedContext(t *testing.T) {
 		for order, calls := range map[string][2]do{"write in read": {read, write}, "read in write": {write, read}, "write in write": {write, write}} {
 			t.Run(name+"/"+order, func(t *testing.T) {
 				runInBubble(t, func(t *testing.T) {
-					m := newRW(t, memory.New(nil), nil)
+					m := newTestRWMutex(t, memory.New(nil), nil)
 					var inner *pendingAcquisition
 					wantNoErr(t, calls[0](m, t.Context(), func(ctx context.Context) error {
 						inner = beginCall(c.derive(t, ctx), func(ctx context.Context) (*mutex.Hold, error) {

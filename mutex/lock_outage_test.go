@@ -20,7 +20,7 @@ func timeoutContext(t *testing.T, d time.Duration) context.Context {
 
 // After an outage of 40 s, something shows that the server is healthy. The next outage has its own
 // Patience.
-func TestAnswerEndsAnOutage(t *testing.T) {
+func TestServerAnswerResetsPatience(t *testing.T) {
 	for name, answer := range map[string]func(*testing.T, *mutex.Session){
 		"ErrHeld":   func(t *testing.T, s *mutex.Session) { wantErr(t, s.Mutex("busy").TryLock(t.Context()), mutex.ErrHeld) },
 		"a grant":   func(t *testing.T, s *mutex.Session) { wantNoErr(t, s.Mutex("free").Do(t.Context(), doNothing)) },
@@ -48,7 +48,7 @@ func TestAnswerEndsAnOutage(t *testing.T) {
 	}
 }
 
-func TestTryBehindAnOutageIsNotErrHeld(t *testing.T) {
+func TestConcurrentTryDoReportsAnOutageInsteadOfErrHeld(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		beginOutage(n, 10*time.Second)
@@ -120,7 +120,7 @@ func TestTryDoIsNotRefusedByItsOwnOldRequest(t *testing.T) {
 	})
 }
 
-func TestOnlyAJobPollsThroughAnOutageOfKnownLength(t *testing.T) {
+func TestOnlyTryDoPollsOftenDuringAnOutageOfKnownLength(t *testing.T) {
 	const length = 31 * time.Second
 	noWork := func(context.Context) error { return nil }
 	for name, c := range map[string]struct {

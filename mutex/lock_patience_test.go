@@ -105,7 +105,7 @@ func TestLockFailsAtOnceOnALastingError(t *testing.T) {
 }
 
 // A caller with a deadline keeps waiting when the callers without a deadline give up.
-func TestDeadlineOutlivesThePatienceOfOthers(t *testing.T) {
+func TestCallerWithADeadlineKeepsWaitingWhenOthersGiveUp(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		beginOutage(n, 2*time.Minute)
@@ -172,7 +172,7 @@ func TestLockIsNotBlockedByItsOwnUnansweredGrant(t *testing.T) {
 }
 
 // A connection has died unnoticed. Neither TryLock nor Unlock fails because of that.
-func TestTryLockAndUnlockOutliveADeadConnection(t *testing.T) {
+func TestTryLockAndUnlockSucceedDespiteADeadConnection(t *testing.T) {
 	for name, link := range map[string]func(*backendtest.Double, backendtest.CallHook){
 		"request lost": (*backendtest.Double).OnRequest,
 		"reply lost":   (*backendtest.Double).OnReply,
@@ -203,7 +203,7 @@ func TestTryLockAndUnlockOutliveADeadConnection(t *testing.T) {
 }
 
 // An Unlock whose reply was lost is sent again, and finds that the next holder has the lock by now.
-func TestUnlockThatIsSentAgainIsNoLoss(t *testing.T) {
+func TestRetriedUnlockDoesNotReportALoss(t *testing.T) {
 	for name, layers := range map[string][]backend.Middleware{
 		"by the session": nil,
 		"by a layer":     {retry.Middleware(retry.Constant(10 * ms))},
@@ -233,7 +233,7 @@ func TestUnlockThatIsSentAgainIsNoLoss(t *testing.T) {
 	}
 }
 
-func TestLockerTellsOfAnOutageAtOnce(t *testing.T) {
+func TestLockerReportsAnOutageImmediately(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		beginOutage(n, 10*time.Second)
@@ -280,7 +280,7 @@ func TestPatienceCoversTheTakeOverOfALease(t *testing.T) {
 
 // A layer that makes calls wait for room, as a bulkhead does, refuses a batch when the batch's
 // context ends.
-func TestPatienceCoversABatchThatALayerHoldsUp(t *testing.T) {
+func TestPatienceLimitsABatchThatALayerBlocks(t *testing.T) {
 	const patience = 45 * time.Second
 	calls := map[string]func(context.Context, *mutex.Session) (*mutex.Holds, error){
 		"All": func(ctx context.Context, s *mutex.Session) (*mutex.Holds, error) {

@@ -47,14 +47,14 @@ func (p *pendingAcquisition) abandon(ctx context.Context) {
 	}
 }
 
-// sharesQueueEntry reports whether the store can't tell the requests of a and b apart.
-func sharesQueueEntry(a, b *settings) bool { return a.TTL == b.TTL && a.Reader == b.Reader }
+// canShareQueueEntry reports whether the store can't tell the requests of a and b apart.
+func canShareQueueEntry(a, b *settings) bool { return a.TTL == b.TTL && a.Reader == b.Reader }
 
 // nextCaller returns the first waiter that can continue a call with opts, or nil. localLockTable.mu
 // is locked.
 func (l *localLock) nextCaller(opts *settings) *localWaiter {
 	for w := range l.waitersInOrder {
-		if w.waits == acquire.ForHolder && sharesQueueEntry(w.opts, opts) {
+		if w.waits == acquire.ForHolder && canShareQueueEntry(w.opts, opts) {
 			return w
 		}
 	}
@@ -67,8 +67,8 @@ func (t *localLockTable) hasNextCaller(l *localLock, opts *settings) bool {
 	return l.nextCaller(opts) != nil
 }
 
-// passOn gives the local lock and g.pending to the next caller, and reports whether there was one.
-func (t *localLockTable) passOn(g localGrant) bool {
+// passPendingOn gives the local lock and g.pending to the next caller, and reports whether there was one.
+func (t *localLockTable) passPendingOn(g localGrant) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	w := g.lock.nextCaller(g.pending.opts)
@@ -82,8 +82,10 @@ func (t *localLockTable) passOn(g localGrant) bool {
 	return true
 }
 
-// isNextCaller reports whether the call follows a caller that has given up.
-func (c *lockCall) isNextCaller() bool { return c.local.pending != nil || c.comeback.isPrompt() }
+// followsAbandonedCall reports whether the call follows a caller that has given up.
+func (c *lockCall) followsAbandonedCall() bool {
+	return c.local.pending != nil || c.comeback.isPrompt()
+}
 
 // HasNextCaller reports whether a goroutine that can use this call's queue entry waits, or is
 // expected back.

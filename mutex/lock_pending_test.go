@@ -33,7 +33,7 @@ func keepQueueBusy(t *testing.T, b backend.Backend) {
 	synctest.Wait()
 }
 
-func wantInQueue(t *testing.T, b backend.Backend, want int) {
+func wantQueueLength(t *testing.T, b backend.Backend, want int) {
 	t.Helper()
 	synctest.Wait()
 	seen, err := backend.Resolve(b).Inspect(t.Context(), "k")
@@ -71,7 +71,7 @@ func TestQueueEntryPassesToTheNextCaller(t *testing.T) {
 	})
 }
 
-func TestCallerThatComesBackGetsItsTurn(t *testing.T) {
+func TestCallerRetryingWithShortDeadlinesGetsTheLock(t *testing.T) {
 	forReadersAndWriters(t, func(t *testing.T, w backendtest.Waiting, do doFunc) {
 		keepQueueBusy(t, w.Inner)
 		w.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
@@ -86,7 +86,7 @@ func TestCallerThatComesBackGetsItsTurn(t *testing.T) {
 	})
 }
 
-func TestCallerThatComesBackGetsASlot(t *testing.T) {
+func TestCallerRetryingWithShortDeadlinesGetsASlot(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		newProcess := func() doFunc {
@@ -97,12 +97,12 @@ func TestCallerThatComesBackGetsASlot(t *testing.T) {
 			keepHolding(t, newProcess(), 101*ms)
 		}
 		synctest.Wait()
-		wantTurn(t, 30*ms, newProcess())
+		wantLockEventually(t, 30*ms, newProcess())
 	})
 }
 
 // When calls have piled up, each has less time left than the request for more tokens takes.
-func TestHandOverOutlastsTheCallerThatAskedForTokens(t *testing.T) {
+func TestNextCallerInheritsATokenRequestInFlight(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		m := newMutex(t, n, nil)
@@ -136,9 +136,9 @@ func TestQueueEntryEndsWithTheLastGoroutineThatWaited(t *testing.T) {
 			defer stop()
 			go func() { wantErr(t, do(own, func(context.Context) error { return nil }), context.Canceled) }()
 		}
-		wantInQueue(t, w.Inner, 1)
+		wantQueueLength(t, w.Inner, 1)
 		cancel()
-		wantInQueue(t, w.Inner, 0)
+		wantQueueLength(t, w.Inner, 0)
 	})
 }
 
@@ -175,16 +175,16 @@ func TestAcquireOnADeadConnectionIsNotPassedOnForEver(t *testing.T) {
 	})
 }
 
-func TestQueueEntryServesOnlyItsOwnModeAndTerm(t *testing.T) {
+func TestQueueEntryIsReusedOnlyForTheSameModeAndTTL(t *testing.T) {
 	for name, leaver := range map[string]func(*mutex.Session) doFunc{
 		"mode": func(s *mutex.Session) doFunc { return s.RWMutex("k").RDo },
 		"term": func(s *mutex.Session) doFunc { return s.Mutex("k").With(mutex.LockOptions{TTL: time.Second}).Do },
 	} {
 		runInBubble(t, func(t *testing.T) {
-			w, _ := newHeldWaitingDouble(t)
+			w, _ := newDoubleWithHeldKey(t)
 			s := newSession(t, w, nil)
 			defer s.Close(t.Context())
-			loopUntilGrace(t, leaver(s))
+			retryUntilGracePeriod(t, leaver(s))
 			w.Forget()
 			wantErr(t, doWithin(t, grace+ms, s.Mutex("k").Do), mutex.ErrHeld)
 			got := w.Calls("acquire")
@@ -209,8 +209,8 @@ func keepHolding(t *testing.T, do doFunc, d time.Duration) {
 	})
 }
 
-// wantTurn fails the test unless one of a series of calls with this deadline gets the lock.
-func wantTurn(t *testing.T, deadline time.Duration, do doFunc) {
+// wantLockEventually fails the test unless one of a series of calls with this deadline gets the lock.
+func wantLockEventually(t *testing.T, deadline time.Duration, do doFunc) {
 	t.Helper()
 	for range 20 {
 		if doWithin(t, deadline, do) == nil {
@@ -228,7 +228,7 @@ func TestImpatientWriterGetsItsTurnAmongReadersOfItsSession(t *testing.T) {
 			keepHolding(t, m.RDo, 200*ms)
 			time.Sleep(50 * ms)
 		}
-		wantTurn(t, 20*ms, m.Do)
+		wantLockEventually(t, 20*ms, m.Do)
 	})
 }
 
@@ -242,7 +242,7 @@ func TestImpatientReaderAndWriterOfOneSessionGetTheirTurns(t *testing.T) {
 		var both sync.WaitGroup
 		for _, do := range []doFunc{m.Do, m.RDo} {
 			time.Sleep(300 * ms)
-			both.Go(func() { wantTurn(t, 600*ms, do) })
+			both.Go(func() { wantLockEventually(t, 600*ms, do) })
 		}
 		both.Wait()
 	})
@@ -266,7 +266,7 @@ func TestWriterThatMostlyPausesLetsReadersIn(t *testing.T) {
 func TestWaitSeesTheValuesAndTheErrorOfItsCaller(t *testing.T) {
 	type traceKey struct{}
 	runInBubble(t, func(t *testing.T) {
-		w, _ := newHeldWaitingDouble(t)
+		w, _ := newDoubleWithHeldKey(t)
 		var trace any
 		var ended error
 		w.OnWait(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
@@ -289,7 +289,7 @@ func TestWaitSeesTheValuesAndTheErrorOfItsCaller(t *testing.T) {
 func TestPanicOfWaitReachesItsCallerOrReport(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		bug := errors.New("a bug")
-		w, _ := newHeldWaitingDouble(t)
+		w, _ := newDoubleWithHeldKey(t)
 		w.OnWait(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
 			if sleep.For(ctx, loopWait+ms) {
 				panic(bug)
@@ -298,7 +298,7 @@ func TestPanicOfWaitReachesItsCallerOrReport(t *testing.T) {
 		})
 		reports := make(chan error, 1)
 		m := newMutex(t, w, &mutex.Options{Report: func(_ string, err error) { reports <- err }})
-		loopUntilGrace(t, m.Do)
+		retryUntilGracePeriod(t, m.Do)
 		wantErr(t, <-reports, bug)
 
 		defer func() {

@@ -35,8 +35,8 @@ func (r *request) queuesLater() bool { return r.oneOfMany && r.waits == acquire.
 // isJob reports whether this is the try of a job that several hosts start, as by TryDo.
 func (r *request) isJob() bool { return !r.oneOfMany && r.waits == acquire.ForServer }
 
-// unlessTry returns acquire.ForNothing if try is set, and otherwise the argument waits.
-func unlessTry(try bool, waits acquire.WaitFor) acquire.WaitFor {
+// waitModeUnlessTry returns acquire.ForNothing if try is set, and otherwise the argument waits.
+func waitModeUnlessTry(try bool, waits acquire.WaitFor) acquire.WaitFor {
 	if try {
 		return acquire.ForNothing
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func TestCallerBehindAnUnansweredRequestIsToldOfSilenceAfterASecond(t *testing.T) {
+func TestLocalWaiterGetsErrUnavailableIfTheServerIsSilentForASecond(t *testing.T) {
 	for name, c := range map[string]struct {
 		missedKey string
 		misses    int           // the number of calls that miss a deadline of 300 ms

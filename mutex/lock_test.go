@@ -15,7 +15,7 @@ import (
 )
 
 // The server is silent, and grants late.
-func TestCancelledLockIsBackPromptlyAndLeavesNothing(t *testing.T) {
+func TestCancelledLockReturnsPromptlyAndLeavesNoLease(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
@@ -42,7 +42,7 @@ func TestCancelledLockIsBackPromptlyAndLeavesNothing(t *testing.T) {
 }
 
 // The release fails at first.
-func TestReleaseOfAnUnknownOutcomeIsRepeated(t *testing.T) {
+func TestReleaseAfterAnUnansweredAcquireIsRetried(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
@@ -61,7 +61,7 @@ func TestReleaseOfAnUnknownOutcomeIsRepeated(t *testing.T) {
 	})
 }
 
-func TestReleaseOfAnUnknownOutcomeEndsWithTheTerm(t *testing.T) {
+func TestReleaseAfterAnUnansweredAcquireGivesUpAfterTheTTL(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		n.OnAcquire(silentAcquire)
@@ -175,7 +175,7 @@ func TestCancelledLockOfAHeldKeyAlsoMatchesErrHeld(t *testing.T) {
 }
 
 // The errors of the nodes are kept when the context ends.
-func TestCancelKeepsTheCausesOfTheNodes(t *testing.T) {
+func TestCancelledLockReturnsTheErrorsOfQuorumNodes(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {

@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// newHeldWaitingDouble returns a double that offers Wait, and another client's hold on "k".
-func newHeldWaitingDouble(t *testing.T) (backendtest.Waiting, *mutex.Hold) {
+// newDoubleWithHeldKey returns a double that offers Wait, and another client's hold on "k".
+func newDoubleWithHeldKey(t *testing.T) (backendtest.Waiting, *mutex.Hold) {
 	w := backendtest.Waiting{Double: newDouble()}
 	return w, mustHold(t, newMutex(t, w.Inner, nil))
 }
@@ -27,7 +27,7 @@ func TestWaitingGoesOnWithoutWakeUps(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
-				w, other := newHeldWaitingDouble(t)
+				w, other := newDoubleWithHeldKey(t)
 				w.OnWait(wait)
 				begin := time.Now()
 				time.AfterFunc(10*time.Second, func() { other.Unlock(t.Context()) })
@@ -45,7 +45,7 @@ func TestWaitingGoesOnWithoutWakeUps(t *testing.T) {
 
 func TestHintIsFollowedByAnAcquireOfTheSameAttempt(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		w, other := newHeldWaitingDouble(t)
+		w, other := newDoubleWithHeldKey(t)
 		w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			time.Sleep(20 * time.Second)
 			if l.Ticket == "second" {
@@ -81,9 +81,9 @@ func TestHintIsFollowedByAnAcquireOfTheSameAttempt(t *testing.T) {
 	})
 }
 
-func TestGrantOfWaitIsHeldAtOnce(t *testing.T) {
+func TestLeaseGrantedByWaitNeedsNoAcquire(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		w, _ := newHeldWaitingDouble(t)
+		w, _ := newDoubleWithHeldKey(t)
 		var pushed time.Time
 		w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			time.Sleep(time.Minute)
@@ -114,7 +114,7 @@ func TestLateGrantOfWaitIsConfirmedOrGivenBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
-				w, other := newHeldWaitingDouble(t)
+				w, other := newDoubleWithHeldKey(t)
 				w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 					time.Sleep(30 * time.Second)
 					l.Start = start(l)
@@ -143,7 +143,7 @@ func TestLateGrantOfWaitIsConfirmedOrGivenBack(t *testing.T) {
 
 func TestWaiterThatGivesUpLeavesTheQueue(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		w, _ := newHeldWaitingDouble(t)
+		w, _ := newDoubleWithHeldKey(t)
 		w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) { return l, neverAnswer(ctx, l) })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -159,7 +159,7 @@ func TestWaiterThatGivesUpLeavesTheQueue(t *testing.T) {
 // The waiter gives up during the pause between two attempts.
 func TestWaiterThatGivesUpAfterARefusalLeavesTheQueue(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		w, _ := newHeldWaitingDouble(t)
+		w, _ := newDoubleWithHeldKey(t)
 		w.OnWait(func(context.Context, backend.Lease) (backend.Lease, error) {
 			return backend.Lease{Ticket: "seven"}, nil
 		})
@@ -193,9 +193,9 @@ func TestMemoryBackendWakesAWaiterAtOnce(t *testing.T) {
 	})
 }
 
-func TestGrantOfWaitThatCannotBeRenewedIsConfirmed(t *testing.T) {
+func TestShortLeaseFromWaitIsExtendedIfRenewalsAreOff(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		w, other := newHeldWaitingDouble(t)
+		w, other := newDoubleWithHeldKey(t)
 		w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			other.Unlock(ctx)
 			l.Start, l.TTL = time.Now(), 2*time.Second
@@ -211,7 +211,7 @@ func TestGrantOfWaitThatCannotBeRenewedIsConfirmed(t *testing.T) {
 
 func TestTryLockDoesNotWait(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		w, _ := newHeldWaitingDouble(t)
+		w, _ := newDoubleWithHeldKey(t)
 		wantErr(t, newMutex(t, w, nil).TryLock(t.Context()), mutex.ErrHeld)
 		if got := w.Calls(); len(got) != 1 || got[0].Verb != "acquire" {
 			t.Errorf("calls are %v; want one acquire", got)

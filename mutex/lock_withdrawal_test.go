@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func TestFailingWithdrawalsDoNotKeepAnotherKeyLocked(t *testing.T) {
+func TestFailingBackgroundReleasesDoNotKeepAnotherKeyLocked(t *testing.T) {
 	// The grant of "k" is not answered, and the server of all other keys is down.
 	faulty := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		reply, err := c.Next(ctx)

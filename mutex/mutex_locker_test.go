@@ -48,7 +48,7 @@ func TestLockerPanicsOnlyOnMisuse(t *testing.T) {
 	})
 }
 
-func TestLockerGoesOnThroughAnOutage(t *testing.T) {
+func TestLockerKeepsRetryingDuringAnOutage(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		down := func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLinkDown }

@@ -34,23 +34,25 @@ type writerCheck struct {
 	acquireAt        time.Duration // from this time on, Inspect is not enough
 	skipInspectUntil time.Duration // Inspect could not tell, and is not called before this time
 
-	// lastSeen is the token that Inspect has shown last. It may be the token of another reader,
-	// node or store. Once a later grant has shown that the lease is still good, lastSeen is copied
+	// lastSeenToken is the token that Inspect has shown last. It may be the token of another reader,
+	// node or store. Once a later grant has shown that the lease is still good, lastSeenToken is copied
 	// to confirmed, which then identifies the lease as its own token does.
-	lastSeen, confirmed backend.Token
+	lastSeenToken, confirmedToken backend.Token
 }
 
 // confirm records that a new grant had the same token as the lease.
 func (c *writerCheck) confirm(now, openFor time.Duration) {
 	c.openUntil = now + openFor
 	c.acquireAt = now + reacquireInterval
-	c.confirmed = c.lastSeen
+	c.confirmedToken = c.lastSeenToken
 }
 
-// contradicted reports whether the token that Inspect shows has changed since it was confirmed. A
+// tokenHasChanged reports whether the token that Inspect shows has changed since it was confirmed. A
 // new grant can't remove that doubt: during a move the grant has the token of one store, and the
 // other store may have lost the lease.
-func (c *writerCheck) contradicted() bool { return c.confirmed != 0 && c.lastSeen != c.confirmed }
+func (c *writerCheck) tokenHasChanged() bool {
+	return c.confirmedToken != 0 && c.lastSeenToken != c.confirmedToken
+}
 
 // renews reports whether leases are renewed. If not, an older lease gives a reader less time than a
 // new lease.
@@ -86,8 +88,8 @@ func (c *lockCall) joinShared(older *localReaders) *Hold {
 		known.skipInspectUntil = now + fail.SlowCall
 		return nil
 	}
-	known.lastSeen = seen.Token
-	sameReaders := seen.Token == older.sharedLease.Token() || seen.Token == known.confirmed
+	known.lastSeenToken = seen.Token
+	sameReaders := seen.Token == older.sharedLease.Token() || seen.Token == known.confirmedToken
 	intact := sameReaders && seen.Readers > 0 && !seen.Revoked
 	writerMayWait := seen.Waiting > seen.WaitingReaders
 	if !intact || writerMayWait {
@@ -138,7 +140,7 @@ func (c *lockCall) joinExclusive(older *localReaders) (*Hold, error) {
 	if left == 0 {
 		return older.admit(c.opts), nil
 	}
-	if err := c.holdBack(); err != nil {
+	if err := c.yieldToWriters(); err != nil {
 		return nil, err
 	}
 	ctx := c.BackendContext()

@@ -73,7 +73,7 @@ func onEachStack(t *testing.T, f func(*testing.T, *countingStore, backend.Backen
 
 func TestReadersJoinWithoutWrites(t *testing.T) {
 	onEachStack(t, func(t *testing.T, store *countingStore, b backend.Backend) {
-		m := newRW(t, b, nil)
+		m := newTestRWMutex(t, b, nil)
 		for range 1200 {
 			mustRHold(t, m)
 			time.Sleep(10 * ms)
@@ -87,12 +87,12 @@ func TestReadersJoinWithoutWrites(t *testing.T) {
 
 func TestReaderDoesNotMistakeOtherReadersForItsLostLease(t *testing.T) {
 	onEachStack(t, func(t *testing.T, store *countingStore, b backend.Backend) {
-		m := newRW(t, b, nil)
+		m := newTestRWMutex(t, b, nil)
 		older := mustRHold(t, m)
 		mustRHold(t, m)
 		wantNoErr(t, store.Release(t.Context(), *store.firstRequest.Load()))
 		time.Sleep(20 * ms)
-		mustRHold(t, newRW(t, store, nil))
+		mustRHold(t, newTestRWMutex(t, store, nil))
 		later := mustRHold(t, m)
 		<-older.Lost()
 		wantNoErr(t, later.Err())
@@ -118,10 +118,10 @@ func TestJoiningReadersNoticeAWriter(t *testing.T) {
 					seen.Waiting = min(seen.Waiting, c.waiting)
 					return c.err
 				}
-				m := newRW(t, store, &mutex.Options{HandOver: c.handOver})
+				m := newTestRWMutex(t, store, &mutex.Options{HandOver: c.handOver})
 				mustRHold(t, m)
 				mustRHold(t, m)
-				beginCall(t.Context(), newRW(t, store, nil).Hold)
+				beginCall(t.Context(), newTestRWMutex(t, store, nil).Hold)
 				for begin := time.Now(); !beginCall(t.Context(), m.RHold).isWaiting(); time.Sleep(10 * ms) {
 					if waited := time.Since(begin); waited >= c.within {
 						t.Fatalf("a reader got past a writer that had waited for %v", waited)
@@ -134,10 +134,10 @@ func TestJoiningReadersNoticeAWriter(t *testing.T) {
 
 func TestTryRLockNoticesAWriterAtOnce(t *testing.T) {
 	onEachStack(t, func(t *testing.T, store *countingStore, b backend.Backend) {
-		m := newRW(t, b, nil)
+		m := newTestRWMutex(t, b, nil)
 		mustRHold(t, m)
 		mustRHold(t, m)
-		beginCall(t.Context(), newRW(t, store, nil).Hold)
+		beginCall(t.Context(), newTestRWMutex(t, store, nil).Hold)
 		wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
 	})
 }
@@ -153,7 +153,7 @@ func TestLastReaderCanUnlockWhileAnotherInspects(t *testing.T) {
 					}
 					return ctx.Err()
 				}
-				m, begin := newRW(t, store, nil), time.Now()
+				m, begin := newTestRWMutex(t, store, nil), time.Now()
 				first := mustRHold(t, m)
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
@@ -200,10 +200,10 @@ var latencyLayer = backend.NewLayer(backend.Hooks{
 	},
 })
 
-func TestShortReadersKeepTheirLeaseWhileOneAsks(t *testing.T) {
+func TestSharedLeaseIsKeptWhileANewReaderChecksForWriters(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		store := newCountingStore()
-		m := newRW(t, latencyLayer(store), nil)
+		m := newTestRWMutex(t, latencyLayer(store), nil)
 		last := mustRHold(t, m)
 		for begin := time.Now(); time.Since(begin) < 4*time.Second; time.Sleep(20 * ms) {
 			next := beginCall(t.Context(), m.RHold)
@@ -226,7 +226,7 @@ func TestReadersWithDeadlinesRecoverFromASlowWrite(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				store := memory.New(nil)
-				m, writer := newRW(t, latencyLayer(store), nil), newRW(t, writers(store), nil)
+				m, writer := newTestRWMutex(t, latencyLayer(store), nil), newTestRWMutex(t, writers(store), nil)
 				var all sync.WaitGroup
 				all.Go(func() {
 					time.Sleep(time.Second)

@@ -64,7 +64,7 @@ func (rs *localReaders) admit(opts *settings) *Hold {
 // confirmedBy reports whether a new shared lease with this token shows that the group's lease is
 // still good. With an equal token the key has had no writer in between, and was not lost.
 func (rs *localReaders) confirmedBy(token backend.Token) bool {
-	return rs.shared && token != 0 && token == rs.sharedLease.Token() && !rs.writerCheck.contradicted()
+	return rs.shared && token != 0 && token == rs.sharedLease.Token() && !rs.writerCheck.tokenHasChanged()
 }
 
 func (rs *localReaders) table() *localLockTable { return &rs.sharedLease.s.locals }
@@ -167,8 +167,8 @@ const (
 	aheadReader                         // a reader that is making its first attempt, or has the key
 )
 
-// deters reports whether a reader with this wait mode should give up.
-func (a aheadStatus) deters(waits acquire.WaitFor) bool {
+// shouldFailTry reports whether a reader with this wait mode should give up.
+func (a aheadStatus) shouldFailTry(waits acquire.WaitFor) bool {
 	switch a {
 	case aheadKeyTaken:
 		return waits != acquire.ForHolder
@@ -189,10 +189,10 @@ func (t *localLockTable) failTries(l *localLock, err error) {
 		err = ErrHeld
 	} else {
 		l.ahead = aheadUnavailable
-		err = fmt.Errorf("%w: %w", errBehindOutage, errmask.Context(err))
+		err = fmt.Errorf("%w: %w", errOtherCallerAwaitsServer, errmask.Context(err))
 	}
 	if l.ahead != before { // otherwise refusesTry has kept such readers out
-		l.fail(err, func(w *localWaiter) bool { return l.ahead.deters(w.waits) })
+		l.fail(err, func(w *localWaiter) bool { return l.ahead.shouldFailTry(w.waits) })
 	}
 }
 
@@ -256,7 +256,7 @@ func (l *localLock) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 			break
 		}
 	}
-	return l.ahead.deters(waits)
+	return l.ahead.shouldFailTry(waits)
 }
 
 // waitingWriters counts the writers that wait for the readers of l.

@@ -101,11 +101,11 @@ func (c *lockCall) beginReaderGroup(sharedLease *Hold, shared bool) *Hold {
 	return h
 }
 
-// holdBack notes that the caller has to make way for writers. It returns ErrHeld if the caller only
+// yieldToWriters notes that the caller has to make way for writers. It returns ErrHeld if the caller only
 // tries.
-func (c *lockCall) holdBack() error {
+func (c *lockCall) yieldToWriters() error {
 	c.Failed(ErrHeld)
-	c.heldBack = true
+	c.yieldedToWriters = true
 	if c.isTry() {
 		return ErrHeld
 	}

@@ -16,7 +16,7 @@ import (
 // These tests check the adapter as Go's own tests check sync.RWMutex.
 
 func newRWLocker(t *testing.T, b backend.Backend) *mutex.SyncRWMutex {
-	return mutex.RWLocker(t.Context(), newRW(t, b, nil))
+	return mutex.RWLocker(t.Context(), newTestRWMutex(t, b, nil))
 }
 
 func TestSyncRWMutexHasExactlyTheMethodsOfSync(t *testing.T) {

@@ -44,8 +44,8 @@ func onSharedAndExclusive(t *testing.T, f func(*testing.T, backend.Backend)) {
 	t.Run("exclusive", func(t *testing.T) { runInBubble(t, func(t *testing.T) { f(t, exclusiveOnlyBackend{memory.New(nil)}) }) })
 }
 
-// newRW returns an RWMutex for the key "k", in a new session.
-func newRW(t *testing.T, b backend.Backend, o *mutex.Options) *mutex.RWMutex {
+// newTestRWMutex returns an RWMutex for the key "k", in a new session.
+func newTestRWMutex(t *testing.T, b backend.Backend, o *mutex.Options) *mutex.RWMutex {
 	t.Helper()
 	s := newSession(t, b, o)
 	t.Cleanup(func() { _ = s.Close(context.Background()) })
@@ -103,7 +103,7 @@ func delayReplies(n *backendtest.Double, d time.Duration) {
 func TestUncontendedReadLockTakesTwoRequests(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
-		m := newRW(t, n, &mutex.Options{MinHold: time.Minute}) // MinHold does not apply to readers
+		m := newTestRWMutex(t, n, &mutex.Options{MinHold: time.Minute}) // MinHold does not apply to readers
 		wantNoErr(t, m.RLock(t.Context()))
 		wantNoErr(t, m.RUnlock(t.Context()))
 		if got := n.Verbs(); !slices.Equal(got, []string{"acquire", "release"}) {
@@ -120,7 +120,7 @@ func TestReadersThatWaitTogetherMakeOneRequest(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		delayReplies(n, ms)
-		m := newRW(t, n, nil)
+		m := newTestRWMutex(t, n, nil)
 		var calls []*pendingAcquisition
 		for range 20 {
 			calls = append(calls, beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.TryRHold))
@@ -137,7 +137,7 @@ func TestReadersThatWaitTogetherMakeOneRequest(t *testing.T) {
 func TestLaterReadersJoinTheOlderLease(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		m := newRW(t, b, nil)
+		m := newTestRWMutex(t, b, nil)
 		var holds []*mutex.Hold
 		for range 10 {
 			holds = append(holds, mustRHold(t, m))
@@ -147,7 +147,7 @@ func TestLaterReadersJoinTheOlderLease(t *testing.T) {
 		holds = append(holds, mustRHold(t, m.With(mutex.LockOptions{TTL: time.Minute})))
 		wantSharedLeases(t, b, 2)
 		for _, h := range holds {
-			wantErr(t, newRW(t, b, nil).TryLock(t.Context()), mutex.ErrHeld)
+			wantErr(t, newTestRWMutex(t, b, nil).TryLock(t.Context()), mutex.ErrHeld)
 			wantNoErr(t, h.Unlock(t.Context()))
 		}
 		wantKeyFree(t, b)
@@ -157,11 +157,11 @@ func TestLaterReadersJoinTheOlderLease(t *testing.T) {
 func TestLaterReaderDoesNotJoinADeletedLease(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
-		m := newRW(t, n, nil)
+		m := newTestRWMutex(t, n, nil)
 		older := mustRHold(t, m)
 		deleteKey(t, n, "k")
 		later := mustRHold(t, m)
-		wantErr(t, newRW(t, n, nil).TryLock(t.Context()), mutex.ErrHeld)
+		wantErr(t, newTestRWMutex(t, n, nil).TryLock(t.Context()), mutex.ErrHeld)
 		<-older.Lost()
 		wantNoErr(t, later.Err())
 	})
@@ -171,9 +171,9 @@ func TestWaitingWriterStopsNewReaders(t *testing.T) {
 	for _, local := range []bool{true, false} {
 		runInBubble(t, func(t *testing.T) {
 			b := memory.New(nil)
-			m, other := newRW(t, b, nil), newRW(t, b, nil)
+			m, other := newTestRWMutex(t, b, nil), newTestRWMutex(t, b, nil)
 			first := mustRHold(t, m)
-			writers := newRW(t, b, nil).Session()
+			writers := newTestRWMutex(t, b, nil).Session()
 			if local {
 				writers = m.Session()
 			}
@@ -203,7 +203,7 @@ func TestReadersDoNotOvertakeALocalWriter(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		delayReplies(n, ms)
-		m := newRW(t, n, nil)
+		m := newTestRWMutex(t, n, nil)
 		first, writer, second := beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.Hold), beginCall(t.Context(), m.RHold)
 		wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
 		wantNoErr(t, first.mustSucceed(t).Unlock(t.Context()))
@@ -216,9 +216,9 @@ func TestReadersDoNotOvertakeALocalWriter(t *testing.T) {
 func TestTryRLockFailsWhenTheReaderAheadIsRefused(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
-		mustHold(t, newRW(t, n.Inner, nil).Leased)
+		mustHold(t, newTestRWMutex(t, n.Inner, nil).Leased)
 		delayReplies(n, ms)
-		m, begin := newRW(t, n, nil), time.Now()
+		m, begin := newTestRWMutex(t, n, nil), time.Now()
 		beginCall(t.Context(), m.RHold)
 		wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
 		wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
@@ -231,7 +231,7 @@ func TestBusyReadersLetAWriterIn(t *testing.T) {
 	for _, length := range []time.Duration{10 * ms, 3 * time.Second} {
 		onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
 			ctx, stop := context.WithCancel(t.Context())
-			m := newRW(t, b, nil)
+			m := newTestRWMutex(t, b, nil)
 			var wg sync.WaitGroup
 			for range 4 {
 				wg.Go(func() {
@@ -242,7 +242,7 @@ func TestBusyReadersLetAWriterIn(t *testing.T) {
 			}
 			waiting, cancel := context.WithTimeout(ctx, 3000*length+time.Minute)
 			defer cancel()
-			wantNoErr(t, newRW(t, b, nil).Lock(waiting))
+			wantNoErr(t, newTestRWMutex(t, b, nil).Lock(waiting))
 			stop()
 			wg.Wait()
 		})
@@ -251,7 +251,7 @@ func TestBusyReadersLetAWriterIn(t *testing.T) {
 
 func TestLongReaderDelaysNoReaderOfItsSession(t *testing.T) {
 	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
-		m, begin := newRW(t, b, nil), time.Now()
+		m, begin := newTestRWMutex(t, b, nil), time.Now()
 		mustRHold(t, m)
 		for time.Since(begin) < time.Minute {
 			asked := time.Now()
@@ -267,7 +267,7 @@ func TestLongReaderDelaysNoReaderOfItsSession(t *testing.T) {
 func TestWriterWaitsForLocalReadersThatLostTheirLease(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
-		m := newRW(t, n, nil)
+		m := newTestRWMutex(t, n, nil)
 		reader := mustRHold(t, m)
 		deleteKey(t, n, "k")
 		<-reader.Lost()
@@ -279,14 +279,14 @@ func TestWriterWaitsForLocalReadersThatLostTheirLease(t *testing.T) {
 		}
 		wantErr(t, reader.Unlock(t.Context()), mutex.ErrLost)
 		wantNoErr(t, writer.mustSucceed(t).Err())
-		wantErr(t, newRW(t, n, nil).TryRLock(t.Context()), mutex.ErrHeld)
+		wantErr(t, newTestRWMutex(t, n, nil).TryRLock(t.Context()), mutex.ErrHeld)
 	})
 }
 
-func TestGroupGivesBackWhatItHasWhileALostReaderHangs(t *testing.T) {
+func TestGroupReleasesItsKeysIfAReaderHangsPastMaxHold(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		m := newRW(t, b, &mutex.Options{MaxHold: time.Minute})
+		m := newTestRWMutex(t, b, &mutex.Options{MaxHold: time.Minute})
 		reader := mustRHold(t, m)
 		done := make(chan error)
 		go func() {
@@ -302,7 +302,7 @@ func TestGroupGivesBackWhatItHasWhileALostReaderHangs(t *testing.T) {
 func TestReaderWaitsForALocalWriterThatLostItsLease(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
-		m := newRW(t, n, nil)
+		m := newTestRWMutex(t, n, nil)
 		writer := mustHold(t, m.Leased)
 		deleteKey(t, n, "k")
 		<-writer.Lost()
@@ -319,7 +319,7 @@ func TestReaderDoesNotTakeOverAWritersLease(t *testing.T) {
 	for _, waits := range []bool{true, false} {
 		runInBubble(t, func(t *testing.T) {
 			b := memory.New(nil)
-			m := newRW(t, b, &mutex.Options{HandOver: time.Second, Linger: time.Second})
+			m := newTestRWMutex(t, b, &mutex.Options{HandOver: time.Second, Linger: time.Second})
 			writer := mustHold(t, m.Leased)
 			if waits {
 				reader := beginCall(t.Context(), m.RHold)
@@ -338,7 +338,7 @@ func TestReaderDoesNotTakeOverAWritersLease(t *testing.T) {
 func TestReaderIsNotGivenAHoldThatEndedWhileItWaited(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
-		m := newRW(t, n, &mutex.Options{TTL: 300 * ms})
+		m := newTestRWMutex(t, n, &mutex.Options{TTL: 300 * ms})
 		older := mustRHold(t, m)
 		n.OnRenew(neverAnswer)
 		delayReleases(n, 500*ms)
@@ -350,7 +350,7 @@ func TestReaderIsNotGivenAHoldThatEndedWhileItWaited(t *testing.T) {
 func TestCancelledReadersLeaveTheOthersWaiting(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		writer, m := mustHold(t, newRW(t, b, nil).Leased), newRW(t, b, nil)
+		writer, m := mustHold(t, newTestRWMutex(t, b, nil).Leased), newTestRWMutex(t, b, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		asker, stays, behind := beginCall(ctx, m.RHold), beginCall(t.Context(), m.RHold), beginCall(ctx, m.RHold)
 		cancel()
@@ -369,7 +369,7 @@ func TestReadersCancelledAtTheGrantLeaveNothingBehind(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		delayReplies(n, ms)
-		m := newRW(t, n, nil)
+		m := newTestRWMutex(t, n, nil)
 		for range 100 {
 			ctx, cancel := context.WithTimeout(t.Context(), ms)
 			var wg sync.WaitGroup
@@ -390,7 +390,7 @@ func TestReadersCancelledAtTheGrantLeaveNothingBehind(t *testing.T) {
 func TestMaxHoldCountsForEachReader(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		m, begin := newRW(t, b, &mutex.Options{MaxHold: time.Minute}), time.Now()
+		m, begin := newTestRWMutex(t, b, &mutex.Options{MaxHold: time.Minute}), time.Now()
 		first := mustRHold(t, m)
 		time.Sleep(59 * time.Second)
 		if until := first.Until(); !until.Equal(begin.Add(time.Minute)) {
@@ -413,7 +413,7 @@ func TestMaxHoldCountsForEachReader(t *testing.T) {
 func TestHungReaderIsNotRenewedAfterTheLastLiveOneHasLeft(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		m := newRW(t, b, nil)
+		m := newTestRWMutex(t, b, nil)
 		hung, live := mustRHold(t, m.With(mutex.LockOptions{MaxHold: time.Minute})), mustRHold(t, m)
 		<-hung.Lost()
 		wantNoErr(t, live.Unlock(t.Context()))
@@ -426,7 +426,7 @@ func TestHungReaderIsNotRenewedAfterTheLastLiveOneHasLeft(t *testing.T) {
 // Each of these readers is short, although somebody always reads.
 func TestOverlappingRLocksOutlastMaxHold(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		m := newRW(t, memory.New(nil), &mutex.Options{MaxHold: time.Minute})
+		m := newTestRWMutex(t, memory.New(nil), &mutex.Options{MaxHold: time.Minute})
 		wantNoErr(t, m.RLock(t.Context()))
 		for range 10 {
 			wantNoErr(t, m.RLock(t.Context()))
@@ -440,7 +440,7 @@ func TestOverlappingRLocksOutlastMaxHold(t *testing.T) {
 
 // RUnlock does not know its caller, so it has to leave the hold that is good enough for either
 // remaining reader.
-func TestRUnlockLeavesTheBetterHold(t *testing.T) {
+func TestRUnlockKeepsTheHoldThatLastsLonger(t *testing.T) {
 	for name, c := range map[string]struct {
 		session mutex.Options
 		brief   mutex.LockOptions
@@ -451,13 +451,13 @@ func TestRUnlockLeavesTheBetterHold(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				b := memory.New(nil)
-				m := newRW(t, b, &c.session)
+				m := newTestRWMutex(t, b, &c.session)
 				wantNoErr(t, m.RLock(t.Context()))
 				brief := m.With(c.brief)
 				wantNoErr(t, brief.RLock(t.Context()))
 				wantNoErr(t, brief.RUnlock(t.Context()))
 				time.Sleep(10 * time.Minute)
-				wantErr(t, newRW(t, b, nil).TryLock(t.Context()), mutex.ErrHeld)
+				wantErr(t, newTestRWMutex(t, b, nil).TryLock(t.Context()), mutex.ErrHeld)
 				wantNoErr(t, m.RUnlock(t.Context()))
 			})
 		})
@@ -465,14 +465,14 @@ func TestRUnlockLeavesTheBetterHold(t *testing.T) {
 	t.Run("lost", func(t *testing.T) {
 		runInBubble(t, func(t *testing.T) {
 			n := newDouble()
-			m := newRW(t, n, &mutex.Options{TTL: time.Hour})
+			m := newTestRWMutex(t, n, &mutex.Options{TTL: time.Hour})
 			wantNoErr(t, m.RLock(t.Context()))
 			wantNoErr(t, m.With(mutex.LockOptions{TTL: time.Second, MaxHold: mutex.Unlimited}).RLock(t.Context()))
 			n.OnRequest(func(context.Context, backendtest.Call) error { return backend.ErrUnavailable })
 			time.Sleep(time.Minute)
 			n.OnRequest(nil)
 			wantErr(t, m.RUnlock(t.Context()), mutex.ErrLost)
-			wantErr(t, newRW(t, n, nil).TryLock(t.Context()), mutex.ErrHeld)
+			wantErr(t, newTestRWMutex(t, n, nil).TryLock(t.Context()), mutex.ErrHeld)
 			wantNoErr(t, m.RUnlock(t.Context()))
 		})
 	})
@@ -480,7 +480,7 @@ func TestRUnlockLeavesTheBetterHold(t *testing.T) {
 
 func TestNestedReadWithADerivedContextPassesAWaitingWriter(t *testing.T) {
 	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
-		m := newRW(t, b, nil)
+		m := newTestRWMutex(t, b, nil)
 		other, outer := mustRHold(t, m), mustRHold(t, m)
 		hctx, stop := outer.Context(t.Context())
 		defer stop()
@@ -502,9 +502,9 @@ func TestTryRDoWaitsForAServerBesideOtherReaders(t *testing.T) {
 		runInBubble(t, func(t *testing.T) {
 			n := newDouble()
 			if written {
-				mustHold(t, newRW(t, n.Inner, nil).Leased)
+				mustHold(t, newTestRWMutex(t, n.Inner, nil).Leased)
 			}
-			m, begin := newRW(t, n, nil), time.Now()
+			m, begin := newTestRWMutex(t, n, nil), time.Now()
 			n.OnRequest(func(context.Context, backendtest.Call) error {
 				if time.Sleep(ms); time.Since(begin) < time.Second {
 					return &backend.Error{Op: "call", Key: "k", Err: backend.ErrUnavailable, Unsent: true}
@@ -530,7 +530,7 @@ func TestTryRDoWaitsForAServerBesideOtherReaders(t *testing.T) {
 
 func TestReaderThatHangsPastItsLeaseStopsNoOtherReader(t *testing.T) {
 	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
-		m := newRW(t, b, nil)
+		m := newTestRWMutex(t, b, nil)
 		mustRHold(t, m)
 		time.Sleep(2 * time.Hour)
 		for range 24 {
@@ -542,7 +542,7 @@ func TestReaderThatHangsPastItsLeaseStopsNoOtherReader(t *testing.T) {
 
 func TestRWMutexAllowsOnlyReadsToNest(t *testing.T) {
 	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
-		m, begin := newRW(t, b, nil), time.Now()
+		m, begin := newTestRWMutex(t, b, nil), time.Now()
 		wantNoErr(t, m.Do(t.Context(), func(ctx context.Context) error {
 			wantErr(t, m.RLock(ctx), mutex.ErrHeld)
 			return nil
@@ -563,7 +563,7 @@ func TestRWMutexAllowsOnlyReadsToNest(t *testing.T) {
 
 func TestReaderHasNoTokenAndNoExport(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		m := newRW(t, memory.New(nil), nil)
+		m := newTestRWMutex(t, memory.New(nil), nil)
 		wantNoErr(t, m.RDo(fencing.NewContext(t.Context(), 7), func(ctx context.Context) error {
 			h := mutex.FromContext(ctx)
 			if token, ok := fencing.FromContext(ctx); ok || h.Token() != 0 {
@@ -581,7 +581,7 @@ func TestReaderHasNoTokenAndNoExport(t *testing.T) {
 
 func TestCloseEndsReaders(t *testing.T) {
 	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
-		m := newRW(t, b, nil)
+		m := newTestRWMutex(t, b, nil)
 		h := mustRHold(t, m)
 		wantNoErr(t, m.RLock(t.Context()))
 		waiters := []*pendingAcquisition{beginCall(t.Context(), m.Hold), beginCall(t.Context(), m.RHold)}
@@ -604,7 +604,7 @@ func TestReadersShareTheirPatience(t *testing.T) {
 		n.OnRequest(func(context.Context, backendtest.Call) error {
 			return &backend.Error{Op: "call", Key: "k", Err: backend.ErrUnavailable, Unsent: true}
 		})
-		m, begin := newRW(t, n, &mutex.Options{Patience: 5 * time.Second}), time.Now()
+		m, begin := newTestRWMutex(t, n, &mutex.Options{Patience: 5 * time.Second}), time.Now()
 		calls := []*pendingAcquisition{beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.RHold)}
 		wantErr(t, m.TryRLock(t.Context()), backend.ErrUnavailable)
 		wantElapsed(t, begin, 0)
@@ -619,7 +619,7 @@ func TestReadersShareTheirPatience(t *testing.T) {
 func TestRevokeEndsAllReaders(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		m, other, operator := newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil).Session()
+		m, other, operator := newTestRWMutex(t, b, nil), newTestRWMutex(t, b, nil), newTestRWMutex(t, b, nil).Session()
 		holds := []*mutex.Hold{mustRHold(t, m), mustRHold(t, m), mustRHold(t, other)}
 		seen, err := operator.Inspect(t.Context(), "k")
 		wantNoErr(t, err)
@@ -643,7 +643,7 @@ func TestUnconfirmedReleaseOfReadersIsRepeated(t *testing.T) {
 			}
 			return n.Inner.Release(ctx, l)
 		})
-		m := newRW(t, n, nil)
+		m := newTestRWMutex(t, n, nil)
 		h := mustRHold(t, m)
 		down.Store(true)
 		wantErr(t, h.Unlock(t.Context()), errLinkDown)
@@ -682,7 +682,7 @@ func (l *readerEventCounter) Observe(ctx context.Context, e mutex.Event) (contex
 func TestObserverSeesEachReaderAndEachLease(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		l := &readerEventCounter{Double: newDouble(), t: t, count: map[string]int{}}
-		m := newRW(t, l, nil)
+		m := newTestRWMutex(t, l, nil)
 		first := mustRHold(t, m)
 		mustRHold(t, m)
 		mustRHold(t, m)

@@ -119,7 +119,7 @@ func (c *lockCall) passTurnstile() error {
 	ctx := c.BackendContext()
 	defer ctx.Cancel(nil)
 	for s.checkTurnstile(ctx, r) {
-		if err := c.holdBack(); err != nil {
+		if err := c.yieldToWriters(); err != nil {
 			return err
 		}
 		if err := c.call.Pause(ctx); err != nil {
@@ -170,10 +170,10 @@ type readRuns struct {
 
 // readRun is what a session remembers of its shared leases of one key.
 type readRun struct {
-	token      backend.Token // the token of the session's last shared lease
-	checksOwed int           // checks that are due because two leases in a row had the same token
-	checkedAt  time.Duration // when the turnstile was last seen free, or the key was first read
-	leases     int           // the number of shared leases since checkedAt
+	token     backend.Token // the token of the session's last shared lease
+	checksDue int           // checks that are due because two leases in a row had the same token
+	checkedAt time.Duration // when the turnstile was last seen free, or the key was first read
+	leases    int           // the number of shared leases since checkedAt
 
 	repeatedAt time.Duration // when an interrupted check was last repeated
 }
@@ -190,7 +190,7 @@ func (r *readRuns) noteGrant(key string, token backend.Token, now time.Duration)
 	if known && token == run.token { // the key was not free in between
 		// Check the turnstile twice. If a writer locks it just after the first check, the other
 		// readers stop, and the repeated token that triggers a check is gone.
-		run.checksOwed = 2
+		run.checksDue = 2
 	}
 	run.token = token
 	run.leases++
@@ -213,7 +213,7 @@ func (r *readRuns) isCheckDue(key string, now time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run := r.byKey[key]
-	mayBeUnbroken := run.checksOwed > 0 || run.leases >= maxUncheckedLeases
+	mayBeUnbroken := run.checksDue > 0 || run.leases >= maxUncheckedLeases
 	return mayBeUnbroken && now-run.checkedAt >= turnstileInterval
 }
 
@@ -237,7 +237,7 @@ func (r *readRuns) noteTurnstileFree(key string, now time.Duration) {
 	if run, known := r.byKey[key]; known {
 		run.checkedAt = now
 		run.leases = 0
-		run.checksOwed = max(run.checksOwed-1, 0)
+		run.checksDue = max(run.checksDue-1, 0)
 		r.byKey[key] = run
 	}
 }

@@ -55,8 +55,8 @@ func TestReadersLetInAWriterThatOnlyPolls(t *testing.T) {
 						if bothSides {
 							readers = coreOnlyBackend{b}
 						}
-						keepReading(t, length, newRW(t, readers, nil), newRW(t, readers, nil), newRW(t, readers, nil))
-						writer := newRW(t, coreOnlyBackend{b}, nil)
+						keepReading(t, length, newTestRWMutex(t, readers, nil), newTestRWMutex(t, readers, nil), newTestRWMutex(t, readers, nil))
+						writer := newTestRWMutex(t, coreOnlyBackend{b}, nil)
 						for range 2 {
 							ctx, cancel := context.WithTimeout(t.Context(), 3*length+3*time.Second)
 							defer cancel()
@@ -80,12 +80,12 @@ func writeWithin(t *testing.T, m *mutex.RWMutex, deadline time.Duration) bool {
 	return m.Do(ctx, func(context.Context) error { return nil }) == nil
 }
 
-func TestTurnstileOutlastsShortDeadlines(t *testing.T) {
+func TestWriterWithShortDeadlinesIsNotStarvedByReaders(t *testing.T) {
 	for _, deadline := range []time.Duration{50 * ms, 700 * ms, 1500 * ms} {
 		runInBubble(t, func(t *testing.T) {
 			b := memory.New(nil)
-			keepReading(t, 3*time.Second, newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil))
-			writer := newRW(t, coreOnlyBackend{b}, nil)
+			keepReading(t, 3*time.Second, newTestRWMutex(t, b, nil), newTestRWMutex(t, b, nil), newTestRWMutex(t, b, nil))
+			writer := newTestRWMutex(t, coreOnlyBackend{b}, nil)
 			for began := time.Now(); !writeWithin(t, writer, deadline); time.Sleep(20 * ms) {
 				if time.Since(began) > 15*time.Second {
 					t.Fatalf("a writer with deadlines of %v starves", deadline)
@@ -105,7 +105,7 @@ func withLatency(b backend.Backend, roundTrip time.Duration) backend.Backend {
 	}})(b)
 }
 
-func TestTurnstileOutlastsCallsThatGetNoAnswer(t *testing.T) {
+func TestWriterWhoseRequestsTimeOutIsNotStarvedByReaders(t *testing.T) {
 	for name, c := range map[string]struct {
 		hints               bool // Wait returns about once a second, as on Redis with Plain
 		roundTrip, deadline time.Duration
@@ -120,12 +120,12 @@ func TestTurnstileOutlastsCallsThatGetNoAnswer(t *testing.T) {
 				b, err := quorum.New([]backend.Backend{coreOnlyBackend{memory.New(nil)}}, nil)
 				wantNoErr(t, err)
 				t.Cleanup(func() { _ = b.Close(context.Background()) })
-				keepReading(t, 3*time.Second, newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil))
+				keepReading(t, 3*time.Second, newTestRWMutex(t, b, nil), newTestRWMutex(t, b, nil), newTestRWMutex(t, b, nil))
 				far := withLatency(b, c.roundTrip)
 				if !c.hints {
 					far = coreOnlyBackend{far}
 				}
-				writer := newRW(t, far, nil)
+				writer := newTestRWMutex(t, far, nil)
 
 				var wrote atomic.Bool
 				var all sync.WaitGroup
@@ -152,8 +152,8 @@ func TestTurnstileOutlastsCallsThatGetNoAnswer(t *testing.T) {
 func TestLastReaderNoticesATurnstileLockedAfterItsCheck(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		other := mustRHold(t, newRW(t, b, nil))
-		reader := newRW(t, b, nil)
+		other := mustRHold(t, newTestRWMutex(t, b, nil))
+		reader := newTestRWMutex(t, b, nil)
 		read := func() error {
 			return reader.TryRDo(t.Context(), func(context.Context) error { time.Sleep(2 * time.Second); return nil })
 		}
@@ -168,11 +168,11 @@ func TestLastReaderNoticesATurnstileLockedAfterItsCheck(t *testing.T) {
 	})
 }
 
-func TestTurnstileOpensIfItsWriterDoesNotComeBack(t *testing.T) {
+func TestTurnstileLockIsReleasedIfItsWriterStopsRetrying(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		mustRHold(t, newRW(t, b, nil))
-		writer := newRW(t, coreOnlyBackend{b}, nil)
+		mustRHold(t, newTestRWMutex(t, b, nil))
+		writer := newTestRWMutex(t, coreOnlyBackend{b}, nil)
 		for range 20 {
 			writeWithin(t, writer, 100*ms)
 		}
@@ -184,13 +184,13 @@ func TestTurnstileOpensIfItsWriterDoesNotComeBack(t *testing.T) {
 	})
 }
 
-func TestTurnstileOutlastsTheTermOfAWriterThatDoesNotRenew(t *testing.T) {
+func TestWriterWithoutRenewalsIsNotStarvedByReaders(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		keepReading(t, time.Minute, newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil))
+		keepReading(t, time.Minute, newTestRWMutex(t, b, nil), newTestRWMutex(t, b, nil), newTestRWMutex(t, b, nil))
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer cancel()
-		writer := newRW(t, coreOnlyBackend{b}, &mutex.Options{TTL: 2 * time.Second, RenewEvery: -1})
+		writer := newTestRWMutex(t, coreOnlyBackend{b}, &mutex.Options{TTL: 2 * time.Second, RenewEvery: -1})
 		wantNoErr(t, writer.Do(ctx, func(context.Context) error { return nil }))
 	})
 }
@@ -222,10 +222,10 @@ func TestReadersLetInAWriterWhoseWaitKeepsNoQueueEntry(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				b := store(t)
-				keepReading(t, 3*time.Second, newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil))
+				keepReading(t, 3*time.Second, newTestRWMutex(t, b, nil), newTestRWMutex(t, b, nil), newTestRWMutex(t, b, nil))
 				ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 				defer cancel()
-				wantNoErr(t, newRW(t, b, nil).Do(ctx, func(context.Context) error { return nil }))
+				wantNoErr(t, newTestRWMutex(t, b, nil).Do(ctx, func(context.Context) error { return nil }))
 			})
 		})
 	}
@@ -245,20 +245,20 @@ func (o distinctTokenBackend) Acquire(ctx context.Context, want backend.Lease) (
 	return got, err
 }
 
-func TestReadersWithTokensOfTheirOwnLetInAWriterThatOnlyPolls(t *testing.T) {
+func TestReadersWithDistinctTokensDoNotStarveAPollingWriter(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := distinctTokenBackend{memory.New(nil), new(atomic.Int64)}
-		keepReading(t, 300*ms, newRW(t, b, nil), newRW(t, b, nil))
+		keepReading(t, 300*ms, newTestRWMutex(t, b, nil), newTestRWMutex(t, b, nil))
 		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 		defer cancel()
-		wantNoErr(t, newRW(t, b, nil).Lock(ctx))
+		wantNoErr(t, newTestRWMutex(t, b, nil).Lock(ctx))
 	})
 }
 
 func TestTurnstileStopsReadersOnlyWhileItsWriterWaits(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		m := newRW(t, b, nil)
+		m := newTestRWMutex(t, b, nil)
 		mustRHold(t, m)
 		try := func() error { return m.TryRDo(t.Context(), func(context.Context) error { return nil }) }
 		for range 600 {
@@ -266,7 +266,7 @@ func TestTurnstileStopsReadersOnlyWhileItsWriterWaits(t *testing.T) {
 			time.Sleep(100 * ms)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		writer := beginCall(ctx, newRW(t, coreOnlyBackend{b}, nil).Hold)
+		writer := beginCall(ctx, newTestRWMutex(t, coreOnlyBackend{b}, nil).Hold)
 		time.Sleep(time.Minute)
 		wantErr(t, try(), mutex.ErrHeld)
 		reader := beginCall(t.Context(), m.RHold)
@@ -285,12 +285,12 @@ func TestTurnstileStopsReadersOnlyWhileItsWriterWaits(t *testing.T) {
 func TestTurnstileCostsNothingUnlessReadersOverlap(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
-		m := newRW(t, n, nil)
+		m := newTestRWMutex(t, n, nil)
 		for range 10 {
 			wantNoErr(t, m.RDo(t.Context(), func(context.Context) error { time.Sleep(2 * time.Second); return nil }))
 		}
 		mustHold(t, m.Leased)
-		beginCall(t.Context(), newRW(t, n, nil).Hold)
+		beginCall(t.Context(), newTestRWMutex(t, n, nil).Hold)
 		time.Sleep(5 * time.Second)
 		for _, c := range n.Calls("acquire") {
 			if c.Lease.Key != "k" {
@@ -300,10 +300,10 @@ func TestTurnstileCostsNothingUnlessReadersOverlap(t *testing.T) {
 	})
 }
 
-func TestCloseOpensATurnstileBetweenTwoCalls(t *testing.T) {
+func TestSessionCloseReleasesARetryingWritersTurnstileLock(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		mustRHold(t, newRW(t, b, nil))
+		mustRHold(t, newTestRWMutex(t, b, nil))
 		s, err := mutex.NewSession(coreOnlyBackend{b}, nil)
 		wantNoErr(t, err)
 		for range 20 {

@@ -13,12 +13,12 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func withSlots(m *mutex.Semaphore, weight int) doFunc {
+func semaphoreDoFunc(m *mutex.Semaphore, weight int) doFunc {
 	return func(ctx context.Context, f func(context.Context) error) error { return m.Do(ctx, weight, f) }
 }
 
-// keepAsking repeats a call with a deadline until the test ends.
-func keepAsking(t *testing.T, do doFunc, deadline, pause time.Duration) {
+// retryUntilTestEnds repeats a call with a deadline until the test ends.
+func retryUntilTestEnds(t *testing.T, do doFunc, deadline, pause time.Duration) {
 	var loop sync.WaitGroup
 	t.Cleanup(func() {
 		loop.Wait()
@@ -36,9 +36,9 @@ func TestImpatientProcessesWaitForTheQueueLock(t *testing.T) {
 		const slots, processes = 4, 5
 		b := memory.New(nil)
 		m := newSession(t, b, nil).Semaphore("k", slots)
-		keepHolding(t, withSlots(m, slots), time.Minute)
+		keepHolding(t, semaphoreDoFunc(m, slots), time.Minute)
 		for range processes {
-			keepAsking(t, withSlots(newSession(t, b, nil).Semaphore("k", slots), 1), time.Second, ms)
+			retryUntilTestEnds(t, semaphoreDoFunc(newSession(t, b, nil).Semaphore("k", slots), 1), time.Second, ms)
 			time.Sleep(37 * ms)
 		}
 		time.Sleep(7500 * ms)
@@ -62,12 +62,12 @@ func TestCallerThatCannotGetASlotGivesUpTheQueueLock(t *testing.T) {
 		heavy := newSession(t, w.Inner, nil).Semaphore("k", 2)
 		all, err := heavy.Acquire(t.Context(), 2)
 		wantNoErr(t, err)
-		light := withSlots(newSession(t, w, nil).Semaphore("k", 2), 1)
+		light := semaphoreDoFunc(newSession(t, w, nil).Semaphore("k", 2), 1)
 		for range 2 {
 			wantErr(t, doWithin(t, 300*ms, light), context.DeadlineExceeded, mutex.ErrHeld)
 		}
-		keepAsking(t, light, ms, 100*ms)
+		retryUntilTestEnds(t, light, ms, 100*ms)
 		wantNoErr(t, all.Unlock(t.Context()))
-		wantNoErr(t, doWithin(t, time.Second, withSlots(heavy, 2)))
+		wantNoErr(t, doWithin(t, time.Second, semaphoreDoFunc(heavy, 2)))
 	})
 }

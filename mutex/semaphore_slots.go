@@ -34,9 +34,9 @@ const (
 	// maxTryRounds limits how often a TryAcquire tries when other callers take the slots first.
 	maxTryRounds = 5
 
-	// hurryAfterRefusals is the number of refusals after which a search with slotSearch.hurry tries
+	// refusalsBeforeHurry is the number of refusals after which a search with slotSearch.hurry tries
 	// more slots at a time.
-	hurryAfterRefusals = 8
+	refusalsBeforeHurry = 8
 )
 
 // slotCall is the collector of one call of Semaphore.Acquire or TryAcquire.
@@ -58,7 +58,7 @@ type slotCall struct {
 	raced           bool // a slot that a probe had shown to be free was refused
 
 	mu        sync.Mutex // guards the fields below during parallel requests
-	got       map[int]*Hold
+	heldSlots map[int]*Hold
 	contended bool // a slot was seen to be held
 }
 
@@ -66,7 +66,7 @@ type slotCall struct {
 func (c *slotCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, error) {
 	c.gathered = g
 	c.queueHold = nil
-	c.got = make(map[int]*Hold)
+	c.heldSlots = make(map[int]*Hold)
 	c.probes = newProber(c.Semaphore, c.size)
 
 	// Begin at a random slot, so that callers spread out. Callers that want more than half of the
@@ -84,9 +84,9 @@ func (c *slotCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, erro
 		return nil, err
 	}
 	var parts []*Hold
-	slots := slices.Sorted(maps.Keys(c.got))
+	slots := slices.Sorted(maps.Keys(c.heldSlots))
 	for _, i := range slots[:c.weight] { // gather gives back any surplus
-		parts = append(parts, c.got[i])
+		parts = append(parts, c.heldSlots[i])
 	}
 	return parts, nil
 }
@@ -101,14 +101,14 @@ func (c *slotCall) blockedBy(keys []string) bool {
 	return !c.try && usable < c.weight
 }
 
-// missing returns the number of slots that the caller still needs. It is negative if there is a
+// missingSlotCount returns the number of slots that the caller still needs. It is negative if there is a
 // surplus.
-func (c *slotCall) missing() int { return c.weight - len(c.got) }
+func (c *slotCall) missingSlotCount() int { return c.weight - len(c.heldSlots) }
 
-func (c *slotCall) hasEnough() bool { return c.missing() <= 0 }
+func (c *slotCall) hasEnough() bool { return c.missingSlotCount() <= 0 }
 
 // otherSlotCount returns the number of slots that the caller does not have.
-func (c *slotCall) otherSlotCount() int { return c.n - len(c.got) }
+func (c *slotCall) otherSlotCount() int { return c.n - len(c.heldSlots) }
 
 // tryAll takes the slots if enough are free. Callers that try at the same time can each get some of
 // the free slots, so that nobody has enough. Rivals can also take the slots that a probe has shown,
@@ -122,7 +122,7 @@ func (c *slotCall) tryAll(ctx context.Context) error {
 		if err := c.takeFree(ctx, slotSearch{maxRefusals: c.n - c.weight}); err != nil || c.hasEnough() {
 			return err
 		}
-		metRivals := len(c.got) > 0 || c.raced
+		metRivals := len(c.heldSlots) > 0 || c.raced
 		if !metRivals || n == maxTryRounds {
 			return ErrHeld
 		}
@@ -333,8 +333,8 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 		}
 
 		// The more slots the caller has got, the more it tries at a time.
-		count := min(c.missing(), 1+len(c.got))
-		if how.hurry && !probing && refusals >= hurryAfterRefusals {
+		count := min(c.missingSlotCount(), 1+len(c.heldSlots))
+		if how.hurry && !probing && refusals >= refusalsBeforeHurry {
 			count += refusals / 2
 		}
 		count = min(count, left, maxSlotQueues)
@@ -361,9 +361,9 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 
 // trySlots tries the slots at the same time, and returns how many of them it did not get.
 func (c *slotCall) trySlots(ctx context.Context, slots []int) (refused int, err error) {
-	before := len(c.got)
-	err = c.lockAll(ctx, slots, unlessTry(c.try, acquire.ForServer))
-	gained := len(c.got) - before
+	before := len(c.heldSlots)
+	err = c.lockAll(ctx, slots, waitModeUnlessTry(c.try, acquire.ForServer))
+	gained := len(c.heldSlots) - before
 	return len(slots) - gained, err
 }
 
@@ -405,7 +405,7 @@ func (c *slotCall) queueForSlots(ctx context.Context) error {
 func (c *slotCall) nextSlots(count int) []int {
 	slots := make([]int, 0, count)
 	for len(slots) < count {
-		if c.got[c.nextSlot] == nil {
+		if c.heldSlots[c.nextSlot] == nil {
 			slots = append(slots, c.nextSlot)
 		}
 		c.nextSlot = (c.nextSlot + 1) % c.n
@@ -429,14 +429,14 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 		h, err := c.gathered.lock(ctx, request{key: keys[i], opts: c.opts, waits: waits, unobserved: true, batched: batched})
 		held := errors.Is(err, ErrHeld)
 		refused := onlyTries && held
-		queuesLater := waits == acquire.ForServer && errors.Is(err, errBehindOutage)
+		queuesLater := waits == acquire.ForServer && errors.Is(err, errOtherCallerAwaitsServer)
 
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.contended = c.contended || held
 		switch {
 		case err == nil:
-			c.got[slots[i]] = h
+			c.heldSlots[slots[i]] = h
 		case (refused || queuesLater) && ctx.Err() == nil: // no failure
 		case failure == nil:
 			failure = err
@@ -464,8 +464,8 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 
 // giveBack releases the slots that the caller has so far.
 func (c *slotCall) giveBack(ctx context.Context) {
-	holds := slices.SortedFunc(maps.Values(c.got), compareByKey)
-	clear(c.got)
+	holds := slices.SortedFunc(maps.Values(c.heldSlots), compareByKey)
+	clear(c.heldSlots)
 	c.gathered.giveBack(ctx, holds...)
 }
 

@@ -31,7 +31,7 @@ func newKeyRenamer(b backend.Backend) *backendtest.Double {
 	})
 }
 
-func skippedRenamer(b backend.Backend) backend.Backend {
+func newBypassableRenamer(b backend.Backend) backend.Backend {
 	return backendtest.Layer{Double: newKeyRenamer(b)}
 }
 
@@ -43,16 +43,16 @@ type inheritingRenamer struct {
 
 type embeddedStore struct{ *memory.Backend }
 
-// forwardingWait is a layer that changes nothing, and finds the next Waiter as released layers do.
-type forwardingWait struct{ backendtest.Layer }
+// waitForwardingLayer is a layer that changes nothing, and finds the next Waiter as released layers do.
+type waitForwardingLayer struct{ backendtest.Layer }
 
-func (f forwardingWait) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (f waitForwardingLayer) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	w, _ := backend.As[backend.Waiter](f.Inner)
 	return w.Wait(ctx, want)
 }
 
 func withWait(b backend.Backend) backend.Backend {
-	return forwardingWait{backendtest.Layer{Double: backendtest.New(b)}}
+	return waitForwardingLayer{backendtest.Layer{Double: backendtest.New(b)}}
 }
 
 // newSessionWithReports returns a session, and a function that returns what it has reported.
@@ -109,15 +109,15 @@ func TestWaitThatBypassesARenamingLayerGrantsNothing(t *testing.T) {
 		return func(m *memory.Backend) backend.Backend { return backend.Wrap(m, ms...) }
 	}
 	for name, stack := range map[string]func(*memory.Backend) backend.Backend{
-		"skipped":              over(skippedRenamer),
-		"below Prefix":         over(backend.Prefix("p/"), skippedRenamer),
-		"above Prefix":         over(skippedRenamer, backend.Prefix("p/")),
-		"below retry":          over(retry.Middleware(retry.FullJitter(time.Millisecond, time.Second)), skippedRenamer),
-		"below fencing":        over(fencing.Middleware(fencing.NewCounter(0)), skippedRenamer),
-		"below a foreign Wait": over(withWait, skippedRenamer),
+		"skipped":              over(newBypassableRenamer),
+		"below Prefix":         over(backend.Prefix("p/"), newBypassableRenamer),
+		"above Prefix":         over(newBypassableRenamer, backend.Prefix("p/")),
+		"below retry":          over(retry.Middleware(retry.FullJitter(time.Millisecond, time.Second)), newBypassableRenamer),
+		"below fencing":        over(fencing.Middleware(fencing.NewCounter(0)), newBypassableRenamer),
+		"below a foreign Wait": over(withWait, newBypassableRenamer),
 		"inherited":            func(m *memory.Backend) backend.Backend { return inheritingRenamer{newKeyRenamer(m), embeddedStore{m}} },
 		"on a node": func(m *memory.Backend) backend.Backend {
-			q, _ := quorum.New([]backend.Backend{skippedRenamer(m)}, nil)
+			q, _ := quorum.New([]backend.Backend{newBypassableRenamer(m)}, nil)
 			return q
 		},
 	} {
@@ -141,7 +141,7 @@ func TestWaitThatBypassesARenamingLayerGrantsNothing(t *testing.T) {
 	}
 }
 
-func TestOnlyGrantsThatBypassForeignCodeCostARenew(t *testing.T) {
+func TestGrantIsVerifiedByRenewOnlyIfItBypassedAThirdPartyLayer(t *testing.T) {
 	skipped := func(b backend.Backend) backend.Backend { return backendtest.Layer{Double: backendtest.New(b)} }
 	for name, c := range map[string]struct {
 		layers []backend.Middleware
@@ -168,7 +168,7 @@ func TestOnlyGrantsThatBypassForeignCodeCostARenew(t *testing.T) {
 	}
 }
 
-func TestUnconfirmedGrantOfWaitIsNoHold(t *testing.T) {
+func TestLockDoesNotUseAnUnverifiedLeaseFromWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New(nil)
 		layer := newKeyRenamer(m)
@@ -221,7 +221,7 @@ func TestImportThatBypassesARenamingLayerIsRefused(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := memory.New(nil)
 				from, _ := newSessionWithReports(t, exporter(m), mutex.Options{})
-				to, reports := newSessionWithReports(t, skippedRenamer(m), mutex.Options{})
+				to, reports := newSessionWithReports(t, newBypassableRenamer(m), mutex.Options{})
 				h, err := from.Mutex("k").Hold(t.Context())
 				if err != nil {
 					t.Fatal(err)

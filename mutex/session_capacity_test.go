@@ -91,7 +91,7 @@ func TestManyInspectsCauseNoLoss(t *testing.T) {
 	})
 }
 
-func TestRefusalsOfInspectDoNotWaitForTheStore(t *testing.T) {
+func TestInvalidOrUnsupportedInspectFailsImmediately(t *testing.T) {
 	for key, b := range map[string]backend.Backend{
 		"":  withLatency(memory.New(nil), time.Second),
 		"k": coreOnlyBackend{withLatency(memory.New(nil), time.Second)},

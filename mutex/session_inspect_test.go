@@ -32,7 +32,7 @@ func newDescribeSpy(describe func(ctx context.Context) error) *describeSpy {
 	return &describeSpy{Backend: memory.New(nil), describe: describe}
 }
 
-func TestAHoldThatLastsIsDescribed(t *testing.T) {
+func TestInspectShowsTheHolderAfterOneSecond(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := newDescribeSpy(nil)
 		m := newMutex(t, b, &mutex.Options{Label: "nightly"})
@@ -93,7 +93,7 @@ func TestShortHoldsAreNotDescribed(t *testing.T) {
 
 // Without a park, the key may stay locked for as long as the process runs, so an operator has to be
 // able to find that process.
-func TestKeyThatMinHoldKeepsIsDescribed(t *testing.T) {
+func TestInspectShowsTheHolderDuringMinHold(t *testing.T) {
 	for name, test := range map[string]struct {
 		minHold time.Duration
 		canPark bool
@@ -148,7 +148,7 @@ func (b *failingRenewBackend) Renew(ctx context.Context, held backend.Lease) err
 	return b.noParkBackend.Renew(ctx, held)
 }
 
-func TestKeyThatMinHoldKeepsIsDescribedAfterAnOutageAtUnlock(t *testing.T) {
+func TestInspectShowsTheHolderDuringMinHoldAfterAnOutageAtUnlock(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := &failingRenewBackend{noParkBackend: noParkBackend{newDescribeSpy(nil)}}
 		m := newMutex(t, b, &mutex.Options{MinHold: time.Hour, Report: func(string, error) {}})

@@ -32,10 +32,10 @@ func TestMaxInFlightSetsThePaceOfABurst(t *testing.T) {
 	}
 }
 
-// sessionWithOneSlot returns a session with a MaxInFlight of 1, on which the key "silent" gets no
+// sessionWithOneRequestSlot returns a session with a MaxInFlight of 1, on which the key "silent" gets no
 // answer, and "flaky" gets an unknown outcome. The function jam occupies the session's only request
 // slot.
-func sessionWithOneSlot(t *testing.T, patience time.Duration) (s *mutex.Session, jam func()) {
+func sessionWithOneRequestSlot(t *testing.T, patience time.Duration) (s *mutex.Session, jam func()) {
 	faulty := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		switch key := c.Keys()[0]; {
 		case key == "silent":
@@ -60,7 +60,7 @@ func sessionWithOneSlot(t *testing.T, patience time.Duration) (s *mutex.Session,
 
 func TestHolderRenewsAndUnlocksAtMaxInFlight(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		s, jam := sessionWithOneSlot(t, 0)
+		s, jam := sessionWithOneRequestSlot(t, 0)
 		h := mustHold(t, s.Mutex("held"))
 		go jam()
 		time.Sleep(time.Minute)
@@ -94,7 +94,7 @@ func TestLockThatWasNeverSentSaysSo(t *testing.T) {
 	} {
 		for name, call := range calls {
 			runInBubble(t, func(t *testing.T) {
-				s, jam := sessionWithOneSlot(t, c.patience)
+				s, jam := sessionWithOneRequestSlot(t, c.patience)
 				go jam()
 				synctest.Wait()
 				ctx := t.Context()
@@ -115,9 +115,9 @@ func TestLockThatWasNeverSentSaysSo(t *testing.T) {
 	}
 }
 
-func TestLockBehindAnUnsentLockIsUnsent(t *testing.T) {
+func TestLockQueuedBehindABackloggedLockReturnsErrBacklog(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		s, jam := sessionWithOneSlot(t, 0)
+		s, jam := sessionWithOneRequestSlot(t, 0)
 		go jam()
 		synctest.Wait()
 		m := s.Mutex("unsent")
@@ -133,9 +133,9 @@ func TestLockBehindAnUnsentLockIsUnsent(t *testing.T) {
 	})
 }
 
-func TestLockThatWasSentOnceIsNotUnsent(t *testing.T) {
+func TestLockErrorIsNotMarkedUnsentIfAnyAttemptWasSent(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		s, jam := sessionWithOneSlot(t, 0)
+		s, jam := sessionWithOneRequestSlot(t, 0)
 		time.AfterFunc(time.Second, jam)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()

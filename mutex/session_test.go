@@ -70,7 +70,7 @@ func TestCloseFailsWaitersAndReleasesHolds(t *testing.T) {
 }
 
 // The holder is told before its key is released.
-func TestCloseTellsHoldersFirst(t *testing.T) {
+func TestCloseNotifiesHoldersBeforeReleasingTheirKeys(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		m := newMutex(t, n, nil)
@@ -113,7 +113,7 @@ func TestCloseWorksWithACancelledContextAndIsBounded(t *testing.T) {
 }
 
 // Close waits for background releases, and cancels them when its context ends.
-func TestCloseEndsReleasesInTheBackground(t *testing.T) {
+func TestCloseCancelsBackgroundReleasesAtItsDeadline(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLinkDown })
@@ -164,7 +164,7 @@ func TestSessionsOfOneProcessExcludeEachOther(t *testing.T) {
 }
 
 // The context of each backend call has the cause that ended it.
-func TestCloseEndsCallsUnderWay(t *testing.T) {
+func TestCloseCancelsBackendCallsInFlight(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		var causes []error
 		n := newDouble()

@@ -40,7 +40,7 @@ func TestAsyncUnlockReturnsAtOnceAndCloseWaits(t *testing.T) {
 	})
 }
 
-func TestAsyncUnlockRefusesNoCallOfItsSession(t *testing.T) {
+func TestSessionCanRelockImmediatelyAfterAsyncUnlock(t *testing.T) {
 	type unlocker interface{ Unlock(context.Context) error }
 	for name, try := range map[string]func(context.Context, *mutex.Session) (unlocker, error){
 		"mutex": func(ctx context.Context, s *mutex.Session) (unlocker, error) { return s.Mutex("k").TryHold(ctx) },
@@ -132,7 +132,7 @@ func TestAsyncUnlockDoesNotApplyToMinHold(t *testing.T) {
 	})
 }
 
-func TestAsyncUnlockRefusesNoCallAfterALaterRelease(t *testing.T) {
+func TestSessionWithAsyncUnlockCanRelockDuringADelayedRelease(t *testing.T) {
 	for name, c := range map[string]struct {
 		options    mutex.Options
 		job, pause time.Duration
@@ -177,7 +177,7 @@ func TestAsyncUnlockLetsOthersGoFirstAfterHandOver(t *testing.T) {
 
 // The probe shows the slot as held, although its holder has unlocked it and may have taken another
 // slot.
-func TestAsyncUnlockDuringAProbeRefusesNoTry(t *testing.T) {
+func TestTryAcquireFindsASlotUnlockedAsynchronouslyDuringItsProbe(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		var own *mutex.Holds

@@ -44,7 +44,7 @@ func TestKeyThatIsGoneAfterAsyncUnlockIsReported(t *testing.T) {
 	})
 }
 
-func TestKeyThatIsGoneAfterAnUnknownOutcomeIsReleased(t *testing.T) {
+func TestRetriedReleaseThatFindsTheKeyGoneSucceeds(t *testing.T) {
 	for repeater, layer := range map[string]backend.Middleware{
 		"the session":   func(b backend.Backend) backend.Backend { return b },
 		"package retry": retry.Middleware(retry.FullJitter(time.Millisecond, time.Millisecond)),

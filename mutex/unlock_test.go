@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func TestUnlockWaitsForARenewalOnItsWayAndNothingFollows(t *testing.T) {
+func TestUnlockWaitsForARenewalInFlightAndStopsRenewing(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		var returned time.Time
@@ -239,7 +239,7 @@ func TestOnlyOneOfManyConcurrentUnlocksSucceeds(t *testing.T) {
 
 // The outcome of the first Unlock stays unknown, but a repeat after the term gets a definite
 // answer.
-func TestUnlockRepeatedAfterTheTermIsDefinite(t *testing.T) {
+func TestUnlockRetriedAfterTheLeaseExpiredReturnsErrLost(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		n.OnRelease(neverAnswer)

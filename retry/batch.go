@@ -55,7 +55,7 @@ func (r *retryLayer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([
 		}
 		// One request carries all leases, so it is sent as soon as one of them has a chance.
 		first := slices.MinFunc(open, func(i, j int) int { return tries[i].outageEnd.Compare(tries[j].outageEnd) })
-		if !sleep.For(ctx, wait) || !pace.skipUntil(ctx, tries[first].outageEnd, sent[first]) {
+		if !sleep.For(ctx, wait) || !pace.waitOutOutage(ctx, tries[first].outageEnd, sent[first]) {
 			for _, i := range open {
 				results[i].Err = withContextError(ctx, results[i].Err)
 			}

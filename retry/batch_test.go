@@ -41,7 +41,7 @@ func (b *lossyBatcher) AcquireBatch(ctx context.Context, wants []backend.Lease) 
 	return results, err
 }
 
-func TestBatchIsRepeatedUntilALeaseHasAnAnswer(t *testing.T) {
+func TestBatchIsRetriedUntilAnyLeaseIsGrantedOrRefused(t *testing.T) {
 	for name, c := range map[string]struct {
 		b       lossyBatcher
 		timeout time.Duration

@@ -73,7 +73,7 @@ func (r *retryLayer) repeat(ctx context.Context, l backend.Lease, call func(back
 		if wait == backoff.Stop || l.Ended(time.Now().Add(wait)) {
 			return tries.cause
 		}
-		if !sleep.For(ctx, wait) || !pace.skipUntil(ctx, tries.outageEnd, l) {
+		if !sleep.For(ctx, wait) || !pace.waitOutOutage(ctx, tries.outageEnd, l) {
 			return withContextError(ctx, tries.cause)
 		}
 	}

@@ -100,7 +100,7 @@ func forEachRetriedCall(t *testing.T, f func(*testing.T, func(context.Context, b
 	}
 }
 
-func TestUnknownOutcomesAreRepeatedWithTheSameLease(t *testing.T) {
+func TestUnknownOutcomesAreRetriedWithTheSameLease(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		s := newScriptedBackend(errLinkDown, errLinkDown, nil)
 		l, begin := newLease(), time.Now()
@@ -153,7 +153,7 @@ func TestRetriesKeepTheStartOfTheFirstAttempt(t *testing.T) {
 	})
 }
 
-func TestDefiniteAnswersAreNotRepeated(t *testing.T) {
+func TestDefiniteAnswersAreNotRetried(t *testing.T) {
 	for _, answer := range []error{nil, backend.ErrHeld, backend.ErrLost, &backend.InvalidError{Field: "Key", Reason: "is empty"}} {
 		if answer != nil {
 			answer = &backend.Error{Op: "acquire", Key: "k", Err: answer}
@@ -168,7 +168,7 @@ func TestDefiniteAnswersAreNotRepeated(t *testing.T) {
 	}
 }
 
-func TestRepeatsEndWithTheTerm(t *testing.T) {
+func TestRetriesStopWhenTheLeaseExpires(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		s := newScriptedBackend(errLinkDown)
 		l := newLease()
@@ -195,7 +195,7 @@ func TestReleaseAfterTheTermIsSentOnce(t *testing.T) {
 	})
 }
 
-func TestRepeatsEndWhenThePolicyStops(t *testing.T) {
+func TestRetriesEndWhenThePolicyStops(t *testing.T) {
 	for name, p := range map[string]retry.Policy{
 		"limited": retry.Limit(retry.Constant(ms), 2),
 		"v4's own": func() backoff.BackOff {
@@ -273,7 +273,7 @@ func TestRetriesSkipAKnownOutage(t *testing.T) {
 	}
 }
 
-func TestEndOfContextEndsThePausesOfAnOutage(t *testing.T) {
+func TestCancelInterruptsTheBackoffDuringAnOutage(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(250*ms, cancel)
@@ -288,7 +288,7 @@ func TestEndOfContextEndsThePausesOfAnOutage(t *testing.T) {
 
 // If a majority of a quorum fails with errors other than ErrUnavailable, UnavailableFor returns an
 // endless duration. The layer must not treat that as a known outage.
-func TestQuorumFailureWithoutAKnownOutageIsRepeated(t *testing.T) {
+func TestQuorumFailureWithoutAKnownOutageIsRetried(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		quarantined := &backend.Error{Err: backend.ErrUnavailable, For: time.Hour}
 		s := newScriptedBackend(&backend.QuorumError{Need: 2, Nodes: []error{errLinkDown, errLinkDown, quarantined}}, nil)
@@ -319,7 +319,7 @@ func TestBackOffIsReset(t *testing.T) {
 
 // Whether ctx ends during a pause or during a retry, the error wraps both ctx.Err() and the earlier
 // failure.
-func TestEndOfContextKeepsTheCause(t *testing.T) {
+func TestDeadlineErrorAlsoWrapsTheEarlierFailure(t *testing.T) {
 	for name, answers := range map[string][]error{
 		"while pausing": {errLinkDown},
 		"in a repeat":   {errLinkDown, errHang},
@@ -341,7 +341,7 @@ func TestEndOfContextKeepsTheCause(t *testing.T) {
 	}
 }
 
-func TestEndedContextIsNotRepeated(t *testing.T) {
+func TestCancelledCallIsNotRetried(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(20*ms, cancel)
@@ -355,7 +355,7 @@ func TestEndedContextIsNotRepeated(t *testing.T) {
 
 // A time-out within the backend is not the caller's deadline, but an unknown outcome like any
 // other.
-func TestBackendsOwnTimeoutIsRepeated(t *testing.T) {
+func TestTimeoutInsideTheBackendIsRetried(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		s := newScriptedBackend(context.DeadlineExceeded, nil)
 		if err := verb(t.Context(), retry.Middleware(retry.Constant(ms))(s), newLease()); err != nil || len(s.Calls()) != 2 {

@@ -32,11 +32,11 @@ func (p *pauseSchedule) next() time.Duration {
 	return pause
 }
 
-// skipUntil sleeps through further pauses until an outage ends, and so skips the attempts that
+// waitOutOutage sleeps through further pauses until an outage ends, and so skips the attempts that
 // would fall within it. It returns early if the policy stops, or if the next pause would outlast
-// the term of l. The attempt that follows then gets a fresh error. skipUntil returns false if ctx
+// the term of l. The attempt that follows then gets a fresh error. waitOutOutage returns false if ctx
 // ends first.
-func (p *pauseSchedule) skipUntil(ctx context.Context, outageEnd time.Time, l backend.Lease) bool {
+func (p *pauseSchedule) waitOutOutage(ctx context.Context, outageEnd time.Time, l backend.Lease) bool {
 	for time.Now().Before(outageEnd) {
 		pause := p.next()
 		if pause == backoff.Stop || l.Ended(time.Now().Add(pause)) {

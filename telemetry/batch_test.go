@@ -46,7 +46,7 @@ func TestBatchIsMeasuredAsOneCall(t *testing.T) {
 	})
 }
 
-func TestEachKeyOfAGroupHasItsAttempt(t *testing.T) {
+func TestGroupLockCountsOneAttemptPerKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		s, err := mutex.NewSession(r.tel.Middleware(memory.New(nil)), nil)

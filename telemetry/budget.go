@@ -19,7 +19,7 @@ type lateSpan struct {
 // startOperationSpan starts the span of o if the budget and the sampling of its hold allow it. The
 // context that it returns has the budget for the calls of the backend that o makes.
 func (l *layer) startOperationSpan(ctx context.Context, o *operation, e mutex.Event, name string, options []trace.SpanStartOption) context.Context {
-	muted := l.mutingLock(e)
+	muted := l.untracedLockOf(e)
 	if muted != nil && spanbudget.From(ctx) == nil {
 		// Count the failures of all muted keys together, or an outage would give each of them a
 		// span.
@@ -35,14 +35,14 @@ func (l *layer) startOperationSpan(ctx context.Context, o *operation, e mutex.Ev
 	return ctx
 }
 
-// mutingLock returns the Lock that began the hold which e renews, if that Lock's budget had no span
+// untracedLockOf returns the Lock that began the hold which e renews, if that Lock's budget had no span
 // left for the key. Otherwise it returns nil. The renewals of such a muted key get no spans either,
 // or the session would make spans for all keys in every term.
-func (l *layer) mutingLock(e mutex.Event) *operation {
+func (l *layer) untracedLockOf(e mutex.Event) *operation {
 	if e.Op != mutex.OpRenew {
 		return nil
 	}
-	if lock := l.lockOperation(e); lock != nil && (lock.late != nil || lock.lock.hold.isMuted(e.Key)) {
+	if lock := l.lockOperation(e); lock != nil && (lock.late != nil || lock.lock.hold.isUntraced(e.Key)) {
 		return lock
 	}
 	return nil

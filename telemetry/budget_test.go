@@ -50,9 +50,9 @@ func (r *testRig) wantFewSpans(name string, call func()) {
 	}
 }
 
-// wantOneBudget is a stricter wantFewSpans for a call that locks nothing. The limit does not grow
+// wantSpansWithinBudget is a stricter wantFewSpans for a call that locks nothing. The limit does not grow
 // with the nodes.
-func (r *testRig) wantOneBudget(name string, call func()) {
+func (r *testRig) wantSpansWithinBudget(name string, call func()) {
 	r.t.Helper()
 	const most = spanbudget.MaxKeys + spanbudget.MaxCalls + spanbudget.MaxFailures
 	if n := r.countSpans(call); n == 0 || n > most {
@@ -161,7 +161,7 @@ var releaseModes = map[string]mutex.Options{
 	"MinHold":     {MinHold: ttl / 10},
 }
 
-func TestDoMakesFewSpansWheneverItReleases(t *testing.T) {
+func TestDoMakesFewSpansInEveryReleaseMode(t *testing.T) {
 	effort.Full(t, "many keys on seven nodes")
 	for name, o := range releaseModes {
 		t.Run(name, func(t *testing.T) {
@@ -180,7 +180,7 @@ func TestUnlockThatParksMakesFewSpans(t *testing.T) {
 	effort.Full(t, "many keys on seven nodes")
 	onServerAndQuorum(t, mutex.Options{MinHold: time.Hour}, func(t *testing.T, c *clusterRig) {
 		hs := c.mustHoldAll(manyKeys)
-		c.wantOneBudget("Unlock", func() { c.wantNoErr(hs.Unlock(t.Context())) })
+		c.wantSpansWithinBudget("Unlock", func() { c.wantNoErr(hs.Unlock(t.Context())) })
 	})
 }
 
@@ -202,12 +202,12 @@ func TestDoInAnOutageMakesFewSpans(t *testing.T) {
 	})
 }
 
-func TestRenewHasOneBudget(t *testing.T) {
+func TestRenewOfManyKeysSharesOneSpanBudget(t *testing.T) {
 	onServerAndQuorum(t, mutex.Options{RenewEvery: -1}, func(t *testing.T, c *clusterRig) {
 		hs := c.mustHoldAll(100)
-		c.wantOneBudget("Renew", func() { c.wantNoErr(hs.Renew(t.Context())) })
+		c.wantSpansWithinBudget("Renew", func() { c.wantNoErr(hs.Renew(t.Context())) })
 		c.down.Store(true)
-		c.wantOneBudget("Renew in an outage", func() {
+		c.wantSpansWithinBudget("Renew in an outage", func() {
 			if hs.Renew(t.Context()) == nil {
 				t.Error("Renew has succeeded")
 			}
@@ -224,7 +224,7 @@ func TestCloseOfManyHoldsMakesFewSpans(t *testing.T) {
 					c.wantNoErr(c.session.Mutex(key).Lock(t.Context()))
 				}
 				synctest.Wait()
-				c.wantOneBudget("Close", func() { c.wantNoErr(c.session.Close(t.Context())) })
+				c.wantSpansWithinBudget("Close", func() { c.wantNoErr(c.session.Close(t.Context())) })
 				for _, key := range keysUpTo(manyKeys)[manyKeys-fewKeys:] {
 					if len(c.endedSpansFor("hold lock", key)) != 1 {
 						t.Errorf("the Lock of %s has lost the span of its hold", key)
@@ -258,7 +258,7 @@ func TestFewKeysKeepAllSpans(t *testing.T) {
 	}
 }
 
-func TestLongLockMakesFewSpansAndKeepsItsHold(t *testing.T) {
+func TestLongWaitMakesFewSpansAndStillTracesTheHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		r.startSession(r.tel.Middleware(r.server.Double), &mutex.Options{TTL: ttl}) // without Wait, the session polls
@@ -293,7 +293,7 @@ func TestReleasesThatKeepFailingMakeFewSpans(t *testing.T) {
 	})
 }
 
-func TestKeyBeyondTheLimitIsShownIfItWaitsOrFails(t *testing.T) {
+func TestKeyOverTheSpanLimitIsTracedIfItWaitsOrFails(t *testing.T) {
 	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		keys := keysUpTo(spanbudget.MaxKeys + 3)
 		free, busy, stuck := keys[spanbudget.MaxKeys], keys[spanbudget.MaxKeys+1], keys[spanbudget.MaxKeys+2]

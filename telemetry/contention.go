@@ -51,7 +51,7 @@ type lockState struct {
 	// ErrHeld.
 	refusedBy *holder
 
-	unanswered bool // the last Acquire is under way, or the last call has failed
+	storeUnanswered bool // the last Acquire is under way, or the last call has failed
 
 	// All writers that have not been blocked so far share writersBlocker, and all such readers
 	// share readersBlocker. Each is nil if there are no such Locks.
@@ -80,7 +80,7 @@ func (c *contentionTracker) update(id lockID, f func(*lockState)) {
 		return
 	}
 	s.refusedBy = nil
-	s.unanswered = false
+	s.storeUnanswered = false
 	if s.holds.Len() == 0 {
 		delete(c.locks, id)
 	}
@@ -111,7 +111,7 @@ func (c *contentionTracker) beginLock(id lockID, reader bool) (b *blockerRef) {
 func (c *contentionTracker) endLock(id lockID) (unanswered bool) {
 	c.update(id, func(s *lockState) {
 		s.inProgress--
-		unanswered = s.unanswered
+		unanswered = s.storeUnanswered
 	})
 	return unanswered
 }
@@ -122,7 +122,7 @@ func (c *contentionTracker) beginRequest(id lockID, v *callKind) {
 		s.inProgress++
 		delete(c.lostHolders, id)
 		if v != waitCall {
-			s.unanswered = true
+			s.storeUnanswered = true
 		}
 	})
 }
@@ -132,7 +132,7 @@ func (c *contentionTracker) beginRequest(id lockID, v *callKind) {
 func (c *contentionTracker) endRequest(id lockID, failed bool, refusal *holder) {
 	c.update(id, func(s *lockState) {
 		s.inProgress--
-		s.unanswered = failed
+		s.storeUnanswered = failed
 		if failed || refusal != nil {
 			s.refusedBy = refusal
 			s.recordBlockers(id)

@@ -19,9 +19,9 @@ type trackedHold struct {
 	span  trace.Span          // nil if the hold has no span
 	parts map[string]holdPart // the parts that have not ended, by key
 
-	// mutedSlots has the slots for which the budget had no span left. An entry stays after its slot
+	// untracedSlots has the slots for which the budget had no span left. An entry stays after its slot
 	// has ended.
-	mutedSlots map[string]bool
+	untracedSlots map[string]bool
 
 	endReason mutex.Reason
 	lossErr   error
@@ -83,10 +83,10 @@ func (l *layer) onAcquired(ctx context.Context, e mutex.Event) {
 	}
 	isFurtherSlot := len(h.parts) > 0
 	if isFurtherSlot && o.budget != nil && !o.budget.TakeKey() {
-		if h.mutedSlots == nil {
-			h.mutedSlots = make(map[string]bool)
+		if h.untracedSlots == nil {
+			h.untracedSlots = make(map[string]bool)
 		}
-		h.mutedSlots[e.Key] = true
+		h.untracedSlots[e.Key] = true
 	}
 	h.parts[e.Key] = p
 	if !o.recorded || o.lock.leader {
@@ -103,10 +103,10 @@ func (l *layer) onAcquired(ctx context.Context, e mutex.Event) {
 	}
 }
 
-func (h *trackedHold) isMuted(key string) bool {
+func (h *trackedHold) isUntraced(key string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.mutedSlots[key]
+	return h.untracedSlots[key]
 }
 
 // onHoldEnded records the end of a hold. It returns a function to be called with the error of the

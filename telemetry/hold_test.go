@@ -115,7 +115,7 @@ func TestUnsampledRequestLeavesNoSpans(t *testing.T) {
 	}
 }
 
-func TestReleaseWithoutASpanFollowsTheUnsampledLock(t *testing.T) {
+func TestReleaseOfAnUnsampledLockStartsNoTrace(t *testing.T) {
 	onServerAndQuorum(t, mutex.Options{}, func(t *testing.T, c *clusterRig) {
 		c.wantNoErr(c.m.Lock(unsampledContext(t)))
 		c.wantNoErr(c.m.Unlock(context.Background()))
@@ -144,7 +144,7 @@ func TestFailedRenewalsOfAnUnsampledRequestHaveSpans(t *testing.T) {
 	})
 }
 
-func TestUnlockThatCutsAnUnsampledRenewalShortLeavesNoSpan(t *testing.T) {
+func TestUnsampledRenewalCanceledByUnlockHasNoSpan(t *testing.T) {
 	runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
 		r.server.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			_, err := neverAnswer(ctx, l)
@@ -197,7 +197,7 @@ func TestSamplerDecidesOnRenewals(t *testing.T) {
 
 // The store is down for most of a term. Each attempt is quick, so only the validity metric shows
 // the danger.
-func TestValidityShowsALateRenewal(t *testing.T) {
+func TestValidityMetricShowsALateRenewal(t *testing.T) {
 	for outage, want := range map[time.Duration][2]float64{0: {0.6, 0.7}, 8 * time.Second: {0, 0.2}} {
 		runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
 			r.server.answerRenewalsWith(errConnReset)
@@ -329,7 +329,7 @@ func TestEachKindOfLossIsCountedOnce(t *testing.T) {
 					t.Errorf("unlock: %v", err)
 				}
 				if reason == mutex.Taken {
-					r.wantTaken()
+					r.wantTakenLossRecorded()
 					return
 				}
 				r.wantSpans(withAcquireSpans(tc.spans...)...)
@@ -339,8 +339,8 @@ func TestEachKindOfLossIsCountedOnce(t *testing.T) {
 	}
 }
 
-// wantTaken checks a loss that a renewal discovered at a random time.
-func (r *testRig) wantTaken() {
+// wantTakenLossRecorded checks a loss that a renewal discovered at a random time.
+func (r *testRig) wantTakenLossRecorded() {
 	r.t.Helper()
 	renewed := r.endedSpans()["renew lock"]
 	if len(renewed) != 1 {

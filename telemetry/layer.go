@@ -70,8 +70,8 @@ type callKind struct {
 	name     string
 	spanName string
 
-	// partOf is the operation within which the call has no span of its own.
-	partOf mutex.Op
+	// coveredBy is the operation within which the call has no span of its own.
+	coveredBy mutex.Op
 }
 
 var (
@@ -102,8 +102,8 @@ type backendCall struct {
 // outerCall describes a backend call that a Lock makes. The session's layer passes it in the
 // context to the layers of a quorum's nodes.
 type outerCall struct {
-	lock   *lockCall
-	hidden bool // the call has no span, so the nodes' calls get none
+	lock     *lockCall
+	untraced bool // the call has no span, so the nodes' calls get none
 }
 
 type outerCallKey struct{}
@@ -132,18 +132,18 @@ func (l *layer) beginBackendCall(ctx context.Context, v *callKind, of backend.Ca
 	case c.parent == nil:
 		a, _ = ctx.Value(outerCallKey{}).(outerCall)
 		if a.lock != nil && v.canGrant() && a.lock.hasGivenUp() {
-			a.hidden = true
+			a.untraced = true
 		}
 	case c.parent.lock == nil:
 		// An operation that is not recorded gets no child spans.
-		a.hidden = c.parent.op == v.partOf || !c.parent.recorded
+		a.untraced = c.parent.op == v.coveredBy || !c.parent.recorded
 	default:
-		a = outerCall{lock: c.parent.lock, hidden: !c.parent.lock.beginCall(v)}
+		a = outerCall{lock: c.parent.lock, untraced: !c.parent.lock.beginCall(v)}
 		if c.parent.recorded || c.parent.late != nil {
 			ctx = context.WithValue(ctx, outerCallKey{}, a)
 		}
 	}
-	if !tracing || a.hidden {
+	if !tracing || a.untraced {
 		return ctx, c
 	}
 	if !c.asksForLock() { // otherwise beginCall has already charged the budget
@@ -187,7 +187,7 @@ func (c backendCall) refusedBy(r backend.Reply, err error) *holder {
 // startSpan starts a span with the key and the node as attributes. A reader's span also gets
 // attrReader.
 func (l *layer) startSpan(ctx context.Context, name, key string, more ...trace.SpanStartOption) (context.Context, trace.Span) {
-	attrs := append(make([]attribute.KeyValue, 0, 2), attrKey.String(validText(key)))
+	attrs := append(make([]attribute.KeyValue, 0, 2), attrKey.String(escapeInvalidUTF8(key)))
 	if l.node != "" {
 		attrs = append(attrs, attrNode.String(l.node))
 	}

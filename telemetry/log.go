@@ -30,7 +30,7 @@ func Log(l *slog.Logger) backend.Middleware {
 // record goes to the current slog.Default.
 func LogNode(l *slog.Logger) func(backend.NodeState) {
 	return func(s backend.NodeState) {
-		to, node := loggerOrDefault(l), validText(s.Name)
+		to, node := loggerOrDefault(l), escapeInvalidUTF8(s.Name)
 		switch {
 		case !s.Aside && s.Err != nil: // log nothing: the node's quarantine is reported next
 		case !s.Aside:
@@ -38,7 +38,7 @@ func LogNode(l *slog.Logger) func(backend.NodeState) {
 		case s.Err == nil:
 			to.Warn("distmutex: node set aside", "node", node)
 		default:
-			to.Warn("distmutex: node set aside", "node", node, "error", validError(s.Err))
+			to.Warn("distmutex: node set aside", "node", node, "error", escapeErrorText(s.Err))
 		}
 	}
 }
@@ -91,7 +91,7 @@ func (lg *logObserver) log(ctx context.Context, m logMessage, e mutex.Event, too
 	if e.Op == mutex.OpEnded {
 		took = e.Held
 	}
-	attrs := append(make([]slog.Attr, 0, 6), slog.String("key", validText(e.Key)), slog.Duration("duration", took))
+	attrs := append(make([]slog.Attr, 0, 6), slog.String("key", escapeInvalidUTF8(e.Key)), slog.Duration("duration", took))
 	if e.Token != 0 {
 		attrs = append(attrs, slog.Int64("token", int64(e.Token)))
 	}
@@ -106,14 +106,14 @@ func (lg *logObserver) log(ctx context.Context, m logMessage, e mutex.Event, too
 	what := m.succeeded
 	if err != nil {
 		what = m.failed
-		attrs = append(attrs, slog.Any("error", validError(err)))
+		attrs = append(attrs, slog.Any("error", escapeErrorText(err)))
 	}
 	to.LogAttrs(ctx, at, what, attrs...)
 }
 
 func logLevel(ctx context.Context, e mutex.Event, err error) slog.Level {
 	switch {
-	case e.Op == mutex.OpRenew && wasCutShort(ctx, err):
+	case e.Op == mutex.OpRenew && wasRenewalCanceled(ctx, err):
 		return slog.LevelDebug
 	case e.Op == mutex.OpEnded && (e.Why == mutex.Expired || e.Why == mutex.Taken):
 		return slog.LevelError

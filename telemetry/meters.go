@@ -48,9 +48,9 @@ type meters struct {
 	withKey      bool
 	optionsCache sync.Map // maps metricLabels to *measurementOptions
 
-	// startedKeys has the keys for which startCounters has run. Without withKey, the only key is
+	// initializedKeys has the keys for which initCounters has run. Without withKey, the only key is
 	// "".
-	startedKeys sync.Map
+	initializedKeys sync.Map
 
 	providerWithoutSDK metric.MeterProvider // the global provider, if it had no SDK when New ran
 
@@ -114,16 +114,16 @@ var lossReasons = []mutex.Reason{mutex.Expired, mutex.Taken, mutex.MaxHold, mute
 // counted maps each operation that distmutex.failures counts to its value of distmutex.operation.
 var failureKindByOp = map[mutex.Op]*callKind{mutex.OpLock: acquireCall, mutex.OpRenew: renewCall, mutex.OpUnlock: releaseCall}
 
-// startCounters makes the series of the counters exist with the value 0. An alert on a rising
+// initCounters makes the series of the counters exist with the value 0. An alert on a rising
 // counter misses a series whose first sample is already 1.
-func (m *meters) startCounters(ctx context.Context, key string) {
+func (m *meters) initCounters(ctx context.Context, key string) {
 	if !m.withKey {
 		key = ""
 	}
-	if _, done := m.startedKeys.Load(key); done {
+	if _, done := m.initializedKeys.Load(key); done {
 		return
 	}
-	m.startedKeys.Store(key, nil)
+	m.initializedKeys.Store(key, nil)
 	for _, reason := range lossReasons {
 		m.lost.Add(ctx, 0, m.optionsFor(metricLabels{key: key, reason: string(reason)}).add...)
 	}
@@ -169,7 +169,7 @@ func (m *meters) optionsFor(l metricLabels) *measurementOptions {
 	}
 	var kvs []attribute.KeyValue
 	for _, kv := range []attribute.KeyValue{
-		attrKey.String(validText(l.key)), attrOutcome.String(l.outcome), attrError.String(l.errorType),
+		attrKey.String(escapeInvalidUTF8(l.key)), attrOutcome.String(l.outcome), attrError.String(l.errorType),
 		attrReason.String(l.reason), attrNode.String(l.node), attrOperation.String(l.operation), attrCause.String(l.cause),
 	} {
 		if kv.Value.AsString() != "" {
@@ -192,12 +192,12 @@ func (m *meters) recordDuration(ctx context.Context, h metric.Float64Histogram, 
 	h.Record(ctx, d.Seconds(), m.optionsFor(l).record...)
 }
 
-// setAside records a change of a node's state. It adds 1 or -1, so that the sum is right even if
+// recordNodeState records a change of a node's state. It adds 1 or -1, so that the sum is right even if
 // changes come from several quorums or out of order.
-func (m *meters) setAside(s backend.NodeState) {
+func (m *meters) recordNodeState(s backend.NodeState) {
 	by := int64(-1)
 	if s.Aside {
 		by = 1
 	}
-	m.aside.Add(context.Background(), by, m.optionsFor(metricLabels{node: validText(s.Name)}).add...)
+	m.aside.Add(context.Background(), by, m.optionsFor(metricLabels{node: escapeInvalidUTF8(s.Name)}).add...)
 }

@@ -118,7 +118,7 @@ func (l *layer) beginOperation(ctx context.Context, e mutex.Event, name string, 
 	}
 	if metrics && e.Op == mutex.OpLock {
 		// New could not start the counters for a key or a provider that came later.
-		l.tel.meters.startCounters(ctx, e.Key)
+		l.tel.meters.initCounters(ctx, e.Key)
 		if !e.Try {
 			l.tel.meters.addCount(ctx, l.tel.meters.waiting, 1, e.Key)
 		}
@@ -152,7 +152,7 @@ func (l *layer) endOperation(ctx context.Context, o *operation, key string, out 
 	switch {
 	case o.op == mutex.OpLock:
 		out = o.lock.end(out)
-	case o.op == mutex.OpRenew && wasCutShort(ctx, out.err):
+	case o.op == mutex.OpRenew && wasRenewalCanceled(ctx, out.err):
 		out = outcome{name: outcomeCanceled, err: out.err}
 	case out.failed && !backend.IsDefinite(out.err) && o.timedOut(ctx):
 		out.cause = causeUnavailable
@@ -190,9 +190,9 @@ func (l *layer) endOperation(ctx context.Context, o *operation, key string, out 
 	out.endSpan(span)
 }
 
-// wasCutShort reports whether a renewal has ended with err only because nobody needs it any more,
+// wasRenewalCanceled reports whether a renewal has ended with err only because nobody needs it any more,
 // as after Unlock.
-func wasCutShort(ctx context.Context, err error) bool {
+func wasRenewalCanceled(ctx context.Context, err error) bool {
 	return err != nil && !backend.IsDefinite(err) && ctx.Err() == context.Canceled
 }
 

@@ -41,7 +41,7 @@ func TestKeyOnMetricsAddsTheKeyAttribute(t *testing.T) {
 }
 
 // An alert on a rising counter needs a sample before the first loss.
-func TestLostStartsAtZero(t *testing.T) {
+func TestLostCounterStartsAtZero(t *testing.T) {
 	newRig(t, nil).wantNoLoss("")
 }
 

@@ -76,7 +76,7 @@ func errorType(err error) string {
 	case errors.Is(err, backend.ErrHeld):
 		return "held"
 	case errors.As(err, &typed):
-		return validText(typed.ErrorType())
+		return escapeInvalidUTF8(typed.ErrorType())
 	}
 	return "unknown"
 }
@@ -98,7 +98,7 @@ func (o outcome) endSpan(span trace.Span) {
 		}
 		if o.failed {
 			span.SetAttributes(attrError.String(o.name))
-			span.SetStatus(codes.Error, validText(o.err.Error()))
+			span.SetStatus(codes.Error, escapeInvalidUTF8(o.err.Error()))
 		}
 	}
 	span.End()

@@ -77,7 +77,7 @@ func New(o *Options) (*Instrumentation, error) {
 	}
 	switch enabled := t.meters.enabled(context.Background()); {
 	case enabled && !opts.KeyOnMetrics:
-		t.meters.startCounters(context.Background(), "")
+		t.meters.initCounters(context.Background(), "")
 	case !enabled && !explicit && reflect.ValueOf(opts.MeterProvider).Comparable():
 		t.meters.providerWithoutSDK = opts.MeterProvider
 	}
@@ -110,7 +110,7 @@ func (t *Instrumentation) Middleware(b backend.Backend) backend.Backend {
 	l.stalls.byID = make(map[stallID]stall)
 	l.next, _ = backend.As[mutex.Observer](b)
 	if named, ok := backend.As[backend.Namer](b); ok {
-		l.node = validText(named.Name())
+		l.node = escapeInvalidUTF8(named.Name())
 	}
 	measured := backend.NewLayer(backend.Hooks{Around: l.around})(b)
 	o := &observerLayer{Stack: backend.Resolve(measured), Observer: l, inner: b}
@@ -121,7 +121,7 @@ func (t *Instrumentation) Middleware(b backend.Backend) backend.Backend {
 }
 
 // OnNode counts the nodes that are set aside. It is for quorum.Options.OnNode.
-func (t *Instrumentation) OnNode(s backend.NodeState) { t.meters.setAside(s) }
+func (t *Instrumentation) OnNode(s backend.NodeState) { t.meters.recordNodeState(s) }
 
 // isTracing reports whether a span may be recorded. Without an SDK, starting a span
 // would cost more than the rest of the layer.

@@ -5,10 +5,10 @@ import (
 	"unicode/utf8"
 )
 
-// validText returns s if it is valid UTF-8. Otherwise it returns s with Go's escapes, the way error
+// escapeInvalidUTF8 returns s if it is valid UTF-8. Otherwise it returns s with Go's escapes, the way error
 // messages show a key. OTLP allows only UTF-8, and an exporter drops a whole batch because of one
 // invalid string. Escapes keep different keys apart, which replacement characters would not.
-func validText(s string) string {
+func escapeInvalidUTF8(s string) string {
 	if utf8.ValidString(s) {
 		return s
 	}
@@ -16,8 +16,8 @@ func validText(s string) string {
 	return quoted[1 : len(quoted)-1]
 }
 
-// validError returns err if its text is valid UTF-8, and otherwise a wrapper that escapes the text.
-func validError(err error) error {
+// escapeErrorText returns err if its text is valid UTF-8, and otherwise a wrapper that escapes the text.
+func escapeErrorText(err error) error {
 	if utf8.ValidString(err.Error()) {
 		return err
 	}
@@ -26,5 +26,5 @@ func validError(err error) error {
 
 type escapedError struct{ err error }
 
-func (e escapedError) Error() string { return validText(e.err.Error()) }
+func (e escapedError) Error() string { return escapeInvalidUTF8(e.err.Error()) }
 func (e escapedError) Unwrap() error { return e.err }

@@ -184,7 +184,7 @@ func TestWaiterIdentifiesItsHolderAfterAHandOver(t *testing.T) {
 	})
 }
 
-func TestInheritedWaitStaysOutOfTheFirstTrace(t *testing.T) {
+func TestTraceOfATimedOutLockExcludesTheNextCallersWait(t *testing.T) {
 	withTwoProcesses(t, func(t *testing.T, a, b *testRig) {
 		a.mustLock()
 		synctest.Wait() // let the last node answer
@@ -276,7 +276,7 @@ func TestLeaderHasNoHoldSpanAndStandbyIsNotBlocked(t *testing.T) {
 	})
 }
 
-func TestCallerBehindASilentStoreIsNotBlocked(t *testing.T) {
+func TestUnresponsiveStoreIsReportedAsUnavailableNotBlocked(t *testing.T) {
 	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		r.server.OnAcquire(neverAnswer)
 		go r.runInNewTrace(2*time.Second, r.m.Lock)
@@ -286,7 +286,7 @@ func TestCallerBehindASilentStoreIsNotBlocked(t *testing.T) {
 	})
 }
 
-func TestOutageHasACause(t *testing.T) {
+func TestOutageSetsTheSpanCauseToUnavailable(t *testing.T) {
 	runWithRig(t, &mutex.Options{Patience: -1}, func(t *testing.T, r *testRig) {
 		r.server.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
 			return backend.Lease{}, errors.Join(backend.ErrUnavailable, errConnReset)
@@ -295,7 +295,7 @@ func TestOutageHasACause(t *testing.T) {
 	})
 }
 
-func TestStallLastsWhileOneHolderBlocks(t *testing.T) {
+func TestStallMetricGrowsWhileTheSameHolderBlocks(t *testing.T) {
 	for name, tc := range map[string]struct {
 		between func(holder *testRig)
 		want    string
@@ -331,7 +331,7 @@ func (r *testRig) wantStalls(want string) {
 }
 
 // After a hand-over, the holder's session and the store know one hold by different tokens.
-func TestStallLastsBehindAnUntracedHandOver(t *testing.T) {
+func TestStallMetricSeesOneHolderAfterAnUntracedHandOver(t *testing.T) {
 	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		r.metricReader = sdkmetric.NewManualReader()
 		tel, err := telemetry.New(&telemetry.Options{
@@ -356,7 +356,7 @@ func TestStallLastsBehindAnUntracedHandOver(t *testing.T) {
 	})
 }
 
-func TestStallWithoutATokenNeedsFrequentCallers(t *testing.T) {
+func TestStallMetricResetsSoonerIfTheHolderHasNoToken(t *testing.T) {
 	for gap, want := range map[time.Duration]string{10 * time.Second: "2: 11s", 6 * time.Minute: "2: 0s"} {
 		t.Run(gap.String(), func(t *testing.T) {
 			withTwoProcesses(t, func(t *testing.T, a, b *testRig) {

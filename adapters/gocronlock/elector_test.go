@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func TestElectorKeepsOnlyTheMinHoldOfItsOwnLock(t *testing.T) {
+func TestElectorAppliesLockMinHoldButNotSessionMinHold(t *testing.T) {
 	for own, want := range map[time.Duration]error{0: nil, time.Hour: mutex.ErrHeld} {
 		b := memory.New(nil)
 		leadAndResign := func() error {
@@ -31,7 +31,7 @@ func TestElectorKeepsOnlyTheMinHoldOfItsOwnLock(t *testing.T) {
 	}
 }
 
-func TestElectorReportsALossOnceHoweverRareItsJobsAre(t *testing.T) {
+func TestIdleElectorReportsALostLockOnlyOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reports := make(chan error, 10)
 		s, err := mutex.NewSession(memory.New(nil), &mutex.Options{MaxHold: time.Minute, Report: func(_ string, err error) { reports <- err }})

@@ -25,7 +25,7 @@ func wantTTLHours(t *testing.T, s *redistest.Server, key string, want time.Durat
 	}
 }
 
-func TestLateObtainKeepsTheTermOfARefresh(t *testing.T) {
+func TestDelayedObtainDoesNotShortenARefreshedTTL(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.Start(t, f, 1)[0]
 		proxy := redistest.NewProxy(t, s.Addr)

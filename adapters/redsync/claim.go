@@ -26,14 +26,14 @@ type claim struct {
 
 	tries int
 
-	// undone is true if the latest try failed, and some server may have granted it.
-	undone bool
+	// lastTryUndone is true if the latest try failed, and some server may have granted it.
+	lastTryUndone bool
 
 	queues []requestQueue
 
-	// customValue is true if the program chose the value. A key with that value may then belong to
+	// hasCustomValue is true if the program chose the value. A key with that value may then belong to
 	// another holder.
-	customValue bool
+	hasCustomValue bool
 
 	// wonEarly is true if an early try won the lock. The release is then not announced: see
 	// plainlock.Waiter.
@@ -61,9 +61,9 @@ const valuePrefixLength = 16
 func (c *claim) nextValue(s *settings) (string, error) {
 	c.tries++
 	switch {
-	case !c.customValue:
+	case !c.hasCustomValue:
 		return fmt.Sprintf("%s%08d", c.valuePrefix, c.tries), nil
-	case c.undone:
+	case c.lastTryUndone:
 		return s.newValue()
 	}
 	return c.value, nil
@@ -79,19 +79,19 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 	c.value = value
 	start := time.Now()
 	expires := start.Add(expiry)
-	ctx, cancel := context.WithTimeout(ctx, s.shareOfExpiry(s.timeoutShare))
+	ctx, cancel := context.WithTimeout(ctx, s.fractionOfExpiry(s.timeoutFactor))
 	got := c.runRound(ctx, cancel, round{settled: settled, failFast: s.failFast, send: func(conn redis.Conn, l *requestQueue) answer {
 		a := setIfFree(conn, key, value, expiry)
 		// Even after a refusal the key may be ours: the client may have resent a request that was
 		// granted.
-		l.mayDelete = a.vote == voteAgreed || !c.customValue
+		l.mayDelete = a.vote == voteAgreed || !c.hasCustomValue
 		c.disownIfExpired(l, expires)
 		return a
 	}})
 	if got.hasMajority(voteAgreed) && c.startTerm(s, start) {
 		return nil
 	}
-	c.undone = got.count(voteAgreed)+got.count(votePending) > 0
+	c.lastTryUndone = got.count(voteAgreed)+got.count(votePending) > 0
 	c.undo(ctx, key, value, expires, got)
 	return cmp.Or(got.err(), ErrFailed)
 }
@@ -99,7 +99,7 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 // disownIfExpired forbids deleting the key once the try's expiry has passed, if the next holder may
 // have set the same value since.
 func (c *claim) disownIfExpired(l *requestQueue, expires time.Time) {
-	if c.customValue && !time.Now().Before(expires) {
+	if c.hasCustomValue && !time.Now().Before(expires) {
 		l.mayDelete = false
 	}
 }
@@ -137,7 +137,7 @@ func (c *claim) unlock(ctx context.Context, s *settings) (bool, error) {
 	key := s.key
 	ctx, cancel := plainlock.ForRelease(ctx)
 	got := c.runRound(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, isRelease: true, send: func(conn redis.Conn, l *requestQueue) answer {
-		if c.customValue && !l.mayDelete { // the next holder may have set the key already
+		if c.hasCustomValue && !l.mayDelete { // the next holder may have set the key already
 			return freeOrTaken(conn, key)
 		}
 		channel := ""
@@ -186,7 +186,7 @@ func (c *claim) valid(ctx context.Context, s *settings) (bool, error) {
 // startTerm records an expiry that counts from start. It returns false if that expiry has already
 // passed.
 func (c *claim) startTerm(s *settings, start time.Time) bool {
-	end := start.Add(s.expiry - s.shareOfExpiry(s.driftShare))
+	end := start.Add(s.expiry - s.fractionOfExpiry(s.driftFactor))
 	if !time.Now().Before(end) {
 		return false
 	}

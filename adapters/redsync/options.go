@@ -13,8 +13,8 @@ type settings struct {
 	expiry         time.Duration
 	tries          int
 	pause          DelayFunc
-	driftShare     float64
-	timeoutShare   float64
+	driftFactor    float64
+	timeoutFactor  float64
 	genValue       func() (string, error) // nil: values are random
 	retakeOnExtend bool
 	failFast       bool
@@ -30,7 +30,7 @@ func (s *settings) newValue() (string, error) {
 	return base64.StdEncoding.EncodeToString(random[:]), nil
 }
 
-func (s *settings) shareOfExpiry(share float64) time.Duration {
+func (s *settings) fractionOfExpiry(share float64) time.Duration {
 	return time.Duration(share * float64(s.expiry))
 }
 
@@ -71,13 +71,13 @@ func WithRetryDelayFunc(f DelayFunc) Option {
 // WithDriftFactor sets the share of the expiry that Until leaves out, for clocks that run at
 // different speeds. Default 0.01.
 func WithDriftFactor(share float64) Option {
-	return OptionFunc(func(m *Mutex) { m.settings.driftShare = share })
+	return OptionFunc(func(m *Mutex) { m.settings.driftFactor = share })
 }
 
 // WithTimeoutFactor sets the share of the expiry after which the context of a try ends. Default
 // 0.05.
 func WithTimeoutFactor(share float64) Option {
-	return OptionFunc(func(m *Mutex) { m.settings.timeoutShare = share })
+	return OptionFunc(func(m *Mutex) { m.settings.timeoutFactor = share })
 }
 
 // WithGenValueFunc makes each Lock take its value from f. Lock calls f again after a failed try

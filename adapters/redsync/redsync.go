@@ -77,12 +77,12 @@ func Renewing(s *mutex.Session) *Redsync {
 // NewMutex returns a mutex for the key name. It sends nothing.
 func (r *Redsync) NewMutex(name string, options ...Option) *Mutex {
 	m := &Mutex{store: r.store, settings: settings{
-		key:          strings.Clone(name),
-		expiry:       8 * time.Second,
-		tries:        32,
-		pause:        func(int) time.Duration { return 50*time.Millisecond + rand.N(200*time.Millisecond) },
-		driftShare:   0.01,
-		timeoutShare: 0.05,
+		key:           strings.Clone(name),
+		expiry:        8 * time.Second,
+		tries:         32,
+		pause:         func(int) time.Duration { return 50*time.Millisecond + rand.N(200*time.Millisecond) },
+		driftFactor:   0.01,
+		timeoutFactor: 0.05,
 	}}
 	if m.store == nil {
 		m.store = newServerStore(nil)

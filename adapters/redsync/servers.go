@@ -43,8 +43,8 @@ func (s *serverStore) adopt(value string) hold { return newClaim(s.nodes, value)
 
 func (s *serverStore) lock(ctx context.Context, set *settings, value string, tries int) (hold, string, error) {
 	c := newClaim(s.nodes, value)
-	c.customValue = set.genValue != nil
-	if !c.customValue {
+	c.hasCustomValue = set.genValue != nil
+	if !c.hasCustomValue {
 		c.valuePrefix = value[:valuePrefixLength]
 	}
 	waiter := plainlock.Waiter{Keys: []string{set.key}, Servers: s.clients}

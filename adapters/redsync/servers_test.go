@@ -185,7 +185,7 @@ func TestLateUndoSparesTheNextHolderWithAnEqualValue(t *testing.T) {
 	})
 }
 
-func TestLateGrantIsNoRightToDeleteAnEqualValue(t *testing.T) {
+func TestUnlockAfterALateGrantSparesTheNextHolderWithAnEqualValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &fakeServer{setReplyDelay: time.Minute}
 		rs := newQuorumWith(slow)

@@ -136,7 +136,7 @@ func TestLockOnASessionEndsAtItsExpiryOrMaxHold(t *testing.T) {
 	}
 }
 
-func TestWaiterOnASessionKeepsItsPlaceOverItsTries(t *testing.T) {
+func TestWaiterOnASessionKeepsItsQueuePositionAcrossRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memory.New(nil)
 		holder := mustLock(t, redsync.On(newSession(t, store)).NewMutex("k"))
@@ -252,7 +252,7 @@ func TestContextEndsBeforeAnotherHasTheLock(t *testing.T) {
 	}
 }
 
-func TestContextThatCannotFollowALockHasEnded(t *testing.T) {
+func TestContextIsAlreadyCancelledWithoutALockOrASession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for want, m := range map[error]*redsync.Mutex{
 			mutex.ErrNotLocked:    redsync.On(newSession(t, memory.New(nil))).NewMutex("k"),
@@ -272,7 +272,7 @@ func wantCause(t *testing.T, ctx context.Context, want error) {
 	}
 }
 
-func TestDeletedKeyIsFreeInItsSessionAfterARenewalOrUnlock(t *testing.T) {
+func TestSessionCanRelockARevokedKeyAfterARenewalOrUnlock(t *testing.T) {
 	for name, notice := range map[string]func(*redsync.Mutex){
 		"renewal": func(*redsync.Mutex) { time.Sleep(10 * time.Second) },
 		"Unlock":  func(m *redsync.Mutex) { _, _ = m.Unlock() },

@@ -16,15 +16,15 @@ import (
 	"github.com/distmutex/distmutex/internal/repair"
 )
 
-const exactTick = time.Microsecond
+const fineClockResolution = time.Microsecond
 
 func runInBubble(t *testing.T, name string, f func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }
 
-func TestEachVerbSendsTheExpectedNumberOfRequests(t *testing.T) {
+func TestEachMethodSendsTheExpectedNumberOfRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClient(t, newFakeServer(exactTick), true, nil)
+		c := newClient(t, newFakeServer(fineClockResolution), true, nil)
 		wantErrorIs(t, "Check", c.Check(t.Context()), nil)
 		second := newClient(t, c.server, true, nil)
 		var held backend.Lease
@@ -42,7 +42,7 @@ func TestEachVerbSendsTheExpectedNumberOfRequests(t *testing.T) {
 }
 
 func TestNewProcessGetsTheLockOfADeadHolder(t *testing.T) {
-	for _, tick := range []time.Duration{exactTick, time.Second} {
+	for _, tick := range []time.Duration{fineClockResolution, time.Second} {
 		runInBubble(t, tick.String(), func(t *testing.T) {
 			s := newFakeServer(tick)
 			s.clockOffset = -400 * 24 * time.Hour // the clients' clocks are far off
@@ -59,7 +59,7 @@ func TestNewProcessGetsTheLockOfADeadHolder(t *testing.T) {
 func TestTermEndsByTheLocalClock(t *testing.T) {
 	for name, s := range map[string]func() *fakeServer{
 		"no clock":       func() *fakeServer { return newFakeServer(0) },
-		"clock set back": func() *fakeServer { return newFakeServer(exactTick) },
+		"clock set back": func() *fakeServer { return newFakeServer(fineClockResolution) },
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			s := s()
@@ -100,7 +100,7 @@ func TestLateSwapChangesNothing(t *testing.T) {
 		"Transfer twice":    {held: true, late: transfer, then: transfer, want: backend.ErrLost},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
-			c := newCheckedClient(t, newFakeServer(exactTick))
+			c := newCheckedClient(t, newFakeServer(fineClockResolution))
 			if test.held {
 				mustAcquire(t, c, a)
 			}
@@ -120,9 +120,9 @@ func TestLateSwapChangesNothing(t *testing.T) {
 }
 
 // A store's client library repeats each Swap, so the caller sees a conflict with its own write.
-func TestVerbsSucceedIfASwapArrivesTwice(t *testing.T) {
+func TestMethodsSucceedIfASwapArrivesTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ctx := newClient(t, newFakeServer(exactTick), true, nil), t.Context()
+		c, ctx := newClient(t, newFakeServer(fineClockResolution), true, nil), t.Context()
 		var repeat bool
 		c.setRoute(func(_ context.Context, r request) error {
 			if r.apply(); r.op == "swap" && repeat {
@@ -150,9 +150,9 @@ func TestVerbsSucceedIfASwapArrivesTwice(t *testing.T) {
 	})
 }
 
-func TestRepeatWithASlowReplyKeepsTheLongerTerm(t *testing.T) {
+func TestRepeatedAcquireWithASlowReplyKeepsTheLongerTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		held := mustAcquire(t, c, newLease("k", "a", 10*time.Second))
 		c.intercept("k", "get", 0, func(_ context.Context, r request) error {
 			r.apply()
@@ -165,9 +165,9 @@ func TestRepeatWithASlowReplyKeepsTheLongerTerm(t *testing.T) {
 	})
 }
 
-func TestFailedReadIsUnsent(t *testing.T) {
+func TestAcquireIsReportedAsUnsentIfItsReadFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		s.down = true
 		c := newClient(t, s, true, &cas.Options{Name: "db1"})
 		_, err := c.Acquire(t.Context(), newLease("k", "a", time.Second))
@@ -182,7 +182,7 @@ func TestFailedReadIsUnsent(t *testing.T) {
 func TestWaitersAreServedInOrder(t *testing.T) {
 	for _, watch := range []bool{true, false} {
 		runInBubble(t, fmt.Sprint("watch=", watch), func(t *testing.T) {
-			s := newFakeServer(exactTick)
+			s := newFakeServer(fineClockResolution)
 			c := newCheckedClient(t, s)
 			held := mustAcquire(t, c, newLease("k", "holder", time.Hour))
 			var order []int // guarded by the lock
@@ -214,7 +214,7 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 
 func TestDeadWaitersBlockAcquireForOnlyOneTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		held := mustAcquire(t, c, newLease("k", "holder", time.Hour))
 		for i := range 200 { // more waiters than fit into a queue
 			addDeadWaiter(t, c, fmt.Sprint(i))
@@ -226,8 +226,8 @@ func TestDeadWaitersBlockAcquireForOnlyOneTurn(t *testing.T) {
 	})
 }
 
-func TestOnlyAParkThatEndsLateIsRemembered(t *testing.T) {
-	for tick, late := range map[time.Duration]bool{exactTick: false, time.Second: true, 0: true} {
+func TestParkIsRememberedOnlyIfTheStoreClockIsImprecise(t *testing.T) {
+	for tick, late := range map[time.Duration]bool{fineClockResolution: false, time.Second: true, 0: true} {
 		runInBubble(t, tick.String(), func(t *testing.T) {
 			c := newCheckedClient(t, newFakeServer(tick))
 			var r repair.Request
@@ -242,7 +242,7 @@ func TestOnlyAParkThatEndsLateIsRemembered(t *testing.T) {
 
 func TestDescriptionExpiresUnlessParked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, by := newCheckedClient(t, newFakeServer(exactTick)), backend.Holder{Label: "report"}
+		c, by := newCheckedClient(t, newFakeServer(fineClockResolution)), backend.Holder{Label: "report"}
 		wantErrorIs(t, "Describe", c.Describe(t.Context(), mustAcquire(t, c, newLease("held", "a", time.Hour)), by), nil)
 		wantErrorIs(t, "Park", c.Park(t.Context(), mustAcquire(t, c, newLease("parked", "a", time.Second)), time.Hour, by), nil)
 		time.Sleep(backend.DescribedFor + time.Millisecond)
@@ -256,7 +256,7 @@ func TestDescriptionExpiresUnlessParked(t *testing.T) {
 
 func TestMemoryDoesNotGrowWithKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClient(t, newFakeServer(exactTick), false, nil)
+		c := newClient(t, newFakeServer(fineClockResolution), false, nil)
 		for i := range 2500 {
 			mustAcquire(t, c, newLease(fmt.Sprint(i), "abandoned", time.Second))
 			time.Sleep(time.Second)
@@ -268,7 +268,7 @@ func TestMemoryDoesNotGrowWithKeys(t *testing.T) {
 }
 
 func TestBackendRefusesBadInputWithoutARequest(t *testing.T) {
-	c := newClient(t, newFakeServer(exactTick), false, nil)
+	c := newClient(t, newFakeServer(fineClockResolution), false, nil)
 	options := func(o cas.Options) error { _, err := cas.New(c.link, &o); return err }
 	_, noStore := cas.New((*link)(nil), nil)
 	for field, err := range map[string]error{
@@ -294,14 +294,14 @@ func TestTermWrittenWithoutTheStoresClockIsRespected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeServer(0)
 		mustAcquire(t, newCheckedClient(t, s), newLease("k", "holder", time.Minute))
-		s.withLock(func() { s.tick = exactTick })
+		s.withLock(func() { s.clockResolution = fineClockResolution })
 		wantRefused(t, newCheckedClient(t, s), "k")
 	})
 }
 
 func TestTermStaysEndedIfTheClockGoesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		mustAcquire(t, c, newLease("k", "holder", time.Minute))
 		for _, offset := range []time.Duration{time.Hour, 0} {
 			c.server.withLock(func() { c.server.clockOffset = offset })
@@ -313,7 +313,7 @@ func TestTermStaysEndedIfTheClockGoesBack(t *testing.T) {
 }
 
 func TestGrantFailsAfterTheLargestToken(t *testing.T) {
-	c, want := newCheckedClient(t, newFakeServer(exactTick)), newLease("k", "a", time.Minute)
+	c, want := newCheckedClient(t, newFakeServer(fineClockResolution)), newLease("k", "a", time.Minute)
 	want.Token = backend.MaxToken
 	wantErrorIs(t, "Release", c.Release(t.Context(), mustAcquire(t, c, want)), nil)
 	for _, verb := range []func(context.Context, backend.Lease) (backend.Lease, error){c.Acquire, c.Wait} {
@@ -326,7 +326,7 @@ func TestGrantFailsAfterTheLargestToken(t *testing.T) {
 
 func TestRevokeThatLosesARaceFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		holder := newCheckedClient(t, c.server)
 		held := mustAcquire(t, holder, newLease("k", "holder", time.Minute))
 		c.intercept("k", "swap", 0, func(ctx context.Context, r request) error {

@@ -35,7 +35,7 @@ type call struct {
 	// groupRaces counts the races that the call has lost while readers held the key.
 	groupRaces lostRaces
 
-	barrierDue time.Time // when to check the barrier again, so that it stays closed
+	nextBarrierCheck time.Time // when to check the barrier again, so that it stays closed
 
 	// These fields describe the conflicts that the call's writes have met.
 	refusedVersion string // the version of the last Swap that ended in a conflict
@@ -59,8 +59,8 @@ func (b *Backend) newUrgentCall(op, key string) *call {
 	return c
 }
 
-// eagerRetries is the number of conflicts after which a call begins to pause.
-const eagerRetries = 8
+// retriesWithoutBackoff is the number of conflicts after which a call begins to pause.
+const retriesWithoutBackoff = 8
 
 // update lets decide change the state of the key, writes the result, and returns decide's answer.
 // It starts again after a conflict. The conflict may be with a copy of its own Swap, so decide has
@@ -70,7 +70,7 @@ func (c *call) update(ctx context.Context, decide func(*state) error) error {
 		return c.wrapError(ctx, err)
 	}
 	for conflicts := 0; ; conflicts++ {
-		s, err := c.readAtBarrier(ctx)
+		s, err := c.readAndAwaitBarrier(ctx)
 		if err != nil {
 			return c.wrapError(ctx, err)
 		}
@@ -82,7 +82,7 @@ func (c *call) update(ctx context.Context, decide func(*state) error) error {
 		if err := c.swap(ctx, s); !errors.Is(err, ErrConflict) {
 			return c.wrapError(ctx, cmp.Or(err, answer))
 		}
-		if !c.urgent && conflicts >= eagerRetries {
+		if !c.urgent && conflicts >= retriesWithoutBackoff {
 			sleep.For(ctx, backOff(s.roundTrip, 5))
 		}
 	}
@@ -159,7 +159,7 @@ func (c *call) read(ctx context.Context) (*state, error) {
 
 // stateOf interprets what the store has just returned.
 func (b *Backend) stateOf(key string, e Entry) (*state, error) {
-	clocks, err := readingOf(e)
+	clocks, err := clockReadingOf(e)
 	if err != nil {
 		return nil, err
 	}
@@ -208,7 +208,7 @@ func (c *call) write(ctx context.Context, s *state) error {
 		}
 		c.duplicates = max(c.duplicates, duplicateStatusOf(err))
 		answered := err == nil || errors.Is(err, ErrConflict)
-		if !answered && s.claims {
+		if !answered && s.makesClaim {
 			c.tracker.noteUnanswered(c.key, s)
 		}
 		late := c.lateCreates.note(&s.draft, answered)

@@ -21,7 +21,7 @@ func injectConflicts(c *client, n int) {
 	c.setRoute(func(_ context.Context, r request) error {
 		if s := c.server; r.op == "swap" && n > 0 {
 			n--
-			s.withLock(func() { s.put(r.key, s.rows[r.key].Data) })
+			s.withLock(func() { s.put(r.key, s.records[r.key].Data) })
 		}
 		r.apply()
 		return nil
@@ -30,7 +30,7 @@ func injectConflicts(c *client, n int) {
 
 func TestHolderDoesNotPauseAfterConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, began := newCheckedClient(t, newFakeServer(exactTick)), time.Now()
+		c, began := newCheckedClient(t, newFakeServer(fineClockResolution)), time.Now()
 		held := mustAcquire(t, c, newLease("k", "a", time.Minute))
 		injectConflicts(c, 20)
 		wantErrorIs(t, "Renew", c.Renew(t.Context(), held), nil)
@@ -47,7 +47,7 @@ func TestHolderDoesNotPauseAfterConflicts(t *testing.T) {
 // Waiters are nearer to the store than the holder, and one comes and goes before each of its
 // writes.
 func TestHolderRenewsWhileWaitersComeAndGo(t *testing.T) {
-	for _, tick := range []time.Duration{exactTick, time.Second} {
+	for _, tick := range []time.Duration{fineClockResolution, time.Second} {
 		runInBubble(t, "a clock of "+tick.String(), func(t *testing.T) {
 			const ttl = 10 * time.Second
 			s := newFakeServer(tick)
@@ -80,7 +80,7 @@ func TestHolderRenewsWhileWaitersComeAndGo(t *testing.T) {
 }
 
 func TestWaitersKeepTheirOrderBehindAHolderThatDoesNotRenew(t *testing.T) {
-	for _, tick := range []time.Duration{exactTick, time.Second} {
+	for _, tick := range []time.Duration{fineClockResolution, time.Second} {
 		runInBubble(t, "a clock of "+tick.String(), func(t *testing.T) {
 			const n = 12
 			s, served := newFakeServer(tick), make(chan int, n)
@@ -111,9 +111,9 @@ func TestWaitersKeepTheirOrderBehindAHolderThatDoesNotRenew(t *testing.T) {
 }
 
 // The holder is far from the store, and renews late, as it would after a failed renewal.
-func TestLateHolderRenewsInAStreamOfWaiters(t *testing.T) {
+func TestLateRenewalSucceedsWhileWaitersKeepArriving(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		holder, near := newCheckedClient(t, s), newCheckedClient(t, s)
 		held := mustAcquire(t, holder, newLease("k", "holder", 10*time.Second))
 		holder.setRoute(func(_ context.Context, r request) error {
@@ -145,7 +145,7 @@ func TestHolderKeepsItsLockAmongManyImpatientWaiters(t *testing.T) {
 	for _, patience := range []time.Duration{time.Second, 1500 * time.Millisecond, 2 * time.Second} {
 		runInBubble(t, patience.String(), func(t *testing.T) {
 			const ttl = 10 * time.Second
-			s := newFakeServer(exactTick)
+			s := newFakeServer(fineClockResolution)
 			far := func() *client {
 				c := newCheckedClient(t, s)
 				c.setRoute(func(_ context.Context, r request) error {
@@ -186,7 +186,7 @@ func TestHolderKeepsItsLockAmongManyImpatientWaiters(t *testing.T) {
 	}
 }
 
-func TestWaiterPausesInTheLastTickOfACoarseClock(t *testing.T) {
+func TestWaiterDoesNotSpinNearExpiryOnACoarseClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeServer(time.Second)
 		mustAcquire(t, newCheckedClient(t, s), newLease("k", "dead", 10*time.Second))
@@ -207,7 +207,7 @@ func TestWaiterPausesInTheLastTickOfACoarseClock(t *testing.T) {
 func TestReleaseCancelsALateSwap(t *testing.T) {
 	for _, verb := range []string{"Transfer", "Acquire with a ticket"} {
 		runInBubble(t, verb, func(t *testing.T) {
-			s := newFakeServer(exactTick)
+			s := newFakeServer(fineClockResolution)
 			holder := newCheckedClient(t, s)
 			held := mustAcquire(t, holder, newLease("k", "holder", time.Minute))
 			c, want := newCheckedClient(t, s), newLease("k", "late", time.Minute)
@@ -250,7 +250,7 @@ func (s skewedStore) Get(ctx context.Context, key string) (cas.Entry, error) {
 	return e, err
 }
 
-func TestWaiterWithALargerSkewJoins(t *testing.T) {
+func TestWaiterWithALargerClockSkewJoinsTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeServer(time.Second)
 		holder := newCheckedClient(t, s)
@@ -269,9 +269,9 @@ func TestWaiterWithALargerSkewJoins(t *testing.T) {
 
 // After a sweep, the late Swap would again find no record, and succeed. So the record has to
 // outlast that Swap's term.
-func TestReleaseBehindAHolderKeepsTheRecordForALateCreate(t *testing.T) {
+func TestReleaseByANonHolderCancelsADelayedCreate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		c, other, want := newCheckedClient(t, s), newCheckedClient(t, s), newLease("k", "late", time.Hour)
 		deliver := c.delayRequest("k", "swap")
 		_, err := c.Acquire(t.Context(), want)
@@ -289,7 +289,7 @@ func TestReleaseBehindAHolderKeepsTheRecordForALateCreate(t *testing.T) {
 // Two Transfers of one client fail, and the one that was based on the older version fails last.
 func TestClientRemembersEachUnansweredGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		c, holder := newCheckedClient(t, s), newCheckedClient(t, s)
 		held := mustAcquire(t, holder, newLease("k", "holder", time.Hour))
 		c.delayRequest("k", "swap")

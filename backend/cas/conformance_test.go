@@ -94,7 +94,7 @@ func newHarness(tick time.Duration, allInterfaces bool) conformance.Harness {
 		Around: synctest.Test,
 		New: func(t testing.TB) backend.Backend {
 			s := newFakeServer(tick)
-			s.swapsEntries = allInterfaces
+			s.supportsSwapEntry = allInterfaces
 			return open(t, s)
 		},
 		Peer:  func(t testing.TB, b backend.Backend) backend.Backend { return open(t, of(b).server) },
@@ -126,7 +126,7 @@ func newHarness(tick time.Duration, allInterfaces bool) conformance.Harness {
 			Delay: func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool {
 				return of(b).delayRequest(l.Key, "")
 			},
-			Hold: func(_ testing.TB, b backend.Backend) func() { return of(b).holdRequests() },
+			Hold: func(_ testing.TB, b backend.Backend) func() { return of(b).blockRequests() },
 			CutOff: func(_ testing.TB, b backend.Backend, answers int) func() bool {
 				return of(b).cutOff(answers)
 			},
@@ -134,7 +134,7 @@ func newHarness(tick time.Duration, allInterfaces bool) conformance.Harness {
 				var resume []func()
 				for l, s := range links.Range {
 					if s == of(b).server {
-						resume = append(resume, l.(*link).holdRequests())
+						resume = append(resume, l.(*link).blockRequests())
 					}
 				}
 				return func() {
@@ -152,7 +152,7 @@ func newHarness(tick time.Duration, allInterfaces bool) conformance.Harness {
 				// A restart takes time, though less than one tick of a coarse clock.
 				time.Sleep(time.Millisecond)
 				s := of(b).server
-				s.withLock(func() { clear(s.rows) })
+				s.withLock(func() { clear(s.records) })
 			},
 			MoveClock: func(_ testing.TB, b backend.Backend, by time.Duration) {
 				s := of(b).server
@@ -214,7 +214,7 @@ func (l *link) delayAfter(key, op string, answers int) (deliver func() bool) {
 	})
 }
 
-func (l *link) holdRequests() (deliver func()) {
+func (l *link) blockRequests() (deliver func()) {
 	var mu sync.Mutex
 	var kept []request
 	open := make(chan struct{})

@@ -18,19 +18,19 @@ import (
 
 // fakeServer is a store in memory. Clients reach it through a link.
 type fakeServer struct {
-	// tick is the resolution of the server's clock, or zero if it has no clock.
-	tick time.Duration
+	// clockResolution is the resolution of the server's clock, or zero if it has no clock.
+	clockResolution time.Duration
 
 	// clockDrift is the fraction by which the server's clock runs faster than the clients' clocks.
 	clockDrift float64
 
-	// swapsEntries adds EntrySwapper to the links that have the optional interfaces.
-	swapsEntries bool
+	// supportsSwapEntry adds EntrySwapper to the links that have the optional interfaces.
+	supportsSwapEntry bool
 
 	mu          sync.Mutex
 	began       time.Time
 	clockOffset time.Duration
-	rows        map[string]cas.Entry
+	records     map[string]cas.Entry
 	writes      int
 	deletes     int
 	down        bool
@@ -42,7 +42,7 @@ type fakeServer struct {
 }
 
 func newFakeServer(tick time.Duration) *fakeServer {
-	return &fakeServer{tick: tick, began: time.Now(), rows: map[string]cas.Entry{}, changed: make(chan struct{})}
+	return &fakeServer{clockResolution: tick, began: time.Now(), records: map[string]cas.Entry{}, changed: make(chan struct{})}
 }
 
 var errDown = backend.Unavailable(errors.New("connection refused"))
@@ -54,31 +54,31 @@ func (s *fakeServer) withLock(f func()) {
 }
 
 func (s *fakeServer) entry(key string) cas.Entry {
-	e := s.rows[key]
+	e := s.records[key]
 	if key == "k" {
 		e.Foreign = s.foreign
 	}
-	if s.tick > 0 {
-		e.Earliest = time.Now().Add(s.clockOffset + time.Duration(s.clockDrift*float64(time.Since(s.began)))).Truncate(s.tick)
-		e.Latest = e.Earliest.Add(s.tick)
+	if s.clockResolution > 0 {
+		e.Earliest = time.Now().Add(s.clockOffset + time.Duration(s.clockDrift*float64(time.Since(s.began)))).Truncate(s.clockResolution)
+		e.Latest = e.Earliest.Add(s.clockResolution)
 	}
 	return e
 }
 
 func (s *fakeServer) matches(op, key, version string) bool {
-	return s.rows[key].Version == version || s.acceptsWrongVersion != nil && s.acceptsWrongVersion(op, key, version)
+	return s.records[key].Version == version || s.acceptsWrongVersion != nil && s.acceptsWrongVersion(op, key, version)
 }
 
 func (s *fakeServer) put(key string, data []byte) string {
 	s.writes++
-	s.rows[key] = cas.Entry{Data: data, Version: strconv.Itoa(s.writes)}
+	s.records[key] = cas.Entry{Data: data, Version: strconv.Itoa(s.writes)}
 	close(s.changed)
 	s.changed = make(chan struct{})
-	return s.rows[key].Version
+	return s.records[key].Version
 }
 
 func (s *fakeServer) data(key string) (data string) {
-	s.withLock(func() { data = string(s.rows[key].Data) })
+	s.withLock(func() { data = string(s.records[key].Data) })
 	return data
 }
 
@@ -167,7 +167,7 @@ func (l fullLink) Delete(ctx context.Context, key, version string) error {
 			return struct{}{}, cas.ErrConflict
 		}
 		s.deletes++
-		delete(s.rows, key)
+		delete(s.records, key)
 		return struct{}{}, nil
 	})
 	return err
@@ -178,7 +178,7 @@ func (l fullLink) Scan(ctx context.Context, prefix string, visit func(string, ca
 	defer cancel()
 	found, err := sendRequest(ctx, l.link, "scan", prefix, func(s *fakeServer) (map[string]cas.Entry, error) {
 		found := map[string]cas.Entry{}
-		for key := range s.rows {
+		for key := range s.records {
 			if strings.HasPrefix(key, prefix) {
 				found[key] = s.entry(key)
 			}
@@ -197,7 +197,7 @@ func (l fullLink) Watch(ctx context.Context, key, version, waiter string) error 
 	for {
 		var e cas.Entry
 		var changed chan struct{}
-		l.server.withLock(func() { e, changed = l.server.rows[key], l.server.changed })
+		l.server.withLock(func() { e, changed = l.server.records[key], l.server.changed })
 		if e.Version != version && cas.Turn(e.Data) == waiter {
 			return nil
 		}
@@ -220,7 +220,7 @@ func (l entrySwapperLink) SwapEntry(ctx context.Context, key string, old cas.Ent
 			return cas.Entry{}, cas.ErrConflict
 		}
 		s.put(key, bytes.Join(parts, strconv.AppendInt(nil, now, 10)))
-		return s.rows[key], nil
+		return s.records[key], nil
 	})
 }
 
@@ -235,7 +235,7 @@ func newClient(t testing.TB, s *fakeServer, allInterfaces bool, o *cas.Options) 
 	t.Helper()
 	l := &link{server: s}
 	var store cas.Store = l
-	if allInterfaces && s.swapsEntries {
+	if allInterfaces && s.supportsSwapEntry {
 		store = entrySwapperLink{fullLink{l}}
 	} else if allInterfaces {
 		store = fullLink{l}

@@ -48,7 +48,7 @@ type queueEntry struct {
 	// expires is the time after which the waiter gets no turn. It is compared with reading.now.
 	expires time.Time
 
-	neededTurn time.Duration // see turnNeeded
+	neededTurn time.Duration // see neededTurnLength
 }
 
 // queue is the record of a queue as one call has read it. Its Token is the last number given out.
@@ -144,10 +144,10 @@ func (c *call) writeQueue(ctx context.Context, q *queue) error {
 	return c.queueCall().writeOptional(ctx, q.state)
 }
 
-// callNext reads the queue, and gives its first waiter the turn at a key that has no owner. It
+// startNextTurn reads the queue, and gives its first waiter the turn at a key that has no owner. It
 // returns that waiter's entry. If nobody waits, it removes the mark. If the queue can't be read,
 // the mark keeps its number, which gets the turn whether a waiter has that number or not.
-func (c *call) callNext(ctx context.Context, s *state) (called queueEntry, ok bool) {
+func (c *call) startNextTurn(ctx context.Context, s *state) (called queueEntry, ok bool) {
 	// Leave time for the write of the lock's record.
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
@@ -156,21 +156,21 @@ func (c *call) callNext(ctx context.Context, s *state) (called queueEntry, ok bo
 	}
 	q, err := c.readQueue(ctx, s)
 	if err == nil {
-		return q.callFirst(s)
+		return q.giveTurnToFirst(s)
 	}
 	if s.next == 0 { // nobody has ever had a queue entry
-		s.unmark()
+		s.removeQueueMark()
 	}
 	return queueEntry{}, false
 }
 
-// callFirst is callNext for a queue that was read already.
-func (q *queue) callFirst(lock *state) (called queueEntry, ok bool) {
+// giveTurnToFirst is startNextTurn for a queue that was read already.
+func (q *queue) giveTurnToFirst(lock *state) (called queueEntry, ok bool) {
 	if len(q.entries) == 0 {
-		lock.unmark()
+		lock.removeQueueMark()
 		return queueEntry{}, false
 	}
-	lock.setMark(q.entries[0].number)
+	lock.setQueueMark(q.entries[0].number)
 	lock.free()
 	return q.entries[0], true
 }

@@ -43,7 +43,7 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 		checkIsDue := !c.checkedQueue && queueCheckIsDue(&s.draft, a.ttl)
 		if a.number > 0 || checkIsDue {
 			c.checkedQueue = true
-			c.callNext(ctx, s)
+			c.startNextTurn(ctx, s)
 		}
 	case !a.isWait && s.turnHasJustEnded():
 		// Leave the key to the waiters, who are about to begin a short turn. If this caller took
@@ -54,12 +54,12 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 		if !a.isWait {
 			return true // otherwise dead waiters could keep a cron job from running
 		}
-		called, ok := c.callNext(ctx, s)
+		called, ok := c.startNextTurn(ctx, s)
 		if ok && missed.isSet() && s.queueHasTurn() {
-			s.beginTurn(turnAfterMissed(missed.length(), called.neededTurn))
+			s.beginTurn(turnLengthAfterMiss(missed.length(), called.neededTurn))
 		}
-	case s.newTurn && s.marked(): // a foreign holder has left
-		c.callNext(ctx, s)
+	case s.newTurn && s.hasQueueMark(): // a foreign holder has left
+		c.startNextTurn(ctx, s)
 	}
 
 	if s.isFirst(a.number) {

@@ -66,7 +66,7 @@ func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (
 			left = length
 		}
 	}
-	c.barrierDue = s.askedAt.Add(left - length/2)
+	c.nextBarrierCheck = s.askedAt.Add(left - length/2)
 	return 0
 }
 
@@ -74,7 +74,7 @@ func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (
 // sends nothing while the barrier is known to stay closed, since a renewal needs its time for its
 // own writes.
 func (c *call) closeBarrier(ctx context.Context) {
-	if time.Now().After(c.barrierDue) {
+	if time.Now().After(c.nextBarrierCheck) {
 		c.passBarrier(ctx, time.Time{}, true)
 	}
 }

@@ -32,7 +32,7 @@ func runWithAndWithoutWatch(t *testing.T, name string, f func(*testing.T, *crowd
 	for _, watch := range []bool{true, false} {
 		runInBubble(t, fmt.Sprint(name, ",watch=", watch), func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
-			c := &crowd{t: t, server: newFakeServer(exactTick), watch: watch, ctx: ctx}
+			c := &crowd{t: t, server: newFakeServer(fineClockResolution), watch: watch, ctx: ctx}
 			defer c.running.Wait()
 			defer cancel()
 			f(t, c)
@@ -145,7 +145,7 @@ func TestFarWaiterIsServed(t *testing.T) {
 
 // The grants are far apart, but the record never stays unchanged for a whole round trip of the
 // waiter.
-func TestFarWaiterIsServedBesideLongHolds(t *testing.T) {
+func TestFarWaiterIsServedDespiteLongHolds(t *testing.T) {
 	for _, test := range []struct{ work, idle, far time.Duration }{
 		{work: 300 * ms, idle: 250 * ms, far: 400 * ms},
 		{work: 520 * ms, idle: 0, far: 700 * ms},
@@ -165,7 +165,7 @@ func TestFarWaiterIsServedBesideLongHolds(t *testing.T) {
 
 func TestFarWaiterIsServedIfTokensDoNotFollowTheClock(t *testing.T) {
 	runWithAndWithoutWatch(t, "no clock", func(t *testing.T, c *crowd) {
-		c.server.tick = 0
+		c.server.clockResolution = 0
 		c.startBusyProcesses(1, 2*ms, 5*ms, context.WithCancel)
 		time.Sleep(200 * ms)
 		c.wantNewcomerServed(50*ms, 3*time.Second)
@@ -191,7 +191,7 @@ func TestFarWaiterJoinsWithoutSeeingAHolder(t *testing.T) {
 }
 
 // A Lock begins with Acquire, which must not go on racing for a key that it always finds free.
-func TestFarLockIsServedBesideBriefHolds(t *testing.T) {
+func TestDistantClientGetsAKeyThatIsOftenHeldBriefly(t *testing.T) {
 	runWithAndWithoutWatch(t, "every 20 ms", func(t *testing.T, c *crowd) {
 		near := c.newSession(c.newClient(100 * time.Microsecond))
 		c.running.Go(func() {
@@ -204,7 +204,7 @@ func TestFarLockIsServedBesideBriefHolds(t *testing.T) {
 	})
 }
 
-func TestLockIsUsedAmongImpatientWaiters(t *testing.T) {
+func TestLockKeepsItsThroughputWhenWaitersGiveUp(t *testing.T) {
 	effort.Full(t, "half a minute of 20 impatient processes")
 	for name, limit := range map[string]lockContextFunc{"deadline": deadlineAfter(time.Second), "cancel": cancelledAfter(time.Second)} {
 		runWithAndWithoutWatch(t, name, func(t *testing.T, c *crowd) {
@@ -312,7 +312,7 @@ func TestManyWaitersOfOneProcessSendFewRequests(t *testing.T) {
 // Clients whose clocks are wrong see time pass only when the store's clock ticks.
 func TestFarWaiterIsServedOnACoarseClock(t *testing.T) {
 	runWithAndWithoutWatch(t, "clients are 5 s behind", func(t *testing.T, c *crowd) {
-		c.server.tick = time.Second
+		c.server.clockResolution = time.Second
 		c.server.clockOffset = 5 * time.Second
 		c.startBusyProcesses(3, 2*ms, 5*ms, context.WithCancel)
 		time.Sleep(200 * ms)

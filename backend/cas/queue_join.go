@@ -19,8 +19,8 @@ const (
 
 	maxTimeToJoin = 5 * time.Second
 
-	// joinAgainAfter is the time after which a reader that can't join closes the barrier again.
-	joinAgainAfter = 30 * time.Second
+	// barrierRecloseInterval is the time after which a reader that can't join closes the barrier again.
+	barrierRecloseInterval = 30 * time.Second
 )
 
 // joiner is what a reader's Acquire or Wait knows about the others that want the key.
@@ -33,7 +33,7 @@ type joiner struct {
 	arrived time.Time
 
 	passedBarrier bool // the reader has found the barrier open
-	onlyTries     bool // the call is an Acquire that no Wait will follow
+	isTryLock     bool // the call is an Acquire that no Wait will follow
 
 	// The reader reads the queue only once for all its races, since another read would make it lose
 	// the next race.
@@ -51,13 +51,13 @@ type markStall struct {
 	markNumber int64
 }
 
-// joinerOf returns a new joiner if want asks for a shared lease, and nil otherwise.
-func joinerOf(ctx context.Context, want backend.Lease, a applicant) *joiner {
+// newJoinerIfReader returns a new joiner if want asks for a shared lease, and nil otherwise.
+func newJoinerIfReader(ctx context.Context, want backend.Lease, a applicant) *joiner {
 	if !want.Reader {
 		return nil
 	}
 	j := &joiner{applicant: a, ticketID: ticketOf(want).id, passedBarrier: a.number > 0}
-	j.onlyTries = !a.isWait && !backend.WillWait(ctx)
+	j.isTryLock = !a.isWait && !backend.WillWait(ctx)
 	j.giveUpAt = time.Now().Add(j.timeToJoin())
 	return j
 }
@@ -74,7 +74,7 @@ func (c *call) groupCapacity(read time.Duration) int {
 // timeToJoin returns how long a reader's Acquire may compete with other readers. The lease's term
 // is already running, and enough of it has to remain for a renewal.
 func (j *joiner) timeToJoin() time.Duration {
-	if j.onlyTries {
+	if j.isTryLock {
 		return min(j.ttl/2, maxTimeToJoin)
 	}
 	return min(j.ttl/2, timeToJoinBeforeWait)
@@ -95,9 +95,9 @@ func (j *joiner) arrival(s *state) time.Time {
 	return s.now
 }
 
-// readAtBarrier reads the lock. If the caller is a new reader and finds a group, it first waits
+// readAndAwaitBarrier reads the lock. If the caller is a new reader and finds a group, it first waits
 // until the barrier is open.
-func (c *call) readAtBarrier(ctx context.Context) (*state, error) {
+func (c *call) readAndAwaitBarrier(ctx context.Context) (*state, error) {
 	j := c.joiner
 	if j == nil || j.passedBarrier {
 		return c.read(ctx)
@@ -127,7 +127,7 @@ func (c *call) noteGroupConflict(ctx context.Context) {
 	c.groupRaces.noteLoss()
 	// The barrier does not stop renewals, so a distant reader may never manage to join. It leaves
 	// the barrier open at intervals, or it would keep all other readers out for ever.
-	rests := c.joiner != nil && time.Since(c.groupRaces.firstLoss)%joinAgainAfter > maxTimeToJoin
+	rests := c.joiner != nil && time.Since(c.groupRaces.firstLoss)%barrierRecloseInterval > maxTimeToJoin
 	if c.groupRaces.stuck() && !rests {
 		c.closeBarrier(ctx)
 	}
@@ -149,23 +149,23 @@ func (c *call) joinGroup(ctx context.Context, s *state) (admitted bool) {
 		if !j.hasReadQueue {
 			j.queue, _ = c.readQueue(ctx, s)
 		}
-		if j.onlyTries && others >= c.groupCapacity(s.roundTrip) && c.writeTimes.outdated() {
+		if j.isTryLock && others >= c.groupCapacity(s.roundTrip) && c.writeTimes.outdated() {
 			c.measureWrite(ctx)
 		}
-		admitted = c.passQueue(s, others, lastStall)
+		admitted = c.tryJoinInQueueOrder(s, others, lastStall)
 	}
 	j.hasReadQueue = admitted // after a refusal, only a newer queue can change the answer
 	return admitted
 }
 
-// passQueue is the part of joinGroup that depends on the queue. others is the number of readers in
+// tryJoinInQueueOrder is the part of joinGroup that depends on the queue. others is the number of readers in
 // the group.
-func (c *call) passQueue(s *state, others int, lastStall markStall) bool {
+func (c *call) tryJoinInQueueOrder(s *state, others int, lastStall markStall) bool {
 	j := c.joiner
 
 	// A writer that can't write the queue sets a mark without a number.
-	if j.queue == nil || s.marked() && s.next == 0 {
-		return !s.marked() && others < c.groupCapacity(s.roundTrip)
+	if j.queue == nil || s.hasQueueMark() && s.next == 0 {
+		return !s.hasQueueMark() && others < c.groupCapacity(s.roundTrip)
 	}
 
 	// Find waiting writers in the queue, and not by the mark. A distant writer can't set the mark,
@@ -197,6 +197,6 @@ func (c *call) passQueue(s *state, others int, lastStall markStall) bool {
 	if len(behind) > 0 {
 		next = behind[0].number
 	}
-	s.setMark(next)
+	s.setQueueMark(next)
 	return true
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// loseRaces makes each write of the lock by c fail for the given time, since another reader renews
+// forceReaderConflicts makes each write of the lock by c fail for the given time, since another reader renews
 // first.
-func loseRaces(t *testing.T, s *fakeServer, c *client, d time.Duration) {
+func forceReaderConflicts(t *testing.T, s *fakeServer, c *client, d time.Duration) {
 	busy := newCheckedClient(t, s)
 	other := mustAcquireShared(t, busy, "busy", time.Hour)
 	until := time.Now().Add(d)
@@ -32,7 +32,7 @@ func loseRaces(t *testing.T, s *fakeServer, c *client, d time.Duration) {
 func keepBarrierClosed(t *testing.T, s *fakeServer, _ *client, d time.Duration) {
 	stuck := newCheckedClient(t, s)
 	held := mustAcquireShared(t, stuck, "stuck", time.Hour)
-	loseRaces(t, s, stuck, 300*ms+d)
+	forceReaderConflicts(t, s, stuck, 300*ms+d)
 	renewed := make(chan error, 1)
 	go func() { renewed <- stuck.Renew(context.Background(), held) }()
 	t.Cleanup(func() { wantErrorIs(t, "Renew", <-renewed, nil) })
@@ -42,11 +42,11 @@ func keepBarrierClosed(t *testing.T, s *fakeServer, _ *client, d time.Duration) 
 	}
 }
 
-// readerObstacles lists the ways in which other readers can delay a new reader for a given time.
-var readerObstacles = map[string]func(*testing.T, *fakeServer, *client, time.Duration){"races": loseRaces, "barrier": keepBarrierClosed}
+// waysToDelayAReader lists the ways in which other readers can delay a new reader for a given time.
+var waysToDelayAReader = map[string]func(*testing.T, *fakeServer, *client, time.Duration){"races": forceReaderConflicts, "barrier": keepBarrierClosed}
 
 func TestAcquireCompetesWithOtherReadersForALimitedTime(t *testing.T) {
-	for name, holdUp := range readerObstacles {
+	for name, holdUp := range waysToDelayAReader {
 		for _, test := range []struct {
 			ttl, heldUp, within time.Duration
 			want                error
@@ -56,7 +56,7 @@ func TestAcquireCompetesWithOtherReadersForALimitedTime(t *testing.T) {
 			{200 * ms, 250 * ms, 120 * ms, backend.ErrHeld},
 		} {
 			runInBubble(t, fmt.Sprint(name, " for ", test.heldUp, ",ttl=", test.ttl), func(t *testing.T) {
-				s := newFakeServer(exactTick)
+				s := newFakeServer(fineClockResolution)
 				c := newCheckedClient(t, s)
 				holdUp(t, s, c, test.heldUp)
 				ctx, cancel := context.WithTimeout(t.Context(), test.within)
@@ -69,9 +69,9 @@ func TestAcquireCompetesWithOtherReadersForALimitedTime(t *testing.T) {
 }
 
 func TestReaderDelayedForUnderASecondTakesNoQueueEntry(t *testing.T) {
-	for name, holdUp := range readerObstacles {
+	for name, holdUp := range waysToDelayAReader {
 		runInBubble(t, name, func(t *testing.T) {
-			s := newFakeServer(exactTick)
+			s := newFakeServer(fineClockResolution)
 			c := newCheckedClient(t, s)
 			holdUp(t, s, c, 1900*ms)
 			time.Sleep(time.Second)
@@ -88,10 +88,10 @@ func TestReaderDelayedForUnderASecondTakesNoQueueEntry(t *testing.T) {
 
 func TestReaderThatHasPassedTheBarrierGetsAQueueEntry(t *testing.T) {
 	runInBubble(t, "although it stays closed", func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		c := newCheckedClient(t, s)
 		keepBarrierClosed(t, s, c, 3*time.Second)
-		loseRaces(t, s, c, 3*time.Second)
+		forceReaderConflicts(t, s, c, 3*time.Second)
 		w := startWaitFor(t.Context(), c, newReaderLease("late", time.Hour))
 		time.Sleep(1500 * ms)
 		if s.data(cas.QueueKey("k")) == "" {
@@ -102,7 +102,7 @@ func TestReaderThatHasPassedTheBarrierGetsAQueueEntry(t *testing.T) {
 }
 
 // The near reader always finds the key free, so the barrier does not stop it.
-func TestFarReaderGetsInBesideOneBusyReader(t *testing.T) {
+func TestFarReaderIsNotStarvedByOneBusyReader(t *testing.T) {
 	runWithAndWithoutWatch(t, "", func(t *testing.T, c *crowd) {
 		work := func(context.Context) error {
 			time.Sleep(20 * ms)
@@ -128,10 +128,10 @@ func TestFarReaderGetsInBesideOneBusyReader(t *testing.T) {
 	})
 }
 
-func TestRLockDoesNotTakeOtherReadersForAnOutage(t *testing.T) {
-	for name, holdUp := range readerObstacles {
+func TestRLockDoesNotMistakeContentionForAnOutage(t *testing.T) {
+	for name, holdUp := range waysToDelayAReader {
 		runInBubble(t, name, func(t *testing.T) {
-			s := newFakeServer(exactTick)
+			s := newFakeServer(fineClockResolution)
 			c := newCheckedClient(t, s)
 			holdUp(t, s, c, 3*time.Second)
 			session, err := mutex.NewSession(c.Backend, &mutex.Options{Patience: time.Second})
@@ -142,11 +142,11 @@ func TestRLockDoesNotTakeOtherReadersForAnOutage(t *testing.T) {
 	}
 }
 
-func TestReaderThatLosesToRenewalsKeepsNobodyOut(t *testing.T) {
+func TestReaderStarvedByRenewalsDoesNotBlockOtherReaders(t *testing.T) {
 	runInBubble(t, "", func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		far := newCheckedClient(t, s)
-		loseRaces(t, s, far, time.Hour)
+		forceReaderConflicts(t, s, far, time.Hour)
 		ctx, giveUp := context.WithCancel(t.Context())
 		gone := startWaitFor(ctx, far, newReaderLease("far", time.Hour))
 		defer func() {
@@ -160,7 +160,7 @@ func TestReaderThatLosesToRenewalsKeepsNobodyOut(t *testing.T) {
 
 func TestReaderThatLostItsFirstRacePollsOften(t *testing.T) {
 	runInBubble(t, "for the last place in the group", func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		others, c := newCheckedClient(t, s), newClient(t, s, false, nil)
 		wantErrorIs(t, "Check", c.Check(t.Context()), nil)
 		for i := range 47 {

@@ -41,8 +41,8 @@ type queueMember struct {
 	lostRaces     // the races lost to others who wrote the queue first
 }
 
-// keepEntry takes or renews a queue entry if that is due, and reports whether it did so.
-func (m *queueMember) keepEntry(ctx context.Context, lock *state) bool {
+// ensureEntry takes or renews a queue entry if that is due, and reports whether it did so.
+func (m *queueMember) ensureEntry(ctx context.Context, lock *state) bool {
 	if m.number > 0 && m.number < lock.next { // the entry was passed over
 		m.number = 0
 		m.nextAttempt = time.Time{}
@@ -71,8 +71,8 @@ func (m *queueMember) keepEntry(ctx context.Context, lock *state) bool {
 		return false
 	}
 	q.entries[i].expires = q.now.Add(queueEntryLife)
-	q.entries[i].neededTurn = turnNeeded(lock.roundTrip, m.writeTimes.estimateNext(lock.roundTrip))
-	q.claims = true
+	q.entries[i].neededTurn = neededTurnLength(lock.roundTrip, m.writeTimes.estimateNext(lock.roundTrip))
+	q.makesClaim = true
 	m.sent = true // from now on, a caller that gives up has to release
 	if err := m.writeQueue(ctx, q); err != nil {
 		m.retryLater(err, lock.roundTrip)
@@ -126,15 +126,15 @@ func (m *queueMember) retryLater(err error, roundTrip time.Duration) {
 	m.failures++
 }
 
-// isCalled reports whether the key is reserved for this member.
-func (m *queueMember) isCalled(lock *state) bool {
+// hasTurn reports whether the key is reserved for this member.
+func (m *queueMember) hasTurn(lock *state) bool {
 	return m.number > 0 && lock.Owner == "" && lock.isFirst(m.number)
 }
 
 // leaveQueue gives up a queue entry that has not expired, and passes its turn on. It reports
 // whether the caller has to read the lock, and then call leaveQueue again.
 func (m *queueMember) leaveQueue(ctx context.Context, lock *state) (again bool) {
-	if m.hasLeft && !m.isCalled(lock) {
+	if m.hasLeft && !m.hasTurn(lock) {
 		return false
 	}
 	if m.stuck() {
@@ -151,10 +151,10 @@ func (m *queueMember) leaveQueue(ctx context.Context, lock *state) (again bool) 
 		m.number = q.entries[i].number
 	}
 	q.remove(m.id)
-	if m.isCalled(lock) {
+	if m.hasTurn(lock) {
 		lock.popFirstWaiter()
 		lock.free()
-		q.callFirst(lock)
+		q.giveTurnToFirst(lock)
 		return errors.Is(m.swap(ctx, lock), ErrConflict)
 	}
 

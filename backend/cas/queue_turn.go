@@ -16,18 +16,18 @@ const (
 	turnSlack      = 10 * time.Millisecond // margin for timers that fire late
 )
 
-// pauseInTurn returns the longest pause of a waiter that has seen another waiter get a turn of this
+// maxPauseDuringTurn returns the longest pause of a waiter that has seen another waiter get a turn of this
 // length. The waiter can't simply read when that turn ends, since it would need an exact clock to
 // know when that is.
-func pauseInTurn(length time.Duration) time.Duration { return max(length/4, minPauseInTurn) }
+func maxPauseDuringTurn(length time.Duration) time.Duration { return max(length/4, minPauseInTurn) }
 
-// turnNeeded returns the time in which a waiter can take a key, given how long its requests take.
+// neededTurnLength returns the time in which a waiter can take a key, given how long its requests take.
 // It may lose the race to begin its turn, and then has to read and write again.
-func turnNeeded(read, write time.Duration) time.Duration { return turnSlack + 4*(read+write) }
+func neededTurnLength(read, write time.Duration) time.Duration { return turnSlack + 4*(read+write) }
 
-// turnAfterMissed returns the length of the turn that follows a missed one.
-func turnAfterMissed(missed, needed time.Duration) time.Duration {
-	return min(pauseInTurn(missed)+needed, turnLength)
+// turnLengthAfterMiss returns the length of the turn that follows a missed one.
+func turnLengthAfterMiss(missed, needed time.Duration) time.Duration {
+	return min(maxPauseDuringTurn(missed)+needed, turnLength)
 }
 
 // turnHasJustEnded reports whether a turn has run out so recently that no waiter may have noticed.
@@ -50,7 +50,7 @@ func (c *call) confirmTurn(ctx context.Context, s state) {
 	for began := time.Now(); s.queueHasTurn() && time.Since(began) < turnLength; {
 		called := s.next
 		turn := s.Turn
-		c.callNext(ctx, &s)
+		c.startNextTurn(ctx, &s)
 		if s.isFirst(called) {
 			return
 		}

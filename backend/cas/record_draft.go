@@ -14,8 +14,8 @@ type draft struct {
 	data    []byte // the bytes that are stored with that version
 	guessed bool   // there was no read, so the store has to check data, earliest and latest too
 
-	dirty  bool // the record has to be written
-	claims bool // the write takes the key or a queue entry, so it has to be cancelled if it gets no answer
+	dirty      bool // the record has to be written
+	makesClaim bool // the write takes the key or a queue entry, so it has to be cancelled if it gets no answer
 }
 
 // periodsLeft has an upper bound for the remaining time of each period of a record.
@@ -60,5 +60,5 @@ func (d *draft) noteStored(version string, data []byte) {
 	d.data = data
 	d.guessed = false
 	d.dirty = false
-	d.claims = false
+	d.makesClaim = false
 }

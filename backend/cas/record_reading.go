@@ -19,9 +19,9 @@ type clockReading struct {
 
 var errClock = errors.New("the store returned a clock whose Earliest is missing or after its Latest")
 
-// readingOf interprets the clock of an entry that has just arrived. The caller sets askedAt and
+// clockReadingOf interprets the clock of an entry that has just arrived. The caller sets askedAt and
 // roundTrip.
-func readingOf(e Entry) (clockReading, error) {
+func clockReadingOf(e Entry) (clockReading, error) {
 	if e.Earliest.IsZero() != e.Latest.IsZero() || e.Earliest.After(e.Latest) {
 		return clockReading{}, errClock
 	}

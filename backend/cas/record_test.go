@@ -28,7 +28,7 @@ const (
 
 func TestFormat1IsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		c.server.put("free", []byte(freeRecord))
 		c.server.put("held", []byte(heldRecord))
 		c.server.put("reserved", []byte(reservedRecord))
@@ -54,7 +54,7 @@ func TestFormat1IsRead(t *testing.T) {
 }
 
 func TestRecordDoesNotRevealTheOwner(t *testing.T) {
-	c := newCheckedClient(t, newFakeServer(exactTick))
+	c := newCheckedClient(t, newFakeServer(fineClockResolution))
 	mustAcquire(t, c, newLease("k", "the secret", time.Minute))
 	if data := c.server.data("k"); data == "" || strings.Contains(data, "the secret") {
 		t.Errorf("the record is %q", data)
@@ -77,8 +77,8 @@ var badRecords = map[string]string{
 	`{"format":1,"nonce":"N","token":1,"turn":{"stamp":"S","length_ms":1}}`:             "queue",
 }
 
-// callEveryVerb returns the error of each verb for the key "k".
-func callEveryVerb(ctx context.Context, c *client) []error {
+// callEveryMethod returns the error of each verb for the key "k".
+func callEveryMethod(ctx context.Context, c *client) []error {
 	a := newLease("k", "a", time.Second)
 	_, inspect := c.Inspect(ctx, "k")
 	_, list := c.List(ctx, "k")
@@ -94,9 +94,9 @@ func callEveryVerb(ctx context.Context, c *client) []error {
 
 func TestBadRecordIsAnErrorAndIsKept(t *testing.T) {
 	for data, want := range badRecords {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		c.server.put("k", []byte(data))
-		for i, err := range callEveryVerb(t.Context(), c) {
+		for i, err := range callEveryMethod(t.Context(), c) {
 			if i == 3 && errors.Is(err, context.DeadlineExceeded) {
 				continue // the machine stalled before Wait had read
 			}
@@ -120,10 +120,10 @@ func FuzzRecord(f *testing.F) {
 	f.Add(reservedRecord)
 	f.Fuzz(func(t *testing.T, data string) {
 		synctest.Test(t, func(t *testing.T) {
-			c := newCheckedClient(t, newFakeServer(exactTick))
+			c := newCheckedClient(t, newFakeServer(fineClockResolution))
 			c.server.put("k", []byte(data))
 			turn := cas.Turn([]byte(data))
-			unreadable := errors.Is(callEveryVerb(t.Context(), c)[0], cas.ErrBadRecord)
+			unreadable := errors.Is(callEveryMethod(t.Context(), c)[0], cas.ErrBadRecord)
 			after := c.server.data("k")
 			if unreadable {
 				if after != data || turn != "" {

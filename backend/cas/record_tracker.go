@@ -9,10 +9,10 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A tracker that knows more than minTracked keys forgets those that were not used for trackedFor.
+// A tracker that knows more than minKeysToPrune keys forgets those that were not used for trackedKeyMaxIdle.
 const (
-	minTracked = 1024
-	trackedFor = time.Minute
+	minKeysToPrune    = 1024
+	trackedKeyMaxIdle = time.Minute
 )
 
 // tracker remembers when this client first saw each period, and the lease that it wrote last.
@@ -29,7 +29,7 @@ type trackedKey struct {
 	lastUsed                       time.Time
 	term, park, shown, turn, sweep periodSighting
 	readers                        map[string]periodSighting // keyed by the stamp of the reader's term
-	written                        *state                    // nil unless the last write left a lease
+	lastWrittenState               *state                    // nil unless the last write left a lease
 	claims                         []unansweredClaim
 }
 
@@ -155,11 +155,11 @@ func (t *tracker) prune(now time.Time) {
 	if len(t.keys) < t.pruneAt {
 		return
 	}
-	maps.DeleteFunc(t.keys, func(_ string, k *trackedKey) bool { return now.Sub(k.lastUsed) > trackedFor })
+	maps.DeleteFunc(t.keys, func(_ string, k *trackedKey) bool { return now.Sub(k.lastUsed) > trackedKeyMaxIdle })
 	keys := make(map[string]*trackedKey, len(t.keys)) // a map never shrinks
 	maps.Copy(keys, t.keys)
 	t.keys = keys
-	t.pruneAt = max(minTracked, 2*len(keys))
+	t.pruneAt = max(minKeysToPrune, 2*len(keys))
 }
 
 // noteWrite notes that s is now stored, and updates what is left of its periods.
@@ -172,9 +172,9 @@ func (t *tracker) noteWrite(key string, s *state) {
 	}
 	t.observeLocked(key, s)
 	if k := t.keys[key]; k != nil {
-		k.written = nil
+		k.lastWrittenState = nil
 		if s.held() {
-			k.written = new(*s)
+			k.lastWrittenState = new(*s)
 		}
 	}
 }
@@ -223,8 +223,8 @@ func (t *tracker) lastWritten(key string) (s state, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	k := t.keys[key]
-	if k == nil || k.written == nil || time.Since(k.written.askedAt) >= k.written.left.term {
+	if k == nil || k.lastWrittenState == nil || time.Since(k.lastWrittenState.askedAt) >= k.lastWrittenState.left.term {
 		return state{}, false
 	}
-	return *k.written, true
+	return *k.lastWrittenState, true
 }

@@ -55,9 +55,9 @@ func TestSimulationFindsPlantedFaults(t *testing.T) {
 		"conditions are ignored": {"exclusion", func(s *fakeServer) {
 			s.acceptsWrongVersion = func(_, key, _ string) bool { return key != cas.ControlKey }
 		}},
-		"the clock runs far too fast": {"exclusion", func(s *fakeServer) { s.tick, s.clockDrift = exactTick, 20 }},
+		"the clock runs far too fast": {"exclusion", func(s *fakeServer) { s.clockResolution, s.clockDrift = fineClockResolution, 20 }},
 		"late writes bring old counters back": {"tokens", func(s *fakeServer) {
-			s.tick, s.acceptsWrongVersion = 0, func(_, key, _ string) bool { return key != cas.ControlKey }
+			s.clockResolution, s.acceptsWrongVersion = 0, func(_, key, _ string) bool { return key != cas.ControlKey }
 		}},
 		"a record is damaged": {"progress", func(s *fakeServer) { s.put("k0", []byte("?")) }},
 	} {
@@ -130,8 +130,8 @@ func (w *simulation) addViolation(format string, args ...any) {
 func simulate(t *testing.T, seed uint64, plant func(*fakeServer)) (w *simulation) {
 	synctest.Test(t, func(t *testing.T) {
 		w = &simulation{t: t, rng: rand.New(rand.NewPCG(seed, 0)), allInterfaces: seed%4 != 3}
-		w.server = newFakeServer([]time.Duration{exactTick, time.Second, 0}[seed%3])
-		w.server.swapsEntries = seed%5 < 3
+		w.server = newFakeServer([]time.Duration{fineClockResolution, time.Second, 0}[seed%3])
+		w.server.supportsSwapEntry = seed%5 < 3
 		w.faultPercent = 1 + w.randomInt(6)
 		w.server.clockOffset = w.randomDuration(2000*time.Hour) - 1000*time.Hour
 		w.server.clockDrift = float64(w.randomInt(19)-9) / 1000 // within the drift that a holder allows for
@@ -183,7 +183,7 @@ func (w *simulation) runRound(round int, deletes bool) {
 func (w *simulation) deleteFreeRecords(firstSeen map[string]time.Time) {
 	s, n := w.server, 0
 	s.withLock(func() {
-		for key := range s.rows {
+		for key := range s.records {
 			if firstSeen[key].IsZero() {
 				firstSeen[key] = time.Now()
 			}
@@ -195,7 +195,7 @@ func (w *simulation) deleteFreeRecords(firstSeen map[string]time.Time) {
 			_, rest, _ := strings.Cut(string(e.Data), `"token":`)
 			_, _ = fmt.Sscanf(rest, "%d", &token)
 			if key != cas.ControlKey && !strings.Contains(rest, `"owner"`) && e.Earliest.UnixMicro() > token {
-				delete(s.rows, key)
+				delete(s.records, key)
 				delete(firstSeen, key)
 				n++
 			}
@@ -313,13 +313,13 @@ func (w *simulation) runRandomOperation(ctx context.Context, s *mutex.Session, k
 	case 1, 2, 3:
 		lock = s.Mutex(key).TryHold
 	case 4, 5, 6, 7:
-		lock = w.impatient(lock)
+		lock = w.withRandomTimeout(lock)
 	case 12, 13:
 		lock = s.RWMutex(key).RHold
 	case 14:
 		lock = s.RWMutex(key).TryRHold
 	case 15, 16:
-		lock = w.impatient(s.RWMutex(key).RHold)
+		lock = w.withRandomTimeout(s.RWMutex(key).RHold)
 	}
 	h, err := lock(ctx)
 	if err != nil {
@@ -342,8 +342,8 @@ func (w *simulation) runRandomOperation(ctx context.Context, s *mutex.Session, k
 	}
 }
 
-// impatient makes lock give up within two seconds, at a deadline or by a cancellation.
-func (w *simulation) impatient(lock func(context.Context) (*mutex.Hold, error)) func(context.Context) (*mutex.Hold, error) {
+// withRandomTimeout makes lock give up within two seconds, at a deadline or by a cancellation.
+func (w *simulation) withRandomTimeout(lock func(context.Context) (*mutex.Hold, error)) func(context.Context) (*mutex.Hold, error) {
 	return func(ctx context.Context) (*mutex.Hold, error) {
 		ctx, cancel := []func(time.Duration) lockContextFunc{deadlineAfter, cancelledAfter}[w.randomInt(2)](10*ms + w.randomDuration(2*time.Second))(ctx)
 		defer cancel()
@@ -402,7 +402,7 @@ func (w *simulation) checkFairness() {
 			c, s := w.startProcess(mutex.Options{})
 			defer w.stopProcess(c, s)
 			for ctx.Err() == nil {
-				if h, err := w.impatient(s.Mutex("k0").Hold)(ctx); err == nil {
+				if h, err := w.withRandomTimeout(s.Mutex("k0").Hold)(ctx); err == nil {
 					_ = h.Unlock(ctx)
 				}
 			}

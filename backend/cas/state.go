@@ -59,7 +59,7 @@ func (s *state) grant(me string, want backend.Lease) (backend.Lease, error) {
 	}
 	s.Term = s.extendPeriod(s.Term, s.left.term, want.TTL)
 	s.Token = max(s.Token, want.Token)
-	s.claims = true
+	s.makesClaim = true
 
 	want.Token = s.Token
 	want.First = s.First
@@ -195,7 +195,7 @@ func (s *state) grantShared(me string, want backend.Lease) (backend.Lease, error
 	}
 	old := s.readers.find(me)
 	s.setReaders(s.readers.with(me, s.extendPeriod(old.term, old.left, want.TTL)))
-	s.claims = true
+	s.makesClaim = true
 
 	want.Token = s.First
 	want.First = s.First
@@ -229,8 +229,8 @@ func (s *state) setReaders(g readerGroup) {
 
 // The following methods deal with the turn list.
 
-func (s *state) marked() bool   { return slices.Contains(s.TurnList, queueMark) }
-func (s *state) reserved() bool { return s.Owner == "" && s.left.turn > 0 }
+func (s *state) hasQueueMark() bool { return slices.Contains(s.TurnList, queueMark) }
+func (s *state) reserved() bool     { return s.Owner == "" && s.left.turn > 0 }
 
 // queueHasTurn reports whether the record has a turn, and that turn belongs to a waiter of the
 // queue.
@@ -241,9 +241,9 @@ func (s *state) isFirst(number int64) bool {
 	return len(s.TurnList) > 0 && s.TurnList[0] == queueMark && s.next == number
 }
 
-// setMark gives the mark this number. It adds a missing mark if the turn list has room.
-func (s *state) setMark(number int64) {
-	if !s.marked() {
+// setQueueMark gives the mark this number. It adds a missing mark if the turn list has room.
+func (s *state) setQueueMark(number int64) {
+	if !s.hasQueueMark() {
 		if len(s.TurnList) >= maxTurnList {
 			return
 		}
@@ -253,8 +253,8 @@ func (s *state) setMark(number int64) {
 	s.dirty = true
 }
 
-// unmark removes the mark of a key that is not held.
-func (s *state) unmark() {
+// removeQueueMark removes the mark of a key that is not held.
+func (s *state) removeQueueMark() {
 	if i := slices.Index(s.TurnList, queueMark); i >= 0 {
 		s.TurnList = slices.Concat(s.TurnList[:i], s.TurnList[i+1:])
 		s.free()
@@ -267,7 +267,7 @@ func (s *state) popFirstWaiter() {
 	first := s.TurnList[0]
 	s.TurnList = s.TurnList[1:]
 	if first == queueMark && s.next > 0 {
-		s.setMark(s.next + 1)
+		s.setQueueMark(s.next + 1)
 	}
 }
 
@@ -286,6 +286,6 @@ func (s *state) advanceTurn() {
 	s.free()
 	if queueMissed {
 		// Otherwise a client that can't read the queue would give turns to unused numbers for ever.
-		s.unmark()
+		s.removeQueueMark()
 	}
 }

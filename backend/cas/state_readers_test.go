@@ -45,7 +45,7 @@ func wantReaders(t *testing.T, c *client, want int) backend.Inspection {
 }
 
 func forEachClock(t *testing.T, f func(*testing.T, *fakeServer)) {
-	for _, tick := range []time.Duration{exactTick, time.Second, 0} {
+	for _, tick := range []time.Duration{fineClockResolution, time.Second, 0} {
 		runInBubble(t, fmt.Sprint("tick=", tick), func(t *testing.T) { f(t, newFakeServer(tick)) })
 	}
 }
@@ -85,7 +85,7 @@ func TestEachReaderHasItsOwnTerm(t *testing.T) {
 
 func TestReadersSendTheExpectedNumberOfRequests(t *testing.T) {
 	runInBubble(t, "", func(t *testing.T) {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		cycle := func() {
 			wantErrorIs(t, "Release", c.Release(t.Context(), mustAcquireShared(t, c, "a", time.Minute)), nil)
 		}
@@ -97,7 +97,7 @@ func TestReadersSendTheExpectedNumberOfRequests(t *testing.T) {
 	})
 }
 
-func TestLateWriteBringsNoReaderBack(t *testing.T) {
+func TestDelayedWriteDoesNotRestoreAReader(t *testing.T) {
 	join := func(ctx context.Context, c *client, l backend.Lease) error { _, err := c.Acquire(ctx, l); return err }
 	renew := func(ctx context.Context, c *client, l backend.Lease) error { return c.Renew(ctx, l) }
 	release := func(ctx context.Context, c *client, l backend.Lease) error { return c.Release(ctx, l) }
@@ -112,7 +112,7 @@ func TestLateWriteBringsNoReaderBack(t *testing.T) {
 		"Renew, Release":   {alreadyReads: true, late: renew, then: release, want: nil},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
-			s := newFakeServer(exactTick)
+			s := newFakeServer(fineClockResolution)
 			c, l := newCheckedClient(t, s), newReaderLease("late", time.Second)
 			mustAcquireShared(t, c, "other", time.Hour)
 			if test.alreadyReads {
@@ -139,7 +139,7 @@ func TestLateWriteBringsNoReaderBack(t *testing.T) {
 
 func TestGroupAdmitsReadersUpToItsCapacity(t *testing.T) {
 	runInBubble(t, "48, and the next one waits", func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		c := newCheckedClient(t, s)
 		first := mustAcquireShared(t, c, "first", time.Hour)
 		for i := range 47 {
@@ -163,7 +163,7 @@ func TestGroupAdmitsReadersUpToItsCapacity(t *testing.T) {
 		wantRefused(t, c, "k")
 	})
 	runInBubble(t, "slow writes make it smaller, and one stall does not", func(t *testing.T) {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		c.setRoute(routeWithLatency(ms))
 		for i := range 10 {
 			mustAcquireShared(t, c, fmt.Sprint(i), time.Hour)
@@ -192,7 +192,7 @@ func TestGroupAdmitsReadersUpToItsCapacity(t *testing.T) {
 func TestStuckRenewalSeldomReadsTheBarrier(t *testing.T) {
 	runInBubble(t, "", func(t *testing.T) {
 		const races = 20
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		far, near := newCheckedClient(t, s), newCheckedClient(t, s)
 		stuck, rival := mustAcquireShared(t, far, "stuck", time.Hour), mustAcquireShared(t, near, "rival", time.Hour)
 		var lost, visits int
@@ -215,7 +215,7 @@ func TestStuckRenewalSeldomReadsTheBarrier(t *testing.T) {
 
 func TestBarrierIsClosedAgainAfterAFailedWrite(t *testing.T) {
 	runInBubble(t, "", func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		far, near := newCheckedClient(t, s), newCheckedClient(t, s)
 		stuck, rival := mustAcquireShared(t, far, "stuck", time.Hour), mustAcquireShared(t, near, "rival", time.Hour)
 		var barrierWrites, lostBetween int
@@ -336,7 +336,7 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 		wantServed(s.T, next, 4*time.Second)
 	})
 	runInBubble(t, "a writer that gives up stops nobody", func(t *testing.T) {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		mustAcquireShared(t, c, "a", time.Hour)
 		addDeadWaiter(t, c, "writer")
 		wantReaderRefused(t, c)
@@ -344,7 +344,7 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 		mustAcquireShared(t, c, "b", time.Hour)
 	})
 	runInBubble(t, "without a queue, the mark stops readers", func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		reader, writer := newCheckedClient(t, s), newCheckedClient(t, s)
 		for _, c := range []*client{reader, writer} {
 			c.setRoute(func(_ context.Context, r request) error {
@@ -438,10 +438,10 @@ func TestReadersThatSaturateTheRecordMakeProgress(t *testing.T) {
 	})
 }
 
-func TestUnknownGroupIsAHeldLock(t *testing.T) {
+func TestUnreadableReaderGroupCountsAsHeld(t *testing.T) {
 	for name, edit := range map[string][2]string{"later version": {"readers1.", "readers2."}, "damaged list": {`"label":"`, `"label":"? `}} {
 		runInBubble(t, name, func(t *testing.T) {
-			s := newFakeServer(exactTick)
+			s := newFakeServer(fineClockResolution)
 			mustAcquireShared(t, newCheckedClient(t, s), "a", time.Minute)
 			data := strings.Replace(s.data("k"), edit[0], edit[1], 1)
 			s.withLock(func() { s.put("k", []byte(data)) })

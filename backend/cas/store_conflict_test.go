@@ -21,7 +21,7 @@ func ExampleConflict() {
 
 // The write of a Release is refused, after the record was deleted or after a copy has freed the
 // key.
-func TestReleaseTellsALossFromItsOwnCopy(t *testing.T) {
+func TestReleaseDistinguishesALostLockFromADuplicateWrite(t *testing.T) {
 	for _, c := range []struct {
 		cause, rival string
 		storeKnows   bool
@@ -47,7 +47,7 @@ func TestReleaseTellsALossFromItsOwnCopy(t *testing.T) {
 				if c.cause == "copy" {
 					swap.apply()
 				} else {
-					s.withLock(func() { delete(s.rows, "k") })
+					s.withLock(func() { delete(s.records, "k") })
 				}
 				if c.rival != "none" {
 					next := mustAcquire(t, rival, newLease("k", "rival", time.Minute))

@@ -13,7 +13,7 @@ import (
 // setForeign changes the other protocol's lock on the key "k", and with it the version.
 func (s *fakeServer) setForeign(holder, stamp string) {
 	s.withLock(func() {
-		s.put("k", s.rows["k"].Data)
+		s.put("k", s.records["k"].Data)
 		s.foreign = &cas.Foreign{Holder: holder, Stamp: stamp, Length: 15 * time.Second}
 	})
 }
@@ -69,9 +69,9 @@ func TestForeignHolderAndOurClientsExcludeEachOther(t *testing.T) {
 	})
 }
 
-func TestTermOfReflectsEachVerb(t *testing.T) {
+func TestTermOfReportsTheLeaseAfterEachCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		c := newCheckedClient(t, s)
 		var last cas.Term
 		step := func(what string, err error, newStamp bool, park time.Duration) {

@@ -80,7 +80,7 @@ func (b *Backend) selfTestOnce(ctx context.Context) error {
 		return err
 	}
 	// This saves the read of the control record that would follow the first write.
-	b.sweeps.delay(controlRecord{&s.draft}.untilShift())
+	b.sweeps.delay(controlRecord{&s.draft}.timeUntilNextShift())
 
 	// Whether this write succeeds or loses against another client's, stale is out of date after it.
 	stale := s.version

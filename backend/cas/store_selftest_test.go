@@ -19,7 +19,7 @@ func TestStoreThatIgnoresAConditionIsRefused(t *testing.T) {
 		"replace": func(_, _, version string) bool { return version != "" },
 	} {
 		runInBubble(t, name, func(t *testing.T) {
-			s := newFakeServer(exactTick)
+			s := newFakeServer(fineClockResolution)
 			s.acceptsWrongVersion = accepts
 			c := newClient(t, s, true, nil)
 			for range 2 {
@@ -36,7 +36,7 @@ func TestStoreThatIgnoresAConditionIsRefused(t *testing.T) {
 
 func TestManyClientsRunTheSelfTestAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		var wg sync.WaitGroup
 		for i := range 20 {
 			c := newClient(t, s, true, nil)
@@ -55,9 +55,9 @@ func TestManyClientsRunTheSelfTestAtOnce(t *testing.T) {
 	})
 }
 
-func TestSelfTestKeepsALockOnItsKey(t *testing.T) {
+func TestSelfTestPreservesALockOnTheControlKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		held := mustAcquire(t, c, newLease(cas.ControlKey, "a", time.Minute))
 		wantRefused(t, newCheckedClient(t, c.server), cas.ControlKey)
 		wantErrorIs(t, "Release", c.Release(t.Context(), held), nil)
@@ -65,7 +65,7 @@ func TestSelfTestKeepsALockOnItsKey(t *testing.T) {
 }
 
 func TestInspectWritesNothing(t *testing.T) {
-	c := newClient(t, newFakeServer(exactTick), true, nil)
+	c := newClient(t, newFakeServer(fineClockResolution), true, nil)
 	_, err := c.Inspect(t.Context(), "k")
 	wantErrorIs(t, "Inspect", err, nil)
 	_, err = c.List(t.Context(), "")
@@ -76,7 +76,7 @@ func TestInspectWritesNothing(t *testing.T) {
 }
 
 func TestDamagedControlRecordIsNamed(t *testing.T) {
-	s := newFakeServer(exactTick)
+	s := newFakeServer(fineClockResolution)
 	s.put(cas.ControlKey, []byte("{"))
 	_, err := newClient(t, s, true, nil).Acquire(t.Context(), newLease("k", "a", time.Second))
 	wantErrorIs(t, "Acquire", err, cas.ErrBadRecord)
@@ -89,7 +89,7 @@ func TestTrustedStoreNeedsOnlyTheRecordOfTheLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var checks, reports, forbidden int
 		unreachable := errors.New("wrong address")
-		c := newClient(t, newFakeServer(exactTick), true, &cas.Options{
+		c := newClient(t, newFakeServer(fineClockResolution), true, &cas.Options{
 			Check:  func(context.Context) error { checks++; return unreachable },
 			Report: func(error) { reports++ },
 		})
@@ -114,10 +114,10 @@ func TestTrustedStoreNeedsOnlyTheRecordOfTheLock(t *testing.T) {
 	})
 }
 
-func TestCheckNamesErrConflictOnlyIfThatIsTheCause(t *testing.T) {
+func TestCheckMentionsErrConflictOnlyIfThatIsTheCause(t *testing.T) {
 	duplicate := errors.New("duplicate key")
 	for cause, named := range map[error]bool{duplicate: true, errDown: false} {
-		c := newClient(t, newFakeServer(exactTick), true, nil)
+		c := newClient(t, newFakeServer(fineClockResolution), true, nil)
 		swaps := 0
 		c.setRoute(func(_ context.Context, r request) error {
 			if r.op == "swap" {

@@ -77,9 +77,9 @@ func (c controlRecord) skipPass(retain time.Duration) {
 
 func (c controlRecord) age(p sweepPass) time.Duration { return max(c.earliest.Sub(p.began), 0) }
 
-// untilShift returns how long it is until any client may begin a shift. It ignores a period that an
+// timeUntilNextShift returns how long it is until any client may begin a shift. It ignores a period that an
 // earlier version has written, since that version may have swept little in it.
-func (c controlRecord) untilShift() time.Duration {
+func (c controlRecord) timeUntilNextShift() time.Duration {
 	switch p, ok := c.pass(); {
 	case !ok:
 		return 0

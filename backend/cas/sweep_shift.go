@@ -39,9 +39,9 @@ type sweepShift struct {
 	roundTrip time.Duration
 	overdue   bool // the pass began more than Retain before the shift
 
-	staleVersion string        // a version that the control record no longer has
-	deleteTested chan struct{} // closed when a Delete of that version has returned
-	testErr      error
+	staleVersion   string        // a version that the control record no longer has
+	deleteTestDone chan struct{} // closed when a Delete of that version has returned
+	testErr        error
 
 	// passMu guards pass, which one goroutine advances and another saves.
 	passMu sync.Mutex
@@ -66,7 +66,7 @@ func (b *Backend) claimShift(ctx context.Context) (*sweepShift, error) {
 		return nil, err
 	}
 	ctl := controlRecord{&s.draft}
-	if left := ctl.untilShift(); left > 0 {
+	if left := ctl.timeUntilNextShift(); left > 0 {
 		b.sweeps.delay(left)
 		return nil, nil
 	}
@@ -170,14 +170,14 @@ func (sh *sweepShift) save(ctx context.Context, until func(controlRecord) time.T
 		sh.passMu.Unlock()
 		ctl := controlRecord{&s.draft}
 		if stored, _ := ctl.pass(); stored.shiftID != p.shiftID {
-			sh.sweeps.delay(ctl.untilShift())
+			sh.sweeps.delay(ctl.timeUntilNextShift())
 			return errTakenOver
 		}
 		p.reservedUntil = until(ctl)
 		ctl.setPass(p, sh.opts.Retain)
 		err = c.write(ctx, s)
 		if err == nil {
-			sh.sweeps.delay(ctl.untilShift())
+			sh.sweeps.delay(ctl.timeUntilNextShift())
 		}
 		if !errors.Is(err, ErrConflict) { // each new client's self-test writes the record
 			return err
@@ -190,9 +190,9 @@ func (sh *sweepShift) save(ctx context.Context, until func(controlRecord) time.T
 func (sh *sweepShift) sweep(ctx context.Context) error {
 	// Run testDelete concurrently with the first read, since a short-lived process has time for
 	// only a few round trips.
-	sh.deleteTested = make(chan struct{})
+	sh.deleteTestDone = make(chan struct{})
 	go func() {
-		defer close(sh.deleteTested)
+		defer close(sh.deleteTestDone)
 		sh.testErr = sh.testDelete(ctx)
 	}()
 
@@ -267,7 +267,7 @@ func (sh *sweepShift) advance(ctx context.Context) error {
 // duration of a pass grows only with the logarithm of the number of records. They get narrower when
 // the store is slow.
 func (sh *sweepShift) deleteRound(ctx context.Context) error {
-	<-sh.deleteTested
+	<-sh.deleteTestDone
 	if sh.testErr != nil || len(sh.unused) == 0 {
 		return sh.testErr
 	}

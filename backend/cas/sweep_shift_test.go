@@ -23,12 +23,12 @@ type pagedLink struct{ *link }
 func (l pagedLink) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 	return sendRequest(ctx, l.link, "scan", q.Cursor, func(s *fakeServer) (cas.Page, error) {
 		page := cas.Page{Entries: map[string]cas.Entry{}}
-		for _, key := range slices.Sorted(maps.Keys(s.rows)) {
+		for _, key := range slices.Sorted(maps.Keys(s.records)) {
 			if len(page.Entries) == 10 {
 				page.Next = key
 				break
 			}
-			if key >= q.Cursor && strings.HasPrefix(key, q.Prefix) && (!q.Owned || strings.Contains(string(s.rows[key].Data), `"owner"`)) {
+			if key >= q.Cursor && strings.HasPrefix(key, q.Prefix) && (!q.Owned || strings.Contains(string(s.records[key].Data), `"owner"`)) {
 				page.Entries[key] = s.entry(key)
 			}
 		}
@@ -40,7 +40,7 @@ func (l pagedLink) DeleteBatch(ctx context.Context, versions map[string]string) 
 	return sendRequest(ctx, l.link, "delete", "", func(s *fakeServer) (deleted int, _ error) {
 		for key, version := range versions {
 			if s.matches("delete", key, version) {
-				delete(s.rows, key)
+				delete(s.records, key)
 				deleted++
 			}
 		}
@@ -68,7 +68,7 @@ func (s *fakeServer) addRecords(prefix string, n int, used time.Time) {
 // countWithPrefix counts the records whose keys have a prefix.
 func (s *fakeServer) countWithPrefix(prefix string) (n int) {
 	s.withLock(func() {
-		for key := range s.rows {
+		for key := range s.records {
 			if strings.HasPrefix(key, prefix) {
 				n++
 			}
@@ -91,15 +91,15 @@ func routeWithLatency(roundTrip time.Duration) func(context.Context, request) er
 // serverWithSweepDue returns a server on which a sweep is due, with n unused records whose keys
 // begin with "old".
 func serverWithSweepDue(t *testing.T, n int) *fakeServer {
-	s := newCheckedClient(t, newFakeServer(exactTick)).server
+	s := newCheckedClient(t, newFakeServer(fineClockResolution)).server
 	s.addRecords("old", n, time.Now())
 	time.Sleep(time.Hour)
 	return s
 }
 
-func TestSweepKeepsUpFromFarAway(t *testing.T) {
+func TestSweepKeepsUpDespiteHighLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		c := newClient(t, s, true, &cas.Options{Retain: time.Minute})
 		c.setRoute(routeWithLatency(time.Second))
 		const perRound = 200 // 40 a second, five times what the first round of a pass deletes
@@ -136,7 +136,7 @@ func TestSweepDoesNotCrowdOutLocks(t *testing.T) {
 	})
 }
 
-func TestShortJobsShareAPass(t *testing.T) {
+func TestShortLivedProcessesCompleteASweepTogether(t *testing.T) {
 	for _, ending := range []string{"Close", "exit"} {
 		runInBubble(t, ending, func(t *testing.T) {
 			s := serverWithSweepDue(t, 200)
@@ -179,7 +179,7 @@ func TestShortJobsShareAPass(t *testing.T) {
 	}
 }
 
-func TestShortJobsWidenTheirRounds(t *testing.T) {
+func TestShortLivedProcessesIncreaseSweepConcurrency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serverWithSweepDue(t, 1000)
 		for range 8 { // each job has time for one round
@@ -227,7 +227,7 @@ func TestOneClientSweepsAtATime(t *testing.T) {
 	})
 }
 
-func TestSweepOfAnEarlierVersionDelaysNoPass(t *testing.T) {
+func TestSweepIgnoresTheScheduleOfAnOlderClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serverWithSweepDue(t, 20)
 		s.put(cas.ControlKey, fmt.Appendf(nil, `{"format":1,"nonce":"N","token":1,"sweep":{"stamp":"J4TLQ6YVA2GFXE7B","length_ms":600000,"ends_us":%d}}`,
@@ -240,7 +240,7 @@ func TestSweepOfAnEarlierVersionDelaysNoPass(t *testing.T) {
 
 func TestShortJobsSweepAfterTheClockWasSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		s.clockOffset = 365 * 24 * time.Hour
 		newCheckedClient(t, s)
 		s.clockOffset = 0
@@ -357,7 +357,7 @@ func TestNoSweepWithAnUnconditionalDeleteBatch(t *testing.T) {
 
 func TestListAsksOnlyForOwnedRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newPagedClient(t, newFakeServer(exactTick), nil)
+		c := newPagedClient(t, newFakeServer(fineClockResolution), nil)
 		c.server.addRecords("old", 200, time.Now())
 		for i := range 15 {
 			mustAcquire(t, c, newLease(fmt.Sprint("held ", i), "a", time.Minute))

@@ -24,7 +24,7 @@ func lockAndRelease(t *testing.T, c *client, key string) backend.Token {
 
 func TestSweepRemovesOnlyUnusedRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		var reported error
 		c := newClient(t, s, true, &cas.Options{Report: func(err error) { reported = err }})
 		before := lockAndRelease(t, c, "released")
@@ -40,7 +40,7 @@ func TestSweepRemovesOnlyUnusedRecords(t *testing.T) {
 		time.Sleep(11 * time.Minute)
 		lockAndRelease(t, c, "new")
 		want := []string{"counter ahead", "damaged", cas.ControlKey, "held", "just ended", "new", "parked"}
-		if got := slices.Sorted(maps.Keys(s.rows)); !slices.Equal(got, want) {
+		if got := slices.Sorted(maps.Keys(s.records)); !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		wantErrorIs(t, "Report", reported, cas.ErrBadRecord)
@@ -52,7 +52,7 @@ func TestSweepRemovesOnlyUnusedRecords(t *testing.T) {
 
 func TestOneClientSweepsInEachPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, scans := newFakeServer(exactTick), 0
+		s, scans := newFakeServer(fineClockResolution), 0
 		for i := range 35 { // a short-lived process each minute
 			c := newClient(t, s, true, nil)
 			c.setRoute(func(_ context.Context, r request) error {
@@ -64,15 +64,15 @@ func TestOneClientSweepsInEachPeriod(t *testing.T) {
 			lockAndRelease(t, c, string(rune('A'+i)))
 			time.Sleep(61 * time.Second)
 		}
-		if scans != 3 || len(s.rows) > 21 {
-			t.Errorf("%d scans left %d records, want 3 and at most 21", scans, len(s.rows))
+		if scans != 3 || len(s.records) > 21 {
+			t.Errorf("%d scans left %d records, want 3 and at most 21", scans, len(s.records))
 		}
 	})
 }
 
 func TestSweepKeepsARecordThatIsLockedMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		lockAndRelease(t, c, "k")
 		time.Sleep(time.Hour)
 		deliver := c.delayRequest("k", "delete")
@@ -97,8 +97,8 @@ func TestSweepRemovesNothingIfDisabledOrUnsafe(t *testing.T) {
 		want         error
 	}{
 		"no clock":             {},
-		"turned off":           {tick: exactTick, retain: -1},
-		"unconditional Delete": {tick: exactTick, accepts: func(op, _, _ string) bool { return op == "delete" }, want: cas.ErrUnsafe},
+		"turned off":           {tick: fineClockResolution, retain: -1},
+		"unconditional Delete": {tick: fineClockResolution, accepts: func(op, _, _ string) bool { return op == "delete" }, want: cas.ErrUnsafe},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			s := newFakeServer(test.tick)
@@ -117,7 +117,7 @@ func TestSweepRemovesNothingIfDisabledOrUnsafe(t *testing.T) {
 
 func TestTokensRiseAfterALateCreate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slow := newCheckedClient(t, newFakeServer(exactTick))
+		slow := newCheckedClient(t, newFakeServer(fineClockResolution))
 		deliver := slow.delayRequest("k", "swap")
 		_, err := slow.Acquire(t.Context(), newLease("k", "slow", time.Second))
 		wantErrorIs(t, "Acquire", err, backend.ErrUnavailable)
@@ -136,7 +136,7 @@ func TestTokensRiseAfterALateCreate(t *testing.T) {
 
 func TestRecordIsRetainedAfterALongHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		held := mustAcquire(t, c, newLease("k", "a", time.Minute))
 		for range 18 {
 			time.Sleep(30 * time.Second)
@@ -157,7 +157,7 @@ func TestRecordIsRetainedAfterALongHold(t *testing.T) {
 func TestRecordOutlastsTheTermOfALateCreate(t *testing.T) {
 	for _, verb := range []string{"Release", "Renew"} {
 		runInBubble(t, verb, func(t *testing.T) {
-			c, want := newCheckedClient(t, newFakeServer(exactTick)), newLease("k", "a", time.Hour)
+			c, want := newCheckedClient(t, newFakeServer(fineClockResolution)), newLease("k", "a", time.Hour)
 			deliver := c.delayRequest("k", "swap")
 			_, err := c.Acquire(t.Context(), want)
 			wantErrorIs(t, "Acquire", err, backend.ErrUnavailable)
@@ -176,9 +176,9 @@ func TestRecordOutlastsTheTermOfALateCreate(t *testing.T) {
 	}
 }
 
-func TestSweepNeedsNoNewKey(t *testing.T) {
+func TestSweepRunsEvenIfNoNewKeyIsLocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCheckedClient(t, newFakeServer(exactTick))
+		c := newCheckedClient(t, newFakeServer(fineClockResolution))
 		lockAndRelease(t, c, "once")
 		for range 5 {
 			lockAndRelease(t, c, "steady")
@@ -198,7 +198,7 @@ func TestTokenRisesWhenASweepOvertakesACreate(t *testing.T) {
 		"unanswered":            func(pass func(), r request) error { go func() { pass(); r.apply() }(); return errReset },
 	} {
 		runInBubble(t, name, func(t *testing.T) {
-			slow := newCheckedClient(t, newFakeServer(exactTick))
+			slow := newCheckedClient(t, newFakeServer(fineClockResolution))
 			other := newClient(t, slow.server, true, nil)
 			var before backend.Token
 			slow.intercept("k", "swap", 0, func(_ context.Context, r request) error {

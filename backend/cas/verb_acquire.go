@@ -28,7 +28,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	}
 
 	a := applicant{ownerDigest: me, ttl: want.TTL, number: ticketOf(want).number}
-	c.joiner = joinerOf(ctx, want, a)
+	c.joiner = newJoinerIfReader(ctx, want, a)
 	began := time.Now()
 	overtaken := overtakeCounter{lastToken: backend.MaxToken}
 	err = c.update(ctx, func(s *state) (err error) {

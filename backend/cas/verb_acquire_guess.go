@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	maxReadingAge = 30 * time.Second // how long a reading of the store's clock is used for guesses
+	maxClockReadingAge = 30 * time.Second // how long a reading of the store's clock is used for guesses
 
 	// guessSlack allows for the time that a request needs to reach the store.
 	guessSlack = 50 * time.Millisecond
@@ -59,7 +59,7 @@ func (g *guesser) guess(key string) (Entry, bool) {
 	drift := age / 1000 // how far the local clock may have drifted from the store's
 	e.Earliest = g.earliest.Add(age - drift)
 	e.Latest = g.latest.Add(age + drift + guessSlack)
-	return e, g.lastWasRight && age < maxReadingAge
+	return e, g.lastWasRight && age < maxClockReadingAge
 }
 
 // noteRead notes the result of a read before a grant.

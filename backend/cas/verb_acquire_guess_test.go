@@ -15,14 +15,14 @@ import (
 // newGuessingClient returns a client of an EntrySwapper, which has just locked and unlocked the key
 // "k".
 func newGuessingClient(t *testing.T, s *fakeServer) *client {
-	s.swapsEntries = true
+	s.supportsSwapEntry = true
 	c := newCheckedClient(t, s)
 	time.Sleep(ms)
-	countCycleRequests(t, c, "k")
+	countLockUnlockRequests(t, c, "k")
 	return c
 }
 
-func countCycleRequests(t *testing.T, c *client, key string) (requests int) {
+func countLockUnlockRequests(t *testing.T, c *client, key string) (requests int) {
 	t.Helper()
 	time.Sleep(ms)
 	return c.countRequests(func() {
@@ -37,9 +37,9 @@ func TestFreeKeyIsLockedAndReleasedWithoutARead(t *testing.T) {
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			const cycles, seconds = 3000, 3
-			c, requests := newGuessingClient(t, newFakeServer(exactTick)), 0
+			c, requests := newGuessingClient(t, newFakeServer(fineClockResolution)), 0
 			for i := range cycles {
-				requests += countCycleRequests(t, c, key(i))
+				requests += countLockUnlockRequests(t, c, key(i))
 			}
 			if most := 2*cycles + 2*seconds; requests > most { // a check of the queue reads the lock too
 				t.Errorf("%d cycles took %d requests, want at most %d", cycles, requests, most)
@@ -50,21 +50,21 @@ func TestFreeKeyIsLockedAndReleasedWithoutARead(t *testing.T) {
 
 func TestGuessingStopsAfterAWrongGuess(t *testing.T) {
 	runInBubble(t, "two clients take turns", func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		a, b := newGuessingClient(t, s), newGuessingClient(t, s)
 		for i, want := range []int{4, 3, 3} {
-			if got := countCycleRequests(t, a, "k"); got != want {
+			if got := countLockUnlockRequests(t, a, "k"); got != want {
 				t.Errorf("cycle %d took %d requests, want %d", i, got, want)
 			}
-			countCycleRequests(t, b, "k")
+			countLockUnlockRequests(t, b, "k")
 		}
 	})
 	runInBubble(t, "a key is seen held", func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		c := newGuessingClient(t, s)
 		mustAcquire(t, newCheckedClient(t, s), newLease("held", "b", time.Minute))
 		wantRefused(t, c, "held")
-		countCycleRequests(t, c, "k")
+		countLockUnlockRequests(t, c, "k")
 		if got := c.countRequests(func() { wantRefused(t, c, "held") }); got != 1 {
 			t.Errorf("a second refusal took %d requests", got)
 		}
@@ -72,11 +72,11 @@ func TestGuessingStopsAfterAWrongGuess(t *testing.T) {
 }
 
 // To a client that was suspended, it looks as if the store's clock had leapt.
-func TestGuessedTermIsNeverShort(t *testing.T) {
+func TestGrantWithoutAReadNeverExpiresEarly(t *testing.T) {
 	for _, leap := range []time.Duration{-time.Hour, 0, 40 * ms, 10 * time.Second} {
 		for _, key := range []string{"k", "new"} {
 			runInBubble(t, fmt.Sprint(key, " ", leap), func(t *testing.T) {
-				s := newFakeServer(exactTick)
+				s := newFakeServer(fineClockResolution)
 				c := newGuessingClient(t, s)
 				s.withLock(func() { s.clockOffset += leap })
 				mustAcquire(t, c, newLease(key, "a", time.Minute))
@@ -90,15 +90,15 @@ func TestGuessedTermIsNeverShort(t *testing.T) {
 }
 
 // The store loses another client's grant, long after the guesser has last read its clock.
-func TestGuessedTokenRisesAfterALoss(t *testing.T) {
+func TestGrantWithoutAReadHasALargerTokenAfterDataLoss(t *testing.T) {
 	for _, key := range []string{"k", "new"} {
 		for _, leap := range []time.Duration{-10 * ms, 0, 40 * ms} {
 			runInBubble(t, fmt.Sprint(key, " ", leap), func(t *testing.T) {
-				s := newFakeServer(exactTick)
+				s := newFakeServer(fineClockResolution)
 				c, other := newGuessingClient(t, s), newCheckedClient(t, s)
 				time.Sleep(20*time.Second + 500*ms)
 				var before map[string]cas.Entry
-				s.withLock(func() { before, s.clockOffset = maps.Clone(s.rows), leap })
+				s.withLock(func() { before, s.clockOffset = maps.Clone(s.records), leap })
 				var last backend.Token
 				for _, by := range []*client{other, c, other} {
 					var got backend.Lease
@@ -110,17 +110,17 @@ func TestGuessedTokenRisesAfterALoss(t *testing.T) {
 					}
 					last = got.Token
 					time.Sleep(10 * time.Microsecond)
-					s.withLock(func() { s.rows = maps.Clone(before) })
+					s.withLock(func() { s.records = maps.Clone(before) })
 				}
 			})
 		}
 	}
 }
 
-func TestGuessKeepsTheRulesOfARead(t *testing.T) {
+func TestGrantWithoutAReadKeepsAllGuarantees(t *testing.T) {
 	for _, ahead := range []time.Duration{-time.Hour, 10 * ms, time.Hour} {
 		runInBubble(t, fmt.Sprint("a floor of ", ahead), func(t *testing.T) {
-			c, want := newGuessingClient(t, newFakeServer(exactTick)), newLease("new", "a", time.Minute)
+			c, want := newGuessingClient(t, newFakeServer(fineClockResolution)), newLease("new", "a", time.Minute)
 			time.Sleep(ms)
 			want.Token = backend.Token(time.Now().Add(ahead).UnixMicro())
 			if got := mustAcquire(t, c, want); got.Token < want.Token {
@@ -130,7 +130,7 @@ func TestGuessKeepsTheRulesOfARead(t *testing.T) {
 	}
 	for _, reader := range []bool{false, true} {
 		runInBubble(t, fmt.Sprint("others see the token, reader ", reader), func(t *testing.T) {
-			s := newFakeServer(exactTick)
+			s := newFakeServer(fineClockResolution)
 			c, want := newGuessingClient(t, s), newLease("new", "a", time.Minute)
 			want.Reader = reader
 			time.Sleep(ms)
@@ -143,9 +143,9 @@ func TestGuessKeepsTheRulesOfARead(t *testing.T) {
 		})
 	}
 	runInBubble(t, "a write that arrives in the next second does not skip the check of the queue", func(t *testing.T) {
-		c := newGuessingClient(t, newFakeServer(exactTick))
+		c := newGuessingClient(t, newFakeServer(fineClockResolution))
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(990 * ms)))
-		countCycleRequests(t, c, "k")
+		countLockUnlockRequests(t, c, "k")
 		var keys []string
 		c.setRoute(func(_ context.Context, r request) error {
 			time.Sleep(20 * ms)
@@ -159,14 +159,14 @@ func TestGuessKeepsTheRulesOfARead(t *testing.T) {
 		}
 	})
 	runInBubble(t, "an edited record stays", func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		c := newGuessingClient(t, s)
-		s.withLock(func() { s.rows["k"] = cas.Entry{Data: []byte("?"), Version: s.rows["k"].Version} })
+		s.withLock(func() { s.records["k"] = cas.Entry{Data: []byte("?"), Version: s.records["k"].Version} })
 		_, err := c.Acquire(t.Context(), newLease("k", "b", time.Minute))
 		wantErrorIs(t, "Acquire", err, cas.ErrBadRecord)
 	})
 	runInBubble(t, "an owner that has transferred is refused", func(t *testing.T) {
-		c := newGuessingClient(t, newFakeServer(exactTick))
+		c := newGuessingClient(t, newFakeServer(fineClockResolution))
 		from := mustAcquire(t, c, newLease("k", "from", time.Minute))
 		to, err := c.Transfer(t.Context(), from, newLease("k", "to", time.Minute))
 		wantErrorIs(t, "Transfer", err, nil)
@@ -176,7 +176,7 @@ func TestGuessKeepsTheRulesOfARead(t *testing.T) {
 		wantErrorIs(t, "Acquire", err, backend.ErrHeld)
 	})
 	runInBubble(t, "Release cancels a grant that is under way", func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		c, want := newGuessingClient(t, s), newLease("k", "b", time.Minute)
 		time.Sleep(ms)
 		deliver := c.delayRequest("k", "swap")

@@ -67,7 +67,7 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 // or can't be read counts as one waiter.
 func (c *call) inspect(ctx context.Context, s *state) (backend.Inspection, error) {
 	seen := s.inspection()
-	if !s.marked() {
+	if !s.hasQueueMark() {
 		return seen, nil
 	}
 	q, err := c.readQueue(ctx, s)

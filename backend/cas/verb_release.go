@@ -120,7 +120,7 @@ func (r *releaseCall) passOn(ctx context.Context, s *state) {
 	s.free()
 	readIsCheap := r.writeTimes.estimateNext(s.roundTrip) > 4*s.roundTrip
 	unconfirmed := !s.queueHasTurn() // a client that predates the queue record comes first
-	if s.marked() && (readIsCheap || unconfirmed) {
-		r.callNext(ctx, s)
+	if s.hasQueueMark() && (readIsCheap || unconfirmed) {
+		r.startNextTurn(ctx, s)
 	}
 }

@@ -48,7 +48,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		ownerDigest: digest(want.Owner),
 		movedAt:     time.Now(),
 	}
-	w.joiner = joinerOf(ctx, want, w.applicant())
+	w.joiner = newJoinerIfReader(ctx, want, w.applicant())
 	b.waiters.Add(1)
 	defer b.waiters.Add(-1)
 	err := w.ensureTrusted(ctx)
@@ -75,7 +75,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 // step reads the lock once, and takes it or waits for the next read. It returns Wait's result, or
 // nil.
 func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
-	s, err := w.readAtBarrier(limit.WithClass(ctx, w.classOfRead()))
+	s, err := w.readAndAwaitBarrier(limit.WithClass(ctx, w.classOfRead()))
 	if err != nil {
 		return nil, err
 	}
@@ -107,8 +107,8 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	if err != nil && !conflict && s.newTurn { // the waiter can do without the mark, but a new turn has to be written
 		return nil, err
 	}
-	joined := w.keepEntry(ctx, s)
-	owesMark := joined && !s.marked() // the next step sets it
+	joined := w.ensureEntry(ctx, s)
+	owesMark := joined && !s.hasQueueMark() // the next step sets it
 	if !conflict && !owesMark {
 		w.pause(ctx, s, joined, unchanged)
 	}
@@ -151,7 +151,7 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 	}
 	w.keyRaces.noteLoss()
 	if w.number == 0 && w.needsEntry() {
-		w.keepEntry(ctx, s)
+		w.ensureEntry(ctx, s)
 	}
 	if s.wasShared && w.number == 0 { // renewals and releases don't pause, and so get ahead
 		sleep.For(ctx, backOff(s.roundTrip, min(w.keyRaces.losses, 5)))
@@ -179,8 +179,8 @@ func (w *waiter) announce(ctx context.Context, s *state) error {
 	if s.shared() {
 		refused = w.failures > 0 && !w.want.Reader
 	}
-	if !s.marked() && (queued || refused) {
-		changed.setMark(max(s.next, w.firstNumber))
+	if !s.hasQueueMark() && (queued || refused) {
+		changed.setQueueMark(max(s.next, w.firstNumber))
 	}
 	if !changed.dirty {
 		return nil
@@ -213,7 +213,7 @@ func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 
 	limit := min(rest+time.Millisecond, maxPause)
 	if s.reserved() {
-		limit = min(limit, pauseInTurn(s.Turn.length()))
+		limit = min(limit, maxPauseDuringTurn(s.Turn.length()))
 	}
 	if joined { // read again soon: the holder may have just found the queue empty, and be removing the mark
 		limit = min(limit, max(w.opts.Poll, 2*s.roundTrip))
@@ -228,7 +228,7 @@ func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 // the waiter has to poll instead.
 func (w *waiter) watch(ctx context.Context, s *state, limit time.Duration, unchanged bool) bool {
 	watcher, ok := w.store.(Watcher)
-	canBeCalled := w.number > 0 && s.marked()
+	canBeCalled := w.number > 0 && s.hasQueueMark()
 	if !ok || !canBeCalled {
 		return false
 	}

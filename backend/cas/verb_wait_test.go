@@ -85,7 +85,7 @@ type heldKeyFixture struct {
 
 func runWithHeldKey(t *testing.T, name string, f func(heldKeyFixture)) {
 	runInBubble(t, name, func(t *testing.T) {
-		s := newFakeServer(exactTick)
+		s := newFakeServer(fineClockResolution)
 		c := newCheckedClient(t, s)
 		f(heldKeyFixture{t, s, c, mustAcquire(t, c, newLease("k", "holder", time.Hour))})
 	})
@@ -125,7 +125,7 @@ func countMatchingRequests(c *client, op, key string) *atomic.Int64 {
 	return &n
 }
 
-func TestWaitersWriteAHeldKeyOnce(t *testing.T) {
+func TestWaitersWriteTheLockRecordOnlyOnce(t *testing.T) {
 	runWithHeldKey(t, "however they end", func(s heldKeyFixture) {
 		c := s.newClient()
 		writes := countMatchingRequests(c, "swap", "k")
@@ -209,7 +209,7 @@ func TestReleaseReadsTheQueueAfterItsWrite(t *testing.T) {
 	runWithHeldKey(t, "and frees the key at the end of the queue, in spite of a conflict", func(s heldKeyFixture) {
 		s.reacquireFromQueue()
 		s.holder.intercept(cas.QueueKey("k"), "get", 0, func(_ context.Context, r request) error {
-			s.withLock(func() { s.put("k", s.rows["k"].Data) })
+			s.withLock(func() { s.put("k", s.records["k"].Data) })
 			r.apply()
 			return nil
 		})
@@ -244,7 +244,7 @@ func TestReleaseReadsTheQueueBeforeASlowWrite(t *testing.T) {
 	})
 }
 
-func TestDeadWaiterCostsOneTurn(t *testing.T) {
+func TestDeadWaiterDelaysTheQueueByOneTurn(t *testing.T) {
 	runWithHeldKey(t, "and the order stays", func(s heldKeyFixture) {
 		addDeadWaiter(s.T, s.newClient(), "dead")
 		first, second := s.startWaiter("first"), s.startWaiter("second")
@@ -296,7 +296,7 @@ func TestDeadWaitersInARow(t *testing.T) {
 		s.mustRelease(got)
 		wantServed(s.T, far, 5*time.Second)
 	})
-	for _, tick := range []time.Duration{0, exactTick, time.Second} {
+	for _, tick := range []time.Duration{0, fineClockResolution, time.Second} {
 		runInBubble(t, fmt.Sprint("keep the order of a waiter that polls,tick=", tick), func(t *testing.T) {
 			s := heldKeyFixture{T: t, fakeServer: newFakeServer(tick)}
 			s.holder = s.newClient()
@@ -316,7 +316,7 @@ func TestWaiterThatWasPassedOverJoinsAgain(t *testing.T) {
 	runWithHeldKey(t, "after a pause", func(s heldKeyFixture) {
 		c := s.newClient()
 		paused, second := startWait(s.Context(), c, "paused"), s.startWaiter("second")
-		resume := c.holdRequests()
+		resume := c.blockRequests()
 		s.releaseHolder()
 		got := wantServed(s.T, second, 3*time.Second)
 		resume()
@@ -364,7 +364,7 @@ func TestWaiterThatGivesUp(t *testing.T) {
 		c := s.newClient()
 		w, next := startWait(ctx, c, "gone"), s.startWaiter("next")
 		time.Sleep(900 * ms)
-		resume := c.holdRequests()
+		resume := c.blockRequests()
 		s.releaseHolder()
 		wantErrorIs(s.T, "Wait", (<-w).err, context.DeadlineExceeded)
 		resume()
@@ -388,7 +388,7 @@ func TestWaiterThatGivesUp(t *testing.T) {
 		addDeadWaiter(s.T, c, "gone")
 		c.setRoute(func(_ context.Context, r request) error {
 			if r.op == "swap" && s.data(cas.BarrierKey("k")) == "" && r.key == cas.QueueKey("k") {
-				s.withLock(func() { s.put(r.key, s.rows[r.key].Data) })
+				s.withLock(func() { s.put(r.key, s.records[r.key].Data) })
 			}
 			r.apply()
 			return nil
@@ -450,7 +450,7 @@ func TestQueueEntrySurvivesAFailedRequest(t *testing.T) {
 	})
 }
 
-func TestServedWaiterIsNotCalledAgain(t *testing.T) {
+func TestServedWaiterGetsNoSecondTurn(t *testing.T) {
 	runWithHeldKey(t, "after the mark has gone", func(s heldKeyFixture) {
 		first := s.startWaiter("first")
 		s.releaseHolder()
@@ -475,7 +475,7 @@ func TestWaiterThatJoinsDuringAReleaseIsNotLeftAsleep(t *testing.T) {
 	})
 }
 
-func TestReleaseDoesNotWaitForASilentQueue(t *testing.T) {
+func TestReleaseSucceedsIfTheQueueReadHangs(t *testing.T) {
 	runWithHeldKey(t, "until its time is up", func(s heldKeyFixture) {
 		w := s.startWaiter("first")
 		wantErrorIs(s.T, "Renew", s.holder.Renew(s.Context(), s.held), nil)
@@ -487,7 +487,7 @@ func TestReleaseDoesNotWaitForASilentQueue(t *testing.T) {
 	})
 }
 
-func TestWaiterBeyondAFullQueueGetsAQueueEntry(t *testing.T) {
+func TestWaiterJoinsAFullQueueOnceThereIsRoom(t *testing.T) {
 	runWithHeldKey(t, "when one is free", func(s heldKeyFixture) {
 		c := s.newClient()
 		first := startWait(s.Context(), c, "first")
@@ -576,8 +576,8 @@ func TestWaitersPollIfTheQueueIsRefused(t *testing.T) {
 			}
 			s.releaseHolder()
 			mustAcquire(s.T, c, newLease("k", "last", time.Second))
-			if n := refusals.Load(); n == 0 || n > test.maxRefusals || len(s.rows) != 2 {
-				s.Errorf("%d requests were refused, want at most %d; the store has %d records, want 2", n, test.maxRefusals, len(s.rows))
+			if n := refusals.Load(); n == 0 || n > test.maxRefusals || len(s.records) != 2 {
+				s.Errorf("%d requests were refused, want at most %d; the store has %d records, want 2", n, test.maxRefusals, len(s.records))
 			}
 			c.setRoute(nil)
 			time.Sleep(time.Minute)
@@ -634,9 +634,9 @@ func TestQueueIsInvisible(t *testing.T) {
 	})
 }
 
-func TestConflictWithAnUnchangedVersionEnds(t *testing.T) {
+func TestConflictsWithAnUnchangedVersionAreNotRetriedForever(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, refusals := newCheckedClient(t, newFakeServer(exactTick)), 0
+		c, refusals := newCheckedClient(t, newFakeServer(fineClockResolution)), 0
 		refuse := func(n int) {
 			refusals = 0
 			c.setRoute(func(_ context.Context, r request) error {
@@ -663,7 +663,7 @@ func TestConflictWithAnUnchangedVersionEnds(t *testing.T) {
 
 // The test edits the record directly, to store what clients that predate the queue record would
 // store.
-func TestQueueTakesTurnsWithOtherEntries(t *testing.T) {
+func TestQueueAlternatesWithWaitersOfOlderClients(t *testing.T) {
 	runWithHeldKey(t, "of the turn list", func(s heldKeyFixture) {
 		edit := func(old, new string) {
 			data := s.data("k")
@@ -687,7 +687,7 @@ func TestQueueTakesTurnsWithOtherEntries(t *testing.T) {
 	})
 }
 
-func TestMarkDoesNotOverfillTheTurnList(t *testing.T) {
+func TestQueueMarkIsNotAddedToAFullTurnList(t *testing.T) {
 	runWithHeldKey(t, "when the lease runs out", func(s heldKeyFixture) {
 		turnList := `,"queue":["old"` + strings.Repeat(`,"old"`, 127) + `]}`
 		data := strings.TrimSuffix(s.data("k"), "}") + turnList
@@ -700,7 +700,7 @@ func TestMarkDoesNotOverfillTheTurnList(t *testing.T) {
 	})
 }
 
-func TestWaitIgnoresAFailedWriteOnlyOfTheMark(t *testing.T) {
+func TestWaitIgnoresWriteErrorsOnlyForTheQueueMark(t *testing.T) {
 	full := func(c *client) {
 		c.setRoute(func(_ context.Context, r request) error {
 			if r.op == "swap" && r.key == "k" {
@@ -732,13 +732,13 @@ func TestWaitIgnoresAFailedWriteOnlyOfTheMark(t *testing.T) {
 	})
 }
 
-func TestWaiterThatFindsNoMarkKeepsTheOrder(t *testing.T) {
+func TestWaitersKeepTheirOrderIfTheQueueMarkIsLost(t *testing.T) {
 	runWithHeldKey(t, "of the queue", func(s heldKeyFixture) {
 		unmarked, c := s.data("k"), s.newClient()
 		first := startWait(s.Context(), c, "first")
 		second := s.startWaiter("second")
 		time.Sleep(100 * ms)
-		resume := c.holdRequests()
+		resume := c.blockRequests()
 		s.withLock(func() { s.put("k", []byte(unmarked)) })
 		s.releaseHolder()
 		time.Sleep(1500 * ms)
@@ -748,7 +748,7 @@ func TestWaiterThatFindsNoMarkKeepsTheOrder(t *testing.T) {
 	})
 }
 
-func TestQuotaSparesQueuesThatExist(t *testing.T) {
+func TestQuotaErrorDoesNotDisableExistingQueues(t *testing.T) {
 	runWithHeldKey(t, "of other keys", func(s heldKeyFixture) {
 		c := s.newClient()
 		s.startWaiter("creates the queue")
@@ -797,7 +797,7 @@ func TestWatchThatNeverBlocksCausesNoBusyLoop(t *testing.T) {
 	})
 }
 
-func TestTryLeavesAMissedTurnToTheWaitersAtFirst(t *testing.T) {
+func TestAcquireYieldsToWaitersJustAfterAMissedTurn(t *testing.T) {
 	runWithHeldKey(t, "but not for long", func(s heldKeyFixture) {
 		s.addDeadWaiters("dead", 2)
 		s.releaseHolder()

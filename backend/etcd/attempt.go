@@ -36,15 +36,15 @@ type attempt struct {
 	// tokens behind the clock.
 	clockFloor backend.Token
 
-	// mustWrite is set while a request that changes or deletes the entry may be in flight.
-	mustWrite bool
+	// writeInDoubt is set while a request that changes or deletes the entry may be in flight.
+	writeInDoubt bool
 
-	// mustRevoke lists the etcd leases of requests that may be in flight and would give the owner
+	// leasesToRevoke lists the etcd leases of requests that may be in flight and would give the owner
 	// an entry.
-	mustRevoke []leaseID
+	leasesToRevoke []leaseID
 
-	// revoking is the lease from mustRevoke whose revocation may be in flight, or zero.
-	revoking leaseID
+	// pendingRevocation is the lease from mustRevoke whose revocation may be in flight, or zero.
+	pendingRevocation leaseID
 
 	// parkLeases lists the etcd leases of parks that were made or replaced. They may have no entry.
 	parkLeases []leaseID
@@ -54,9 +54,9 @@ type attempt struct {
 
 // attemptTable keeps each attempt between two calls of its owner.
 type attemptTable struct {
-	mu      sync.Mutex
-	byOwner map[ownerDigest]*attempt
-	sweepAt int // the size at which abandoned attempts are removed
+	mu          sync.Mutex
+	byOwner     map[ownerDigest]*attempt
+	pruneAtSize int // the size at which abandoned attempts are removed
 }
 
 // beginCall takes the attempt of l's owner out of the table for one call, or creates the attempt.
@@ -77,7 +77,7 @@ func (b *Backend) beginCall(l backend.Lease) *attempt {
 // endCall puts the attempt back into the table, if it has anything to remember. An attempt that is
 // never released is forgotten after its leases have expired.
 func (a *attempt) endCall(l backend.Lease) {
-	if a.lease.id == 0 && a.entry == nil && len(a.mustRevoke) == 0 {
+	if a.lease.id == 0 && a.entry == nil && len(a.leasesToRevoke) == 0 {
 		return
 	}
 	now := time.Now()
@@ -90,20 +90,20 @@ func (a *attempt) endCall(l backend.Lease) {
 	if s.byOwner == nil {
 		s.byOwner = make(map[ownerDigest]*attempt)
 	}
-	if len(s.byOwner) >= s.sweepAt {
+	if len(s.byOwner) >= s.pruneAtSize {
 		for owner, old := range s.byOwner {
 			if now.After(old.forgetAt) {
-				old.stopReading()
+				old.dropReaderGrant()
 				delete(s.byOwner, owner)
 			}
 		}
-		s.sweepAt = 2*len(s.byOwner) + 64
+		s.pruneAtSize = 2*len(s.byOwner) + 64
 	}
 	s.byOwner[a.owner] = a
 }
 
-// stopReading withdraws the owner's readerGrant, so that later readers don't ask for its token.
-func (a *attempt) stopReading() {
+// dropReaderGrant withdraws the owner's readerGrant, so that later readers don't ask for its token.
+func (a *attempt) dropReaderGrant() {
 	a.b.readers.remove(a.keys, a.readerGrant)
 	a.readerGrant = nil
 }
@@ -120,8 +120,8 @@ func (a *attempt) newLease(ctx context.Context, ttl seconds) error {
 
 // markLeaseForRevocation notes that a request with a.lease may still give the owner an entry.
 func (a *attempt) markLeaseForRevocation() {
-	if !slices.Contains(a.mustRevoke, a.lease.id) {
-		a.mustRevoke = append(a.mustRevoke, a.lease.id)
+	if !slices.Contains(a.leasesToRevoke, a.lease.id) {
+		a.leasesToRevoke = append(a.leasesToRevoke, a.lease.id)
 	}
 }
 
@@ -130,8 +130,8 @@ func (a *attempt) markLeaseForRevocation() {
 func (a *attempt) finish(ctx context.Context, holder *entry) error {
 	left := a.planCleanup(holder)
 	a.entry = nil
-	a.mustWrite = false
-	a.stopReading()
+	a.writeInDoubt = false
+	a.dropReaderGrant()
 	if !left.reuseLease {
 		a.lease = lease{}
 	}
@@ -140,12 +140,12 @@ func (a *attempt) finish(ctx context.Context, holder *entry) error {
 		return err
 	}
 	for _, id := range left.revoke {
-		a.revoking = id
+		a.pendingRevocation = id
 		if err := a.settleRevocation(ctx); err != nil {
 			return err
 		}
 	}
-	a.discardParks(ctx, 0)
+	a.discardParkLeases(ctx, 0)
 	if left.reuseLease && !a.b.spare.add(a.lease) {
 		a.b.discardLease(ctx, a.lease.id)
 	}
@@ -154,25 +154,25 @@ func (a *attempt) finish(ctx context.Context, holder *entry) error {
 	}
 	a.lease = lease{}
 	a.slot = ""
-	a.mustRevoke = nil
+	a.leasesToRevoke = nil
 	return nil
 }
 
 // settleRevocation revokes a.revoking, if that is set.
 func (a *attempt) settleRevocation(ctx context.Context) error {
-	if a.revoking == 0 {
+	if a.pendingRevocation == 0 {
 		return nil
 	}
-	err := a.b.cluster.revokeLease(ctx, a.revoking)
+	err := a.b.cluster.revokeLease(ctx, a.pendingRevocation)
 	if err == nil {
-		a.revoking = 0
+		a.pendingRevocation = 0
 	}
 	return err
 }
 
-// discardParks revokes the leases in a.parkLeases, except stored. No write of the owner's entry may
+// discardParkLeases revokes the leases in a.parkLeases, except stored. No write of the owner's entry may
 // be pending.
-func (a *attempt) discardParks(ctx context.Context, stored leaseID) {
+func (a *attempt) discardParkLeases(ctx context.Context, stored leaseID) {
 	for _, id := range a.parkLeases {
 		if id != stored {
 			a.b.discardLease(ctx, id)

@@ -29,7 +29,7 @@ func TestAttemptIsRememberedWhileItsLeaseMayLast(t *testing.T) {
 			owners++
 			l := backend.Lease{Key: "key", Owner: strconv.Itoa(owners), TTL: time.Hour}
 			a := b.beginCall(l)
-			a.entry, a.mustWrite = new(entry), true
+			a.entry, a.writeInDoubt = new(entry), true
 			a.endCall(l)
 			return l
 		}
@@ -40,7 +40,7 @@ func TestAttemptIsRememberedWhileItsLeaseMayLast(t *testing.T) {
 			for range 2*owners + 100 {
 				call()
 			}
-			return b.beginCall(l).mustWrite
+			return b.beginCall(l).writeInDoubt
 		}
 		wantEqual(t, "a term and a late renewal", isRememberedAfter(2*time.Hour), true)
 		wantEqual(t, "much later", isRememberedAfter(3*time.Hour), false)

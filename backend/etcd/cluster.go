@@ -33,11 +33,11 @@ type cluster struct {
 	// running counts the requests in flight, including those whose callers have given up.
 	running inflight.Counter
 
-	// overdue has an element for each request that counts towards maxOverdueRequests.
-	overdue chan struct{}
+	// overdueSlots has an element for each request that counts towards maxOverdueRequests.
+	overdueSlots chan struct{}
 
-	// proxySeen is when a keep-alive last failed in the way that is typical of etcd's gRPC proxy.
-	proxySeen atomic.Pointer[time.Time]
+	// proxySeenAt is when a keep-alive last failed in the way that is typical of etcd's gRPC proxy.
+	proxySeenAt atomic.Pointer[time.Time]
 
 	stall     leaderStall
 	roundTrip atomic.Int64 // the time.Duration of the last try that was answered
@@ -46,13 +46,13 @@ type cluster struct {
 func newCluster(client *clientv3.Client, timeout time.Duration) *cluster {
 	links := newLinkSelector(client)
 	return &cluster{
-		client:  client,
-		timeout: timeout,
-		links:   links,
-		logins:  newLoginCoordinator(),
-		watcher: newWatcher(links, timeout),
-		overdue: make(chan struct{}, maxOverdueRequests),
-		stall:   leaderStall{timeout: timeout},
+		client:       client,
+		timeout:      timeout,
+		links:        links,
+		logins:       newLoginCoordinator(),
+		watcher:      newWatcher(links, timeout),
+		overdueSlots: make(chan struct{}, maxOverdueRequests),
+		stall:        leaderStall{timeout: timeout},
 	}
 }
 
@@ -186,7 +186,7 @@ func (c *cluster) connOf(l *link, by answeredBy, deadline time.Time) grpc.Client
 	if by == onlyLeader {
 		conn = keepAliveConn{conn}
 	}
-	return finishingConn{conn, c, deadline}
+	return detachedConn{conn, c, deadline}
 }
 
 // txn sends a transaction, perhaps more than once. inFlight reports whether a copy got no answer,
@@ -270,7 +270,7 @@ func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (a
 		resp := new(pb.LeaseKeepAliveResponse)
 		err := conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: int64(id)}, resp)
 		if errors.Is(err, errNoKeepAlive) {
-			c.proxySeen.Store(new(time.Now()))
+			c.proxySeenAt.Store(new(time.Now()))
 		}
 		if err != nil {
 			return err
@@ -311,7 +311,7 @@ func (c keepAliveConn) Invoke(ctx context.Context, method string, req, reply any
 // that fails. A sign of the proxy counts for only a minute, because a member that shuts down can
 // answer like the proxy.
 func (c *cluster) canKeepAlive() bool {
-	seen := c.proxySeen.Load()
+	seen := c.proxySeenAt.Load()
 	behindProxy := seen != nil && time.Since(*seen) <= time.Minute
 	return !behindProxy && !c.stall.blocks()
 }

@@ -26,8 +26,8 @@ import (
 
 const testTimeout = 10 * time.Second
 
-// fakeMembers is a gRPC server in memory, so that etcd's real client can run in virtual time.
-type fakeMembers struct {
+// fakeEtcdServer is a gRPC server in memory, so that etcd's real client can run in virtual time.
+type fakeEtcdServer struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedLeaseServer
 	pb.UnimplementedAuthServer
@@ -61,28 +61,30 @@ func answersInOrder(errs ...error) func(context.Context, int) error {
 // errSilence makes answersInOrder leave a request unanswered.
 var errSilence = status.Error(codes.DeadlineExceeded, "no answer")
 
-func (m *fakeMembers) next(ctx context.Context) error { return m.answer(ctx, int(m.requests.Add(1)-1)) }
+func (m *fakeEtcdServer) next(ctx context.Context) error {
+	return m.answer(ctx, int(m.requests.Add(1)-1))
+}
 
-func (m *fakeMembers) Txn(ctx context.Context, _ *pb.TxnRequest) (*pb.TxnResponse, error) {
+func (m *fakeEtcdServer) Txn(ctx context.Context, _ *pb.TxnRequest) (*pb.TxnResponse, error) {
 	return &pb.TxnResponse{}, m.next(ctx)
 }
 
-func (m *fakeMembers) LeaseGrant(ctx context.Context, _ *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+func (m *fakeEtcdServer) LeaseGrant(ctx context.Context, _ *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	return &pb.LeaseGrantResponse{}, m.next(ctx)
 }
 
-func (m *fakeMembers) LeaseTimeToLive(ctx context.Context, _ *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+func (m *fakeEtcdServer) LeaseTimeToLive(ctx context.Context, _ *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	return &pb.LeaseTimeToLiveResponse{Header: &pb.ResponseHeader{RaftTerm: m.raftTerm}, TTL: m.ttl}, m.next(ctx)
 }
 
-func (m *fakeMembers) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
+func (m *fakeEtcdServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 	if err := m.next(stream.Context()); err != nil {
 		return err
 	}
 	return stream.Send(&pb.LeaseKeepAliveResponse{Header: &pb.ResponseHeader{RaftTerm: m.raftTerm}, TTL: m.ttl})
 }
 
-func (m *fakeMembers) Authenticate(context.Context, *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
+func (m *fakeEtcdServer) Authenticate(context.Context, *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	m.logins.Add(1)
 	time.Sleep(100 * time.Millisecond)
 	if token := m.token.Load().(string); token != "" {
@@ -92,7 +94,7 @@ func (m *fakeMembers) Authenticate(context.Context, *pb.AuthenticateRequest) (*p
 }
 
 // connect returns a cluster whose endpoints all lead to m. It logs in if m has a token.
-func (m *fakeMembers) connect(t *testing.T, endpoints ...string) *cluster {
+func (m *fakeEtcdServer) connect(t *testing.T, endpoints ...string) *cluster {
 	t.Helper()
 	t.Setenv("ETCD_CLIENT_DEBUG", "error") // the client warns of each request that fails
 	listener, server := bufconn.Listen(1<<16), grpc.NewServer()
@@ -146,7 +148,7 @@ func TestAnswerAboutALeaseCountsOnlyFromTheLatestLeader(t *testing.T) {
 		"no lease":         {raftTerm: 5, ttl: -1, keepAliveErr: rpctypes.ErrLeaseNotFound, left: nil},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
-			cluster := (&fakeMembers{answer: answersInOrder(), raftTerm: c.raftTerm, ttl: c.ttl}).connect(t, "a")
+			cluster := (&fakeEtcdServer{answer: answersInOrder(), raftTerm: c.raftTerm, ttl: c.ttl}).connect(t, "a")
 			answered, err := cluster.keepAlive(t.Context(), 1, 5)
 			wantErrorIs(t, "keepAlive", err, c.keepAliveErr)
 			wantEqual(t, "its Raft term", answered, c.raftTerm)
@@ -158,7 +160,7 @@ func TestAnswerAboutALeaseCountsOnlyFromTheLatestLeader(t *testing.T) {
 	}
 	runInBubble(t, "an error", func(t *testing.T) {
 		denied := rpctypes.ErrGRPCPermissionDenied
-		cluster := (&fakeMembers{answer: answersInOrder(denied, denied)}).connect(t, "a")
+		cluster := (&fakeEtcdServer{answer: answersInOrder(denied, denied)}).connect(t, "a")
 		_, err := cluster.keepAlive(t.Context(), 1, 5)
 		wantErrorIs(t, "keepAlive", err, rpctypes.ErrPermissionDenied)
 		_, err = cluster.timeToLive(t.Context(), 1, 5)
@@ -168,7 +170,7 @@ func TestAnswerAboutALeaseCountsOnlyFromTheLatestLeader(t *testing.T) {
 
 func TestKeepAliveIsTriedOnceAMinuteBehindAProxy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &fakeMembers{answer: answersInOrder(status.Error(codes.Canceled, context.Canceled.Error())), ttl: 30}
+		m := &fakeEtcdServer{answer: answersInOrder(status.Error(codes.Canceled, context.Canceled.Error())), ttl: 30}
 		cluster := m.connect(t, "a")
 		for range 2 {
 			_, err := cluster.keepAlive(t.Context(), 1, 0)
@@ -183,7 +185,7 @@ func TestKeepAliveIsTriedOnceAMinuteBehindAProxy(t *testing.T) {
 
 // A copy of a request that arrives late creates an entry. Nobody removes that entry unless the
 // caller knows that the copy may arrive.
-func TestTxnSaysWhetherACopyMayStillArrive(t *testing.T) {
+func TestTxnReportsWhetherARequestIsStillInFlight(t *testing.T) {
 	for name, c := range map[string]struct {
 		answers  []error
 		want     error
@@ -198,7 +200,7 @@ func TestTxnSaysWhetherACopyMayStillArrive(t *testing.T) {
 		"too late for a proxy":  {answers: []error{status.Error(codes.DeadlineExceeded, "too late")}, want: nil, inFlight: true},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
-			_, inFlight, err := (&fakeMembers{answer: answersInOrder(c.answers...)}).connect(t, "a", "b").txn(t.Context(), &pb.TxnRequest{})
+			_, inFlight, err := (&fakeEtcdServer{answer: answersInOrder(c.answers...)}).connect(t, "a", "b").txn(t.Context(), &pb.TxnRequest{})
 			wantErrorIs(t, "txn", err, c.want)
 			wantEqual(t, "whether it is in flight", inFlight, c.inFlight)
 		})
@@ -234,7 +236,7 @@ func TestRequestEndsWithinItsTimeout(t *testing.T) {
 		},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
-			m := &fakeMembers{answer: answersInOrder(c.answers...)}
+			m := &fakeEtcdServer{answer: answersInOrder(c.answers...)}
 			cluster, began := m.connect(t, c.endpoints...), time.Now()
 			_, _, err := cluster.txn(t.Context(), &pb.TxnRequest{})
 			wantErrorIs(t, "txn", err, c.want)
@@ -249,11 +251,11 @@ func TestRequestOutlastsItsCaller(t *testing.T) {
 	const patience = 10 * time.Millisecond
 	for name, c := range map[string]struct{ answerAfter, endsAfter time.Duration }{
 		"the answer is late":   {2 * patience, 2 * patience},
-		"the member is silent": {time.Hour, finishWithin},
+		"the member is silent": {time.Hour, abandonedRequestTimeout},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			ended := make(chan time.Time, 1)
-			cluster := (&fakeMembers{answer: func(ctx context.Context, _ int) error {
+			cluster := (&fakeEtcdServer{answer: func(ctx context.Context, _ int) error {
 				defer func() { ended <- time.Now() }()
 				return sleep(ctx, c.answerAfter)
 			}}).connect(t, "a")
@@ -273,7 +275,7 @@ func TestRequestOutlastsItsCaller(t *testing.T) {
 func TestOnlyAFewRequestsOutlastTheirDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var pending atomic.Int64
-		cluster := (&fakeMembers{answer: func(ctx context.Context, _ int) error {
+		cluster := (&fakeEtcdServer{answer: func(ctx context.Context, _ int) error {
 			pending.Add(1)
 			defer pending.Add(-1)
 			return sleep(ctx, time.Hour)
@@ -286,14 +288,14 @@ func TestOnlyAFewRequestsOutlastTheirDeadlines(t *testing.T) {
 			}
 			synctest.Wait()
 			wantEqual(t, "the requests at the member", pending.Load(), maxOverdueRequests)
-			time.Sleep(finishWithin)
+			time.Sleep(abandonedRequestTimeout)
 		}
 	})
 }
 
-// withExpiredToken returns a cluster whose requests are refused until it has logged in again.
-func withExpiredToken(t *testing.T) (*fakeMembers, *cluster) {
-	m := &fakeMembers{answer: func(ctx context.Context, _ int) error {
+// clusterWithExpiredAuthToken returns a cluster whose requests are refused until it has logged in again.
+func clusterWithExpiredAuthToken(t *testing.T) (*fakeEtcdServer, *cluster) {
+	m := &fakeEtcdServer{answer: func(ctx context.Context, _ int) error {
 		if !slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameGRPC), "second") {
 			return rpctypes.ErrGRPCInvalidAuthToken
 		}
@@ -306,13 +308,13 @@ func withExpiredToken(t *testing.T) (*fakeMembers, *cluster) {
 	return m, c
 }
 
-func TestExpiredTokenCostsOneLogin(t *testing.T) {
+func TestExpiredAuthTokenCausesOnlyOneLogin(t *testing.T) {
 	for name, c := range map[string]struct {
 		next string
 		want error
 	}{"the password holds": {"second", nil}, "the password has changed": {"", rpctypes.ErrAuthFailed}} {
 		runInBubble(t, name, func(t *testing.T) {
-			m, cluster := withExpiredToken(t)
+			m, cluster := clusterWithExpiredAuthToken(t)
 			m.token.Store(c.next)
 			var wg sync.WaitGroup
 			for range 20 {
@@ -330,7 +332,7 @@ func TestExpiredTokenCostsOneLogin(t *testing.T) {
 func TestWaitersDoNotCrowdOutARenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := make(chan struct{}, 1)
-		c := (&fakeMembers{ttl: 10, answer: func(context.Context, int) error {
+		c := (&fakeEtcdServer{ttl: 10, answer: func(context.Context, int) error {
 			server <- struct{}{}
 			time.Sleep(5 * time.Millisecond)
 			<-server

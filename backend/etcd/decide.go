@@ -58,20 +58,20 @@ func (v *view) offsetFor(e *entry) int64 {
 	return 0
 }
 
-// termAt returns how much of the wanted term the entry's etcd lease still covers, if that lease was
+// remainingTerm returns how much of the wanted term the entry's etcd lease still covers, if that lease was
 // last renewed age ago.
-func (e *entry) termAt(age, want time.Duration) time.Duration {
+func (e *entry) remainingTerm(age, want time.Duration) time.Duration {
 	return min(want, (e.TTL.duration() - age).Truncate(time.Millisecond))
 }
 
-// isOnPark reports whether e is bound to its park, and not to its term.
-func (e *entry) isOnPark() bool { return e.lease != e.Term }
+// isBoundToParkLease reports whether e is bound to its park, and not to its term.
+func (e *entry) isBoundToParkLease() bool { return e.lease != e.Term }
 
 // renewedFor returns e as it is after a renewal for ttl. term is an etcd lease that lasts that
 // long: e's own, or a new one. If e is bound to a park, parkLeft is the remaining time of that
 // park. The entry stays on the park only if the park outlasts the renewal.
 func (e entry) renewedFor(ttl seconds, term leaseID, parkLeft seconds) entry {
-	if !e.isOnPark() || parkLeft < ttl {
+	if !e.isBoundToParkLease() || parkLeft < ttl {
 		e.lease = term
 	}
 	if term != e.Term {
@@ -105,13 +105,13 @@ func (e entry) revoked() entry {
 // noteWrite records the result of a request that changes the owner's entry. Once such a request is
 // answered, the entry no longer has the revision that earlier requests expect.
 func (a *attempt) noteWrite(err error, inFlight bool) {
-	a.mustWrite = err != nil && (a.mustWrite || inFlight)
+	a.writeInDoubt = err != nil && (a.writeInDoubt || inFlight)
 }
 
 // needsWrite reports whether next has to be written over the owner's entry in v before the call
 // returns.
 func (a *attempt) needsWrite(v *view, next *entry) bool {
-	return *next != *v.own || v.offsetFor(next) != 0 || a.mustWrite
+	return *next != *v.own || v.offsetFor(next) != 0 || a.writeInDoubt
 }
 
 // cleanupPlan says what to do with the etcd leases and the slot of an owner that no longer has an
@@ -130,8 +130,8 @@ type cleanupPlan struct {
 func (a *attempt) planCleanup(holder *entry) cleanupPlan {
 	inUse := func(id leaseID) bool { return holder != nil && holder.lease == id }
 	return cleanupPlan{
-		revoke:     slices.DeleteFunc(slices.Clone(a.mustRevoke), inUse),
-		reuseLease: a.lease.id != 0 && !inUse(a.lease.id) && !slices.Contains(a.mustRevoke, a.lease.id),
+		revoke:     slices.DeleteFunc(slices.Clone(a.leasesToRevoke), inUse),
+		reuseLease: a.lease.id != 0 && !inUse(a.lease.id) && !slices.Contains(a.leasesToRevoke, a.lease.id),
 		reuseSlot:  a.slot != "" && (holder == nil || holder.key != a.slotKey()),
 	}
 }

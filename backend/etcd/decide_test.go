@@ -50,11 +50,11 @@ func TestEntryIsBoundToTheLeaseThatLastsLonger(t *testing.T) {
 	wantEqual(t, "a revoked park", onPark.revoked(), want)
 }
 
-func TestTermIsCoveredByItsLease(t *testing.T) {
+func TestGrantedTermNeverOutlastsTheEtcdLease(t *testing.T) {
 	e := entryBoundTo(termLease, termLease, 10, 0)
-	wantEqual(t, "a new lease", e.termAt(0, 10*time.Second), 10*time.Second)
-	wantEqual(t, "an older one", e.termAt(1500*time.Microsecond, 10*time.Second), 9998*time.Millisecond)
-	wantEqual(t, "a term that was rounded up", e.termAt(100*time.Millisecond, 9500*time.Millisecond), 9500*time.Millisecond)
+	wantEqual(t, "a new lease", e.remainingTerm(0, 10*time.Second), 10*time.Second)
+	wantEqual(t, "an older one", e.remainingTerm(1500*time.Microsecond, 10*time.Second), 9998*time.Millisecond)
+	wantEqual(t, "a term that was rounded up", e.remainingTerm(100*time.Millisecond, 9500*time.Millisecond), 9500*time.Millisecond)
 }
 
 func TestTokensFollowRevisionsOffsetsAndFloors(t *testing.T) {
@@ -84,7 +84,7 @@ func TestTokensFollowRevisionsOffsetsAndFloors(t *testing.T) {
 	wantEqual(t, "a clock that would use up the tokens", clockToken(now.AddDate(200, 0, 0)), 0)
 }
 
-func TestStoreRaisesTheOffsetWithTheToken(t *testing.T) {
+func TestStoringALargerTokenRaisesTheOffset(t *testing.T) {
 	l := (&Backend{layout: "p/"}).lock("key", "owner")
 	for _, c := range []struct {
 		token      backend.Token
@@ -109,7 +109,7 @@ func TestStoreRaisesTheOffsetWithTheToken(t *testing.T) {
 
 func TestCleanupReusesOnlyWhatIsNoLongerInUse(t *testing.T) {
 	owner := func(mustRevoke ...leaseID) *attempt {
-		return &attempt{lock: lock{keys: "k/", slot: "s"}, lease: lease{id: termLease}, mustRevoke: mustRevoke}
+		return &attempt{lock: lock{keys: "k/", slot: "s"}, lease: lease{id: termLease}, leasesToRevoke: mustRevoke}
 	}
 	other, revoked := &entry{key: "k/queue/x", lease: 9}, &entry{key: "k/queue/s", lease: termLease}
 	wantEqual(t, "a free lock", owner().planCleanup(nil), cleanupPlan{nil, true, true})
@@ -122,7 +122,7 @@ func TestCleanupReusesOnlyWhatIsNoLongerInUse(t *testing.T) {
 	wantEqual(t, "nothing", new(attempt).planCleanup(nil), cleanupPlan{})
 }
 
-func TestWaiterFollowsEvents(t *testing.T) {
+func TestWaiterUpdatesItsPositionFromWatchEvents(t *testing.T) {
 	deleted := func(key string, at, created int64, token backend.Token) *mvccpb.Event {
 		return &mvccpb.Event{
 			Kv:     &mvccpb.KeyValue{Key: []byte(key), ModRevision: at},
@@ -147,8 +147,8 @@ func TestWaiterFollowsEvents(t *testing.T) {
 		"it was raised far ahead":     {ahead: behind(3), events: events(deleted("a", 21, 1, 102)), left: 2},
 		"it was raised, and all left": {ahead: two, events: events(deleted("a", 21, 1, 102), deleted("b", 22, 2, 0)), left: -1},
 		"the value was compacted":     {ahead: two, events: events(&mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte("a"), ModRevision: 21}}), left: -1},
-		"the last place of the front": {ahead: behind(frontSize), events: events(deleted("a", 21, 1, 0)), left: frontSize - 1},
-		"behind the front":            {ahead: behind(frontSize + 1), events: events(deleted("a", 21, 1, 0)), left: -1},
+		"the last place of the front": {ahead: behind(queueFrontSize), events: events(deleted("a", 21, 1, 0)), left: queueFrontSize - 1},
+		"behind the front":            {ahead: behind(queueFrontSize + 1), events: events(deleted("a", 21, 1, 0)), left: -1},
 	} {
 		p := queueView{view: &view{revision: 20, offset: 100, own: &entry{key: "own", createRevision: 10}}, ahead: slices.Clone(c.ahead)}
 		left := -1
@@ -163,7 +163,7 @@ func TestWaiterFollowsEvents(t *testing.T) {
 
 func TestWaiterReachesTheFrontBeforeItsTurn(t *testing.T) {
 	w := waiter{position: queueView{view: &view{own: &entry{key: "own"}}}}
-	for i := range frontSize + 1 {
+	for i := range queueFrontSize + 1 {
 		w.position.ahead = append(w.position.ahead, string(rune('a'+i)))
 	}
 	watched, _ := w.watchTarget()
@@ -173,11 +173,11 @@ func TestWaiterReachesTheFrontBeforeItsTurn(t *testing.T) {
 	// The waiter needs three round trips to start watching the queue, and each turn takes at least
 	// one.
 	if !w.position.atFront() || len(w.position.ahead) < 3 {
-		t.Errorf("the waiter is woken with %d entries ahead, want 3 to %d", len(w.position.ahead), frontSize)
+		t.Errorf("the waiter is woken with %d entries ahead, want 3 to %d", len(w.position.ahead), queueFrontSize)
 	}
 }
 
-func TestEntryIsWrittenWhileARequestMayArriveLate(t *testing.T) {
+func TestEntryIsRewrittenIfAnEarlierWriteIsInFlight(t *testing.T) {
 	e := entry{createRevision: 7, record: record{Offset: 100}}
 	a, v := new(attempt), &view{own: &e, offset: 100}
 	wantEqual(t, "nothing has changed", a.needsWrite(v, new(e)), false)
@@ -189,7 +189,7 @@ func TestEntryIsWrittenWhileARequestMayArriveLate(t *testing.T) {
 		inFlight, want bool
 	}{
 		{what: "a refusal", err: rpctypes.ErrNoSpace, inFlight: false, want: false},
-		{what: "no answer", err: errUnsettled, inFlight: true, want: true},
+		{what: "no answer", err: errEntryKeepsChanging, inFlight: true, want: true},
 		{what: "a refusal after that", err: rpctypes.ErrNoSpace, inFlight: false, want: true},
 		{what: "an answer to the second copy", err: nil, inFlight: true, want: false},
 	} {
@@ -199,7 +199,7 @@ func TestEntryIsWrittenWhileARequestMayArriveLate(t *testing.T) {
 }
 
 func TestRequestWithoutAnAnswerMayStillArrive(t *testing.T) {
-	for err, want := range map[error]bool{nil: false, rpctypes.ErrLeaseNotFound: false, rpctypes.ErrNoSpace: false, rpctypes.ErrTimeout: true, errUnsettled: true} {
+	for err, want := range map[error]bool{nil: false, rpctypes.ErrLeaseNotFound: false, rpctypes.ErrNoSpace: false, rpctypes.ErrTimeout: true, errEntryKeepsChanging: true} {
 		if mayStillArrive(err) != want {
 			t.Errorf("%v: want %t", err, want)
 		}
@@ -212,7 +212,7 @@ func TestAttemptIsRememberedWhileItHasSomethingToUndo(t *testing.T) {
 		"nothing":             func(*attempt) {},
 		"a lease":             func(a *attempt) { a.lease.id = termLease },
 		"an entry":            func(a *attempt) { a.entry = new(entry) },
-		"a request in flight": func(a *attempt) { a.mustRevoke = []leaseID{termLease} },
+		"a request in flight": func(a *attempt) { a.leasesToRevoke = []leaseID{termLease} },
 	} {
 		b := new(Backend)
 		a := b.beginCall(l)
@@ -235,7 +235,7 @@ func TestOtherFormatsAreRefused(t *testing.T) {
 	wantEqual(t, "an offset", offset == 7 && err == nil, true)
 }
 
-func TestSpareLeaseHasTheTermAndIsGivenOutOnce(t *testing.T) {
+func TestSpareLeaseIsReusedOnceAndOnlyForItsTTL(t *testing.T) {
 	var s spareLeases
 	s.add(lease{termLease, 60, time.Now()})
 	s.add(lease{parkLease, 30, time.Now()})

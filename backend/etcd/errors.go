@@ -15,9 +15,9 @@ import (
 )
 
 var (
-	errNoToken     = errors.New("no token is left")
-	errUnsettled   = backend.Unavailable(errors.New("the lock's entry changed or expired during each of several tries"))
-	errStaleMember = backend.Unavailable(errors.New("a member answered that has missed an election"))
+	errNoToken            = errors.New("no token is left")
+	errEntryKeepsChanging = backend.Unavailable(errors.New("the lock's entry changed or expired during each of several tries"))
+	errStaleMember        = backend.Unavailable(errors.New("a member answered that has missed an election"))
 
 	// After errNoKeepAlive, the entry moves to a new etcd lease instead.
 	errNoKeepAlive = errors.New("the endpoint answers no single keep-alive")

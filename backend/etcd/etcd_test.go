@@ -65,7 +65,7 @@ func TestBadInputIsRefused(t *testing.T) {
 	}
 }
 
-func TestLastingFailuresAreNotUnavailable(t *testing.T) {
+func TestPermanentErrorsAreNotMarkedErrUnavailable(t *testing.T) {
 	client := clientOfUntrustedServer(t)
 	b, err := New(client, &Options{Timeout: time.Minute})
 	if err != nil {
@@ -79,7 +79,7 @@ func TestLastingFailuresAreNotUnavailable(t *testing.T) {
 	}
 }
 
-func TestParkAsksToBeRememberedUntilItsEnd(t *testing.T) {
+func TestParkAsksTheSessionToReleaseWhenItEnds(t *testing.T) {
 	b, err := New(clientOfUntrustedServer(t), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func TestParkAsksToBeRememberedUntilItsEnd(t *testing.T) {
 	wantEqual(t, "whether a release was asked for", asked.Release(), true)
 }
 
-func TestErrorsGetTheirMarkAndKeepTheirCause(t *testing.T) {
+func TestErrorsAreClassifiedAndKeepTheirCause(t *testing.T) {
 	for mark, errs := range map[error][]error{
 		backend.ErrFull: {rpctypes.ErrGRPCNoSpace},
 		backend.ErrUnavailable: {

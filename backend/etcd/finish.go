@@ -8,25 +8,25 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// finishWithin is how long a request may run, counted from its start, if its caller has given up.
+// abandonedRequestTimeout is how long a request may run, counted from its start, if its caller has given up.
 // Requests are allowed to finish because etcd's client logs a warning for each cancelled request.
-const finishWithin = time.Second
+const abandonedRequestTimeout = time.Second
 
 // maxOverdueRequests limits the requests that keep running after their callers' deadlines. A
 // healthy program has only a few. When etcd is overloaded, every call would leave such a request,
 // and renewals would queue behind them all.
 const maxOverdueRequests = 8
 
-// finishingConn wraps a gRPC channel, so that a request keeps running when its caller gives up. The
+// detachedConn wraps a gRPC channel, so that a request keeps running when its caller gives up. The
 // caller sees a request without an answer, which its attempt undoes as usual.
-type finishingConn struct {
+type detachedConn struct {
 	grpc.ClientConnInterface
 	cluster  *cluster
 	deadline time.Time // no request runs past this time
 }
 
 // Invoke returns when ctx ends. After an error, reply may still be written to.
-func (c finishingConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	if err := ctx.Err(); err != nil {
 		return status.FromContextError(err).Err()
 	}
@@ -47,7 +47,7 @@ func (c finishingConn) Invoke(ctx context.Context, method string, req, reply any
 	case <-ctx.Done():
 	}
 	mayFinish := ctx.Err() == context.Canceled || c.cluster.admitOverdue(own)
-	if rest := finishWithin - time.Since(began); rest > 0 && mayFinish {
+	if rest := abandonedRequestTimeout - time.Since(began); rest > 0 && mayFinish {
 		time.AfterFunc(rest, cancel)
 	} else {
 		cancel()
@@ -59,8 +59,8 @@ func (c finishingConn) Invoke(ctx context.Context, method string, req, reply any
 // until its context ends.
 func (c *cluster) admitOverdue(request context.Context) bool {
 	select {
-	case c.overdue <- struct{}{}:
-		context.AfterFunc(request, func() { <-c.overdue })
+	case c.overdueSlots <- struct{}{}:
+		context.AfterFunc(request, func() { <-c.overdueSlots })
 		return true
 	default:
 		return false
@@ -68,9 +68,9 @@ func (c *cluster) admitOverdue(request context.Context) bool {
 }
 
 // awaitRequests lets the requests of callers that have given up finish, since closing the client
-// would cancel them. It waits for at most finishWithin, even if other requests are still running.
+// would cancel them. It waits for at most abandonedRequestTimeout, even if other requests are still running.
 func (c *cluster) awaitRequests(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, finishWithin)
+	ctx, cancel := context.WithTimeout(ctx, abandonedRequestTimeout)
 	defer cancel()
 	c.running.Wait(ctx)
 }

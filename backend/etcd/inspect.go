@@ -105,7 +105,7 @@ func (l lock) describe(ctx context.Context, held backend.Lease, by backend.Holde
 	if err != nil {
 		return err
 	}
-	for range maxRounds {
+	for range maxConflictRounds {
 		if !v.holds() {
 			if held.Reader && v.first.isReader() && !v.first.Revoked {
 				return nil
@@ -124,7 +124,7 @@ func (l lock) describe(ctx context.Context, held backend.Lease, by backend.Holde
 		}
 		v = out.view
 	}
-	return errUnsettled
+	return errEntryKeepsChanging
 }
 
 // List returns every held key that begins with prefix, whether or not its holder was described. It

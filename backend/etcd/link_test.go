@@ -13,14 +13,14 @@ import (
 
 func isClosed(l *link) bool { return l.conn.GetState() == connectivity.Shutdown }
 
-func TestOnlyASilentLinkIsReplaced(t *testing.T) {
+func TestOnlyAnUnresponsiveConnectionIsReplaced(t *testing.T) {
 	send := func(t *testing.T, c *cluster, within time.Duration) {
 		ctx, cancel := context.WithTimeout(t.Context(), within)
 		defer cancel()
 		_, _, _ = c.txn(ctx, &pb.TxnRequest{}) // the tests check the link, not the result
 	}
 	runInBubble(t, "silent, and then failing", func(t *testing.T) {
-		c := (&fakeMembers{answer: answersInOrder(errSilence, nil, rpctypes.ErrGRPCNoLeader)}).connect(t, "a")
+		c := (&fakeEtcdServer{answer: answersInOrder(errSilence, nil, rpctypes.ErrGRPCNoLeader)}).connect(t, "a")
 		send(t, c, testTimeout/10)
 		own := c.links.current
 		send(t, c, testTimeout)
@@ -32,21 +32,21 @@ func TestOnlyASilentLinkIsReplaced(t *testing.T) {
 		wantEqual(t, "whether its own is closed", isClosed(own), true)
 	})
 	runInBubble(t, "the caller is impatient", func(t *testing.T) {
-		c := (&fakeMembers{answer: answersInOrder(errSilence)}).connect(t, "a")
+		c := (&fakeEtcdServer{answer: answersInOrder(errSilence)}).connect(t, "a")
 		send(t, c, testTimeout/20)
 		wantEqual(t, "dials", c.links.dials, 0)
 	})
 	runInBubble(t, "another request is answered", func(t *testing.T) {
-		c := (&fakeMembers{answer: answersInOrder(errSilence)}).connect(t, "a")
+		c := (&fakeEtcdServer{answer: answersInOrder(errSilence)}).connect(t, "a")
 		time.AfterFunc(time.Second, func() { send(t, c, testTimeout) })
 		send(t, c, testTimeout)
 		wantEqual(t, "dials", c.links.dials, 0)
 	})
 }
 
-func TestLinksGoThroughTheMembersAndCloseOnceUnused(t *testing.T) {
+func TestRedialRotatesMembersAndClosesUnusedConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := new(fakeMembers)
+		m := new(fakeEtcdServer)
 		s := m.connect(t, "a", "b").links
 		redial := func(silent *link) {
 			s.redial(silent)
@@ -77,9 +77,9 @@ func TestLinksGoThroughTheMembersAndCloseOnceUnused(t *testing.T) {
 	})
 }
 
-func TestOwnLinkLogsInWithoutTheClientsConnection(t *testing.T) {
+func TestRedialledConnectionCanLogInByItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, c := withExpiredToken(t)
+		_, c := clusterWithExpiredAuthToken(t)
 		c.links.redial(c.links.shared)
 		c.links.shared.conn.Close()
 		_, _, err := c.txn(t.Context(), &pb.TxnRequest{})

@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-func TestRefusedFixedTokenIsNoOutage(t *testing.T) {
+func TestRejectedStaticAuthTokenIsAPermanentError(t *testing.T) {
 	invalid, old, down := rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCNoLeader
 	for name, c := range map[string]struct {
 		token   string
@@ -30,7 +30,7 @@ func TestRefusedFixedTokenIsNoOutage(t *testing.T) {
 		"rights have changed since a JWT": {"a.secret.jwt", []error{old}, rpctypes.ErrAuthOldRevision},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
-			m := &fakeMembers{answer: answersInOrder(slices.Repeat(c.answers, 10)...)}
+			m := &fakeEtcdServer{answer: answersInOrder(slices.Repeat(c.answers, 10)...)}
 			cluster := m.connect(t, "a", "b")
 			cluster.client.Token = c.token
 			_, _, err := cluster.txn(t.Context(), &pb.TxnRequest{})
@@ -43,7 +43,7 @@ func TestRefusedFixedTokenIsNoOutage(t *testing.T) {
 	}
 }
 
-func TestFirstErrorsHaveAdvice(t *testing.T) {
+func TestSetupErrorsSuggestAFix(t *testing.T) {
 	down := func(text string) error { return status.Error(codes.Unavailable, "connection error: desc = "+text) }
 	for advice, answer := range map[string]error{
 		"Username and Password": rpctypes.ErrGRPCUserEmpty,
@@ -52,7 +52,7 @@ func TestFirstErrorsHaveAdvice(t *testing.T) {
 		"port for clients":      down("error reading server preface: http2: frame too large, note that the frame header looked like an HTTP/1.1 header"),
 	} {
 		runInBubble(t, advice, func(t *testing.T) {
-			m := &fakeMembers{answer: answersInOrder(answer, answer)}
+			m := &fakeEtcdServer{answer: answersInOrder(answer, answer)}
 			cluster := m.connect(t, "a")
 			_, _, err := cluster.txn(t.Context(), &pb.TxnRequest{})
 			wantEqual(t, fmt.Sprintf("%v has the advice", err), strings.Contains(fmt.Sprint(err), advice), true)

@@ -51,7 +51,7 @@ func (a *attempt) park(ctx context.Context, held backend.Lease, d seconds, by ba
 		return nil
 	})
 	if err == nil {
-		a.discardParks(ctx, parked.Park)
+		a.discardParkLeases(ctx, parked.Park)
 	}
 	return err
 }

@@ -33,8 +33,8 @@ func TestOnlyReadersAreOutsideTheExclusiveRange(t *testing.T) {
 	for _, key := range []string{testLockKeys.entry(firstSlot), writer.slotKey(), olderRelease, testLockKeys.barrier("f"), reader.slotKey()} {
 		isReader := key == reader.slotKey()
 		wantEqual(t, key+" is a reader's", (&entry{key: key}).isReader(), isReader)
-		wantEqual(t, key+" stops a reader", within(reader.rivalRange(), key), !isReader)
-		wantEqual(t, key+" stops a writer", within(writer.rivalRange(), key), true)
+		wantEqual(t, key+" stops a reader", within(reader.blockingRange(), key), !isReader)
+		wantEqual(t, key+" stops a writer", within(writer.blockingRange(), key), true)
 	}
 	wantEqual(t, "a prefix that looks like a reader's slot", (&entry{key: keyLayout("queue/" + readerSlotPrefix).lock("k").entry(firstSlot)}).isReader(), false)
 }

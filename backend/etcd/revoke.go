@@ -33,7 +33,7 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 	if v.first.isReader() {
 		return l.revokeReaders(ctx, token)
 	}
-	for range maxRounds {
+	for range maxConflictRounds {
 		e := v.first
 		switch {
 		case e == nil || e.isReader() || e.shownToken() != token:
@@ -42,7 +42,7 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 			left, err := l.b.cluster.timeToLive(ctx, e.lease, v.raftTerm)
 			return ttlUpperBound(left), err
 		}
-		mark, err := l.markSpent(ctx, e)
+		mark, err := l.markSpentOp(ctx, e)
 		if err != nil {
 			return 0, err
 		}
@@ -52,7 +52,7 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 			out, err = l.write(ctx, e, deleteKey(e.key), mark)
 		}
 		if isLeaseGone(err) {
-			err = errUnsettled
+			err = errEntryKeepsChanging
 		}
 		if err != nil {
 			return 0, err
@@ -66,7 +66,7 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 			return 0, nil
 		}
 	}
-	return 0, errUnsettled
+	return 0, errEntryKeepsChanging
 }
 
 // revokeBatchSize is the number of readers in one transaction. etcd allows 128 operations by
@@ -77,7 +77,7 @@ const revokeBatchSize = 64
 // readers out, so the loop comes to an end.
 func (l lock) revokeReaders(ctx context.Context, token backend.Token) (time.Duration, error) {
 	begun := false
-	for range maxRounds {
+	for range maxConflictRounds {
 		q, raftTerm, err := l.readQueue(ctx)
 		if err != nil {
 			return 0, err
@@ -90,27 +90,27 @@ func (l lock) revokeReaders(ctx context.Context, token backend.Token) (time.Dura
 		case len(rest) == 0:
 			return l.b.longestTerm(ctx, readers, raftTerm)
 		}
-		marked, err := l.markReaders(ctx, rest)
+		marked, err := l.markReadersRevoked(ctx, rest)
 		if err != nil {
 			return 0, err
 		}
 		begun = begun || marked
 	}
-	return 0, errUnsettled
+	return 0, errEntryKeepsChanging
 }
 
-// markReaders revokes each reader whose entry is unchanged, and reports whether it may have revoked
+// markReadersRevoked revokes each reader whose entry is unchanged, and reports whether it may have revoked
 // any.
-func (l lock) markReaders(ctx context.Context, readers queue) (marked bool, _ error) {
+func (l lock) markReadersRevoked(ctx context.Context, readers queue) (marked bool, _ error) {
 	longest := slices.MaxFunc(readers, func(a, b *entry) int { return cmp.Compare(a.TTL, b.TTL) })
 	spent, err := l.b.cluster.grantLease(ctx, longest.TTL+spentMarkMargin)
 	if err != nil {
 		return false, err
 	}
 	for some := range slices.Chunk(readers, revokeBatchSize) {
-		resp, inFlight, err := l.b.cluster.txn(ctx, l.readersRevocation(some, spent))
+		resp, inFlight, err := l.b.cluster.txn(ctx, l.revokeReadersTxn(some, spent))
 		if isLeaseGone(err) {
-			err = errUnsettled
+			err = errEntryKeepsChanging
 		}
 		if err != nil {
 			return false, err
@@ -143,7 +143,7 @@ func (a *attempt) read(ctx context.Context) (*view, error) {
 	// No entry can come before an entry that was granted. So the reader skips reading its rivals,
 	// which after a Revoke include a barrier for each other reader.
 	look := a.viewOpsWith(getOp(a.keys.queue()))
-	for range maxRounds {
+	for range maxConflictRounds {
 		resp, _, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: unrevoked, Success: look, Failure: look})
 		if err != nil {
 			return nil, err
@@ -157,17 +157,17 @@ func (a *attempt) read(ctx context.Context) (*view, error) {
 		case resp.Succeeded || v.own == nil:
 			return v, nil
 		}
-		if _, err := a.markReaders(ctx, queue{v.own}); err != nil {
+		if _, err := a.markReadersRevoked(ctx, queue{v.own}); err != nil {
 			return nil, err
 		}
 	}
-	return nil, errUnsettled
+	return nil, errEntryKeepsChanging
 }
 
-// readersRevocation returns a transaction that revokes each reader whose entry is unchanged, and
+// revokeReadersTxn returns a transaction that revokes each reader whose entry is unchanged, and
 // marks its owner as spent on the given lease. A reader does not see the marks of other readers, so
 // each revoked reader also gets a barrier that expires with its entry.
-func (l lock) readersRevocation(readers queue, spent leaseID) *pb.TxnRequest {
+func (l lock) revokeReadersTxn(readers queue, spent leaseID) *pb.TxnRequest {
 	all := new(pb.TxnRequest)
 	for _, e := range readers {
 		next := e.revoked()
@@ -185,8 +185,8 @@ func (l lock) readersRevocation(readers queue, spent leaseID) *pb.TxnRequest {
 // until it learns that it has lost the lock, and that request may arrive late.
 const spentMarkMargin seconds = 60
 
-// markSpent returns the change that keeps e's owner from creating another entry.
-func (l lock) markSpent(ctx context.Context, e *entry) (*pb.RequestOp, error) {
+// markSpentOp returns the change that keeps e's owner from creating another entry.
+func (l lock) markSpentOp(ctx context.Context, e *entry) (*pb.RequestOp, error) {
 	id, err := l.b.cluster.grantLease(ctx, e.TTL+spentMarkMargin)
 	return putOp(l.keys.spent(e.Owner), nil, id), err
 }

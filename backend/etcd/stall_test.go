@@ -26,7 +26,7 @@ func TestStalledLeader(t *testing.T) {
 		all.Wait()
 	}
 	runInBubble(t, "gets only probes until it answers", func(t *testing.T) {
-		m := &fakeMembers{answer: answersInOrder(errSilence, errSilence), ttl: 10}
+		m := &fakeEtcdServer{answer: answersInOrder(errSilence, errSilence), ttl: 10}
 		c := m.connect(t, "a:1")
 		keepAlive(t, c, testTimeout/3, errNoKeepAlive)
 		keepManyAlive(t, c, errNoKeepAlive)
@@ -40,11 +40,11 @@ func TestStalledLeader(t *testing.T) {
 		keepManyAlive(t, c, nil)
 	})
 	runInBubble(t, "leaves a short term time for its writes", func(t *testing.T) {
-		m := &fakeMembers{answer: answersInOrder(errSilence)}
+		m := &fakeEtcdServer{answer: answersInOrder(errSilence)}
 		keepAlive(t, m.connect(t, "a:1"), testTimeout/5, errNoKeepAlive)
 	})
 	runInBubble(t, "costs no link", func(t *testing.T) {
-		m := &fakeMembers{answer: answersInOrder(errSilence, errSilence, errSilence)}
+		m := &fakeEtcdServer{answer: answersInOrder(errSilence, errSilence, errSilence)}
 		c := m.connect(t, "a:1", "b:1", "c:1")
 		keepAlive(t, c, time.Hour, errNoKeepAlive)
 		if c.links.dials > 0 {
@@ -52,7 +52,7 @@ func TestStalledLeader(t *testing.T) {
 		}
 	})
 	runInBubble(t, "is asked again if the cluster is full", func(t *testing.T) {
-		m := &fakeMembers{answer: answersInOrder(errSilence, rpctypes.ErrGRPCNoSpace), ttl: 10}
+		m := &fakeEtcdServer{answer: answersInOrder(errSilence, rpctypes.ErrGRPCNoSpace), ttl: 10}
 		c := m.connect(t, "a:1")
 		keepAlive(t, c, time.Hour, errNoKeepAlive)
 		_, err := c.grantLease(t.Context(), 10)
@@ -60,11 +60,11 @@ func TestStalledLeader(t *testing.T) {
 		keepAlive(t, c, time.Hour, nil)
 	})
 	runInBubble(t, "is not one frozen member", func(t *testing.T) {
-		m := &fakeMembers{answer: answersInOrder(errSilence), ttl: 10}
+		m := &fakeEtcdServer{answer: answersInOrder(errSilence), ttl: 10}
 		keepAlive(t, m.connect(t, "a:1", "b:1", "c:1"), time.Hour, nil)
 	})
 	runInBubble(t, "is not an impatient caller", func(t *testing.T) {
-		m := &fakeMembers{answer: answersInOrder(errSilence), ttl: 10}
+		m := &fakeEtcdServer{answer: answersInOrder(errSilence), ttl: 10}
 		c := m.connect(t, "a:1")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
@@ -74,7 +74,7 @@ func TestStalledLeader(t *testing.T) {
 		keepAlive(t, c, time.Hour, nil)
 	})
 	runInBubble(t, "is not a slow cluster", func(t *testing.T) {
-		m := &fakeMembers{ttl: 10, answer: func(context.Context, int) error {
+		m := &fakeEtcdServer{ttl: 10, answer: func(context.Context, int) error {
 			time.Sleep(testTimeout / 3)
 			return nil
 		}}

@@ -28,7 +28,7 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 	if err != nil {
 		return nil, err
 	}
-	for range maxRounds {
+	for range maxConflictRounds {
 		e := v.first
 		if !e.belongsTo(digestOf(from)) {
 			return a.extend(ctx, v, to, false) // ErrLost, unless the call is repeated
@@ -37,7 +37,7 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 		if token > backend.MaxToken {
 			return nil, errNoToken
 		}
-		mark, err := a.markSpent(ctx, e)
+		mark, err := a.markSpentOp(ctx, e)
 		if err != nil {
 			return nil, err
 		}
@@ -52,7 +52,7 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 			a.markLeaseForRevocation()
 		}
 		if isLeaseGone(err) {
-			err = errUnsettled
+			err = errEntryKeepsChanging
 		}
 		if err != nil {
 			return nil, err
@@ -66,5 +66,5 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 			return &next, nil
 		}
 	}
-	return nil, errUnsettled
+	return nil, errEntryKeepsChanging
 }

@@ -27,7 +27,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 
 func (a *attempt) acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	began := time.Now()
-	for range maxRounds {
+	for range maxConflictRounds {
 		v, renewed, err := a.ensureEntry(ctx, want, false)
 		if err != nil {
 			return backend.Lease{}, err
@@ -40,7 +40,7 @@ func (a *attempt) acquire(ctx context.Context, want backend.Lease) (backend.Leas
 			return got, err
 		}
 	}
-	return backend.Lease{}, errUnsettled
+	return backend.Lease{}, errEntryKeepsChanging
 }
 
 // ensureEntry creates an entry for the owner, unless the owner has one or is spent. If join is
@@ -67,7 +67,7 @@ func (a *attempt) ensureEntry(ctx context.Context, want backend.Lease, join bool
 		a.lease = a.b.spare.take(ttl)
 	}
 	if a.lease.id != 0 {
-		qv, renewed, err = a.createWithOldLease(ctx, want.TTL, join)
+		qv, renewed, err = a.createOnExistingLease(ctx, want.TTL, join)
 	}
 	if a.lease.id == 0 || isLeaseGone(err) || errors.Is(err, errNoKeepAlive) {
 		if err := a.newLease(ctx, ttl); err != nil {
@@ -76,7 +76,7 @@ func (a *attempt) ensureEntry(ctx context.Context, want backend.Lease, join bool
 		renewed = a.lease.renewed
 		qv, err = a.create(ctx, join)
 		if isLeaseGone(err) {
-			err = errUnsettled
+			err = errEntryKeepsChanging
 		}
 	}
 	if err != nil || !a.isOnLease(qv.own) {
@@ -85,9 +85,9 @@ func (a *attempt) ensureEntry(ctx context.Context, want backend.Lease, join bool
 	return qv, renewed, nil
 }
 
-// createWithOldLease creates the entry on an existing etcd lease. It sends a keep-alive
+// createOnExistingLease creates the entry on an existing etcd lease. It sends a keep-alive
 // concurrently, unless the lease has only just been renewed.
-func (a *attempt) createWithOldLease(ctx context.Context, ttl time.Duration, join bool) (qv queueView, renewed time.Time, err error) {
+func (a *attempt) createOnExistingLease(ctx context.Context, ttl time.Duration, join bool) (qv queueView, renewed time.Time, err error) {
 	began := time.Now()
 	if age := a.lease.age(began); age < min(ttl/50, time.Second) {
 		qv, err = a.create(ctx, join)
@@ -180,16 +180,16 @@ func (l lock) entryKeyAndConditions(join bool) (key string, conditions []*pb.Com
 	case join:
 		return key, []*pb.Compare{keyAbsent(key), unspent}
 	case l.reader:
-		return key, []*pb.Compare{rangeEmpty(l.rivalRange()), keyAbsent(key), unspent}
+		return key, []*pb.Compare{rangeEmpty(l.blockingRange()), keyAbsent(key), unspent}
 	}
-	return l.keys.entry(firstSlot), []*pb.Compare{rangeEmpty(l.rivalRange()), unspent}
+	return l.keys.entry(firstSlot), []*pb.Compare{rangeEmpty(l.blockingRange()), unspent}
 }
 
 // sharedTokenConditions returns the conditions on which a new reader gets the token of older: the
 // new reader holds the lock at once, and older still holds it. So no writer comes between two
 // grants with the same token.
 func (l lock) sharedTokenConditions(older *readerGrant) []*pb.Compare {
-	return []*pb.Compare{rangeEmpty(l.rivalRange()), createdAt(older.key, older.created), l.unrevokedSince(older.since)}
+	return []*pb.Compare{rangeEmpty(l.blockingRange()), createdAt(older.key, older.created), l.unrevokedSince(older.since)}
 }
 
 // refuse ends the attempt of an owner that is not the holder.
@@ -217,7 +217,7 @@ func (a *attempt) grant(ctx context.Context, v *view, want backend.Lease, start,
 		return backend.Lease{}, err
 	}
 	if a.reader && a.grantedRevision != e.createRevision {
-		a.stopReading()
+		a.dropReaderGrant()
 		a.readerGrant = &readerGrant{key: e.key, created: e.createRevision, since: v.revision, token: after.token()}
 		a.b.readers.add(a.keys, a.readerGrant)
 	}
@@ -226,7 +226,7 @@ func (a *attempt) grant(ctx context.Context, v *view, want backend.Lease, start,
 		a.b.needsClockFloor.Store(false)
 	}
 	if !renewed.IsZero() {
-		want.TTL = e.termAt(start.Sub(renewed), want.TTL)
+		want.TTL = e.remainingTerm(start.Sub(renewed), want.TTL)
 	}
 	want.Token = after.token()
 	want.First = firstToken(e, told, after.token())
@@ -271,7 +271,7 @@ func (a *attempt) extend(ctx context.Context, v *view, l backend.Lease, renewed 
 // length of an etcd lease is fixed, so e may get a new one.
 func (a *attempt) restartTerm(ctx context.Context, e *entry, ttl seconds, raftTerm uint64) (err error) {
 	var parkLeft seconds
-	if e.isOnPark() {
+	if e.isBoundToParkLease() {
 		if parkLeft, err = a.b.cluster.timeToLive(ctx, e.lease, raftTerm); err != nil {
 			return err
 		}
@@ -312,7 +312,7 @@ func (a *attempt) prolong(ctx context.Context, e *entry, ttl seconds, raftTerm u
 // update lets edit change a copy of the holder's entry, and stores the result if that is needed.
 // v was read during this verb. The error is ErrLost if the owner is not the holder.
 func (a *attempt) update(ctx context.Context, v *view, edit func(e *entry, raftTerm uint64) error) (*entry, error) {
-	for range maxRounds {
+	for range maxConflictRounds {
 		a.entry = v.own
 		if !v.holds() {
 			_, err := a.leave(ctx, v.own, v.first)
@@ -339,7 +339,7 @@ func (a *attempt) update(ctx context.Context, v *view, edit func(e *entry, raftT
 			return &next, nil
 		}
 	}
-	return nil, errUnsettled
+	return nil, errEntryKeepsChanging
 }
 
 // Release deletes the owner's entry, which wakes the next waiter. It works even when the cluster is
@@ -360,7 +360,7 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	var first *entry
 	if own == nil {
 		v, err := a.read(ctx)
-		if isPermanentError(ctx, err) && held.Token == 0 && len(a.mustRevoke) == 0 {
+		if isPermanentError(ctx, err) && held.Token == 0 && len(a.leasesToRevoke) == 0 {
 			// Nothing was written, for example because of a wrong password. So don't make the
 			// caller try again.
 			return a.finish(ctx, nil)
@@ -406,8 +406,8 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d leaveResult, 
 	// unanswered is the create revision of an entry whose deletion got no answer.
 	var unanswered int64
 	for round := 0; own != nil; round++ {
-		if round == maxRounds {
-			return d, errUnsettled
+		if round == maxConflictRounds {
+			return d, errEntryKeepsChanging
 		}
 		a.entry = own // so that the attempt is remembered after an error
 		park = own.Park

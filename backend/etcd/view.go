@@ -33,8 +33,8 @@ func (b *Backend) lock(key string, owner ownerDigest) lock {
 	return lock{b: b, keys: b.layout.lock(key), owner: owner}
 }
 
-// rivalRange returns the part of the queue whose entries the owner has to wait for.
-func (l lock) rivalRange() keyRange {
+// blockingRange returns the part of the queue whose entries the owner has to wait for.
+func (l lock) blockingRange() keyRange {
 	if l.reader {
 		return l.keys.exclusive()
 	}
@@ -67,7 +67,7 @@ type view struct {
 func (v *view) holds() bool { return v.own != nil && v.own == v.first }
 
 // viewOps returns the operations whose answers make a view.
-func (l lock) viewOps() []*pb.RequestOp { return l.viewOpsWith(getOldest(l.rivalRange())) }
+func (l lock) viewOps() []*pb.RequestOp { return l.viewOpsWith(getOldest(l.blockingRange())) }
 
 // viewOpsWith is like viewOps, but reads the holder's entry with the given operation.
 func (l lock) viewOpsWith(holder *pb.RequestOp) []*pb.RequestOp {
@@ -145,6 +145,6 @@ func (l lock) storeOps(e *entry, v *view) []*pb.RequestOp {
 	}
 }
 
-// maxRounds bounds the loops that write again after a conflict. Only the owner's own Describe and
+// maxConflictRounds bounds the loops that write again after a conflict. Only the owner's own Describe and
 // an operator write an entry, so a second round is rare.
-const maxRounds = 8
+const maxConflictRounds = 8

@@ -11,31 +11,31 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// frontSize is how many waiters at the front of a queue watch the whole queue. They learn of their
+// queueFrontSize is how many waiters at the front of a queue watch the whole queue. They learn of their
 // turn from its events, so a hand-over needs no request. Each other waiter watches a single entry,
 // and reads the queue when that entry is deleted. That bounds the events that a release causes.
 //
 // A reader never counts as being at the front, since any number of readers may wait for the same
 // entry.
-const frontSize = 8
+const queueFrontSize = 8
 
 // queueView is a view that also lists the entries for which the owner has to wait.
 type queueView struct {
 	*view
 
-	// ahead has the keys of at most frontSize+2 of those entries, the nearest first. It is nil if
+	// ahead has the keys of at most queueFrontSize+2 of those entries, the nearest first. It is nil if
 	// they were not read.
 	ahead []string
 
 	offsetIsStale bool // an entry that was ahead has raised the offset since the view was read
 }
 
-func (qv queueView) atFront() bool { return len(qv.ahead) <= frontSize && !qv.own.isReader() }
+func (qv queueView) atFront() bool { return len(qv.ahead) <= queueFrontSize && !qv.own.isReader() }
 
 // listAheadOp returns the operation that lists the entries created up to the given revision. Zero
 // means up to the newest entry.
 func (a *attempt) listAheadOp(created int64) *pb.RequestOp {
-	return getNewest(a.rivalRange(), frontSize+2, created)
+	return getNewest(a.blockingRange(), queueFrontSize+2, created)
 }
 
 // decodeQueueView decodes a response that ends with the answers to viewOps. If lookedAhead is true,
@@ -151,7 +151,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 
 // step waits for one event or renewal.
 func (w *waiter) step(ctx context.Context) error {
-	due := time.Until(w.renewed.Add(w.renewEvery()))
+	due := time.Until(w.renewed.Add(w.renewInterval()))
 	if due <= 0 {
 		return w.renew(ctx)
 	}
@@ -182,10 +182,10 @@ func (w *waiter) step(ctx context.Context) error {
 	}
 }
 
-// renewEvery returns the interval between renewals of the waiter's entry. It is short at the front
+// renewInterval returns the interval between renewals of the waiter's entry. It is short at the front
 // of the queue, so that little of the term is used up when the turn comes, unless a renewal needs
 // writes. It also bounds the delay that a silent watch causes.
-func (w *waiter) renewEvery() time.Duration {
+func (w *waiter) renewInterval() time.Duration {
 	every := min(w.ttl/3, 5*time.Second)
 	if w.position.atFront() && w.b.cluster.canKeepAlive() {
 		every = min(w.ttl/10, 3*time.Second)
@@ -203,7 +203,7 @@ func (w *waiter) watchTarget() (key string, isPrefix bool) {
 		return w.position.ahead[0], false
 	// When this entry is released, the waiter moves to the front while others have their turns.
 	default:
-		return w.position.ahead[frontSize-1], false
+		return w.position.ahead[queueFrontSize-1], false
 	}
 }
 
@@ -266,7 +266,7 @@ func (w *waiter) renew(ctx context.Context) error {
 	// Send no keep-alive while an earlier rebind may still arrive, since that would undo the
 	// keep-alive.
 	err := errNoKeepAlive
-	if !w.mustWrite {
+	if !w.writeInDoubt {
 		_, err = w.b.cluster.keepAlive(ctx, w.position.own.lease, w.position.raftTerm)
 	}
 	if errors.Is(err, errNoKeepAlive) {
@@ -274,7 +274,7 @@ func (w *waiter) renew(ctx context.Context) error {
 	}
 	switch {
 	case isLeaseGone(err):
-		return errUnsettled // the next read finds no entry, or the next rebind has another lease
+		return errEntryKeepsChanging // the next read finds no entry, or the next rebind has another lease
 	case err != nil:
 		return err
 	}
@@ -304,7 +304,7 @@ func (w *waiter) rebind(ctx context.Context) error {
 	}
 	w.entry = w.position.own
 	if !w.isOnLease(w.position.own) { // an earlier rebind has arrived first
-		return errUnsettled
+		return errEntryKeepsChanging
 	}
 	return nil
 }

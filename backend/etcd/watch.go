@@ -57,7 +57,7 @@ func newWatcher(links *linkSelector, timeout time.Duration) *watcher {
 
 // add begins a watch, without waiting for the server. The caller has to remove it.
 func (w *watcher) add(key string, isPrefix bool) *watch {
-	x := &watch{key: key, isPrefix: isPrefix, responses: make(chan *pb.WatchResponse, 4*frontSize)}
+	x := &watch{key: key, isPrefix: isPrefix, responses: make(chan *pb.WatchResponse, 4*queueFrontSize)}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.added = append(w.added, x)

@@ -147,7 +147,7 @@ func TestStreamThatDoesNotOpenIsReplaced(t *testing.T) {
 }
 
 // Each new stream costs the server a login.
-func TestFailingStreamsSlowDown(t *testing.T) {
+func TestFailingWatchStreamsAreRetriedWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := fakeWatcher(t)
 		var tries atomic.Int64

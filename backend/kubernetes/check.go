@@ -40,12 +40,12 @@ func (s *store) mayLockNamedLease(ctx context.Context) bool {
 	r := s.rest.Post().AbsPath("/apis/authorization.k8s.io/v1/selfsubjectrulesreviews").
 		SetHeader("Content-Type", "application/json").Body(question).MaxRetries(0)
 	review, _, err := sendRequest[authorizationv1.SelfSubjectRulesReview](ctx, s.client, "", r)
-	return err == nil && allowNamedLease(review.Status.ResourceRules)
+	return err == nil && rulesAllowNamedLease(review.Status.ResourceRules)
 }
 
-// allowNamedLease reports whether rules name a Lease that the user may get and change. The user
+// rulesAllowNamedLease reports whether rules name a Lease that the user may get and change. The user
 // need not be allowed to create the Lease, since a chart may have done that.
-func allowNamedLease(rules []authorizationv1.ResourceRule) bool {
+func rulesAllowNamedLease(rules []authorizationv1.ResourceRule) bool {
 	has := func(list []string, item string) bool {
 		return slices.Contains(list, item) || slices.Contains(list, "*")
 	}

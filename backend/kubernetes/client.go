@@ -48,13 +48,13 @@ type client struct {
 // net/http dials for each request that finds no free stream, so a burst would open hundreds.
 const maxInFlight = 64
 
-// finishWithin is how long a request may run, counted from its start, if its caller has cancelled
+// abandonedRequestTimeout is how long a request may run, counted from its start, if its caller has cancelled
 // the call. Cancelling the request itself would cost an HTTP/1 connection, and the API server would
 // log an error.
 //
 // A deadline ends the request at once. Deadlines pass when the server is overloaded, and the
 // requests that nobody awaits would then make the next callers miss their deadlines too.
-const finishWithin = time.Second
+const abandonedRequestTimeout = time.Second
 
 var errClosed = backend.ClientClosed(errors.New("the backend is closed"))
 
@@ -94,7 +94,7 @@ func newClient(config *rest.Config, namespace string, timeout time.Duration) (*c
 	if err != nil {
 		return nil, err
 	}
-	if c.rest, err = rest.RESTClientForConfigAndClient(&own, &http.Client{Transport: headerKeeper{transport}}); err != nil {
+	if c.rest, err = rest.RESTClientForConfigAndClient(&own, &http.Client{Transport: headerCaptureTransport{transport}}); err != nil {
 		return nil, err
 	}
 	c.lifetime, c.endLifetime = context.WithCancel(context.Background())
@@ -107,13 +107,13 @@ func (c *client) leaseRequest(method string) *rest.Request {
 	return c.rest.Verb(method).Namespace(c.namespace).Resource("leases").MaxRetries(0)
 }
 
-// headerKeeper is a transport that stores the header of each reply in the variable that was passed
-// to keepHeader. The REST client does not return that header.
-type headerKeeper struct{ next http.RoundTripper }
+// headerCaptureTransport is a transport that stores the header of each reply in the variable that was passed
+// to withHeaderCapture. The REST client does not return that header.
+type headerCaptureTransport struct{ next http.RoundTripper }
 
 type headerKey struct{}
 
-func (k headerKeeper) RoundTrip(r *http.Request) (*http.Response, error) {
+func (k headerCaptureTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	reply, err := k.next.RoundTrip(r)
 	if header, ok := r.Context().Value(headerKey{}).(*http.Header); ok && err == nil {
 		*header = reply.Header
@@ -121,9 +121,9 @@ func (k headerKeeper) RoundTrip(r *http.Request) (*http.Response, error) {
 	return reply, err
 }
 
-// keepHeader returns a context whose requests store the header of their reply. It also keeps
+// withHeaderCapture returns a context whose requests store the header of their reply. It also keeps
 // client-go from logging the errors that it returns.
-func keepHeader(ctx context.Context, header *http.Header) context.Context {
+func withHeaderCapture(ctx context.Context, header *http.Header) context.Context {
 	return context.WithValue(klog.NewContext(ctx, klog.Logger{}), headerKey{}, header)
 }
 
@@ -164,7 +164,7 @@ func (c *client) sendOnce(ctx context.Context, r *rest.Request, reply runtime.Ob
 		defer slot.Leave()
 		defer cancel()
 		defer context.AfterFunc(c.lifetime, cancel)()
-		err := r.Do(keepHeader(own, &header)).Into(reply)
+		err := r.Do(withHeaderCapture(own, &header)).Into(reply)
 		if header != nil {
 			c.noteReply()
 			slot.Answered()
@@ -184,12 +184,12 @@ func (c *client) sendOnce(ctx context.Context, r *rest.Request, reply runtime.Ob
 		return header, err
 	case <-ctx.Done():
 	}
-	if rest := finishWithin - time.Since(sent); rest > 0 && ctx.Err() == context.Canceled {
+	if rest := abandonedRequestTimeout - time.Since(sent); rest > 0 && ctx.Err() == context.Canceled {
 		time.AfterFunc(rest, cancel)
 	} else {
 		cancel()
 	}
-	c.noteSilence(sent)
+	c.closeConnsIfSilent(sent)
 	return nil, ctx.Err()
 }
 
@@ -210,10 +210,10 @@ func (c *client) noteReply() {
 	c.lastReply = time.Now()
 }
 
-// noteSilence closes the connections if no request has had a reply for deadAfter. HTTP/2 sends all
+// closeConnsIfSilent closes the connections if no request has had a reply for deadAfter. HTTP/2 sends all
 // requests on one connection, and client-go needs 45 s to notice that its server has vanished. By
 // then every lock would be lost, although another API server could have renewed it.
-func (c *client) noteSilence(sent time.Time) {
+func (c *client) closeConnsIfSilent(sent time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	since := c.silentSince

@@ -49,9 +49,9 @@ func isConflict(err error) bool {
 	return status.Code == http.StatusConflict && isAboutLease(err)
 }
 
-// lacksRight reports whether a request was refused because no Role allows it, rather than by a
+// isRBACDenial reports whether a request was refused because no Role allows it, rather than by a
 // quota or an admission policy.
-func lacksRight(err error) bool {
+func isRBACDenial(err error) bool {
 	status := statusOf(err)
 	return status.Code == http.StatusForbidden && strings.Contains(status.Message, ` resource "leases" in API group`)
 }
@@ -65,9 +65,9 @@ func wantsTLS(status metav1.Status) bool {
 
 const notAPIServerFormat = "the reply does not come from a Kubernetes API server: check the server's address: %w"
 
-// markError marks err as ErrFull or ErrUnavailable where that applies, or adds advice on how to fix
+// classifyError marks err as ErrFull or ErrUnavailable where that applies, or adds advice on how to fix
 // its cause.
-func markError(err error) error {
+func classifyError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -97,7 +97,7 @@ func markError(err error) error {
 	case http.StatusUnauthorized:
 		return fmt.Errorf("the API server does not accept the credentials: %w", err)
 	case http.StatusForbidden:
-		if lacksRight(err) {
+		if isRBACDenial(err) {
 			return fmt.Errorf("%w; bind the Role of doc/stores/kubernetes.md to this user", err)
 		}
 	case http.StatusRequestTimeout, http.StatusTooManyRequests,
@@ -122,17 +122,17 @@ type denialTracker struct {
 	lastReadNotDenied bool // if set, the next denial begins a grace period
 }
 
-// markError is like the function markError, but also reports an outage if credentials that worked
+// classifyError is like the function classifyError, but also reports an outage if credentials that worked
 // before are refused. The server's reply is the same for an expired token as for a wrong token.
-func (d *denialTracker) markError(err error) error {
+func (d *denialTracker) classifyError(err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.everAccepted = d.everAccepted || err == nil || isMissing(err)
 	badCredentials := err != nil && (apierrors.IsUnauthorized(err) || strings.Contains(err.Error(), "getting credentials: "))
 	if d.everAccepted && badCredentials {
-		return backend.Unavailable(markError(err))
+		return backend.Unavailable(classifyError(err))
 	}
-	return markError(err)
+	return classifyError(err)
 }
 
 // mayBeTemporary records the result of a read of key, and reports whether it is a denial by an API

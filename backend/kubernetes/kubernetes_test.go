@@ -191,7 +191,7 @@ func TestNewRefusesBadArguments(t *testing.T) {
 	}
 }
 
-func TestLimitsOfTheConfigDoNotApply(t *testing.T) {
+func TestRateLimitsOfTheRestConfigAreIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, limiter := range []flowcontrol.RateLimiter{nil, flowcontrol.NewTokenBucketRateLimiter(1, 1)} {
 			config := newFakeAPIServer().config()
@@ -283,7 +283,7 @@ func TestRequestsPauseAfterA429(t *testing.T) {
 	})
 }
 
-func TestErrorsAreClassed(t *testing.T) {
+func TestErrorsAreClassified(t *testing.T) {
 	proxy := func(code int) *http.Response { return newResponse(code, "text/html", []byte("from a proxy")) }
 	for _, c := range []struct {
 		name     string
@@ -319,7 +319,7 @@ func TestErrorsAreClassed(t *testing.T) {
 }
 
 // The error says so if the address leads to something other than an API server, or lacks https://.
-func TestWrongKindOfServerIsNamed(t *testing.T) {
+func TestErrorExplainsAWrongServerAddress(t *testing.T) {
 	for want, answer := range map[string]func() *http.Response{
 		"check the server's address: the server could not find": func() *http.Response { return newResponse(404, "text/plain", []byte("404 page not found")) },
 		"check the server's address: serializer":                func() *http.Response { return newResponse(200, "text/html", []byte("<html></html>")) },
@@ -339,7 +339,7 @@ func TestWrongKindOfServerIsNamed(t *testing.T) {
 	}
 }
 
-func TestLockWaitsOutOnlyDenialsThatMayBeTemporary(t *testing.T) {
+func TestLockRetriesOnlyDenialsThatMayBeTemporary(t *testing.T) {
 	for name, denial := range map[string]func() *apierrors.StatusError{
 		"401": func() *apierrors.StatusError { return apierrors.NewUnauthorized("") },
 		"403": func() *apierrors.StatusError {
@@ -428,7 +428,7 @@ func TestLockWaitsOutOnlyDenialsThatMayBeTemporary(t *testing.T) {
 	}
 }
 
-func TestPluginThatHasNeverWorkedIsNoOutage(t *testing.T) {
+func TestCredentialPluginThatNeverWorkedIsAPermanentError(t *testing.T) {
 	f := newFakeAPIServer()
 	f.setIntercept(func(*http.Request) (*http.Response, error) {
 		return nil, errors.New("getting credentials: exec: executable login not found")
@@ -441,7 +441,7 @@ func TestPluginThatHasNeverWorkedIsNoOutage(t *testing.T) {
 	}
 }
 
-func TestAbandonedRequestsCountUntilTheyEnd(t *testing.T) {
+func TestAbandonedRequestsCountTowardsMaxInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var waiting atomic.Int64
 		pluginDone := make(chan struct{})
@@ -586,14 +586,14 @@ func contextEndingWith(ctx context.Context, err error, d time.Duration) (context
 	return ctx, cancel
 }
 
-func TestRequestOutlastsOnlyACancelledCall(t *testing.T) {
+func TestRequestContinuesAfterCancelButNotAfterDeadline(t *testing.T) {
 	const patience = 10 * time.Millisecond
 	for name, c := range map[string]struct {
 		answerAfter, endsAfter time.Duration
 		callErr                error
 	}{
 		"the answer is late":   {2 * patience, 2 * patience, context.Canceled},
-		"the server is silent": {time.Hour, finishWithin, context.Canceled},
+		"the server is silent": {time.Hour, abandonedRequestTimeout, context.Canceled},
 		"the deadline passes":  {2 * patience, patience, context.DeadlineExceeded},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
@@ -693,7 +693,7 @@ func TestSilenceCountsFromTheLastReply(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		c.noteReply()
 		time.Sleep(3 * time.Second)
-		c.noteSilence(sent)
+		c.closeConnsIfSilent(sent)
 		_ = server.SetReadDeadline(time.Now().Add(time.Second))
 		_, err = server.Read(make([]byte, 1))
 		wantErrorIs(t, err, io.EOF)

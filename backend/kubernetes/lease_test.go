@@ -79,7 +79,7 @@ func TestLeaseOfFormat1IsRead(t *testing.T) {
 }
 
 // Leader election counts leaseDurationSeconds from each change of the spec.
-func TestSpecCoversTheTermAndThePark(t *testing.T) {
+func TestLeaseDurationCoversTheTTLAndTheParkTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeAPIServer()
 		b, other := mustOpen(t, f.config(), &Options{Identity: "pod-1"}), mustOpen(t, f.config(), &Options{Identity: "pod-2"})

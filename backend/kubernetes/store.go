@@ -54,9 +54,9 @@ func (s *store) withServerClock(e cas.Entry, date time.Time) cas.Entry {
 func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
 	l, date, err := sendRequest[coordinationv1.Lease](ctx, s.client, key, s.leaseRequest("GET").Name(LeaseName(key)))
 	if s.denials.mayBeTemporary(key, err) {
-		return cas.Entry{}, backend.Unavailable(markError(err))
+		return cas.Entry{}, backend.Unavailable(classifyError(err))
 	}
-	err = s.denials.markError(err)
+	err = s.denials.classifyError(err)
 	if isMissing(err) {
 		return s.withServerClock(cas.Entry{}, date), nil
 	} else if err != nil {
@@ -77,7 +77,7 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	if isConflict(err) || isMissing(err) {
 		return "", cas.Conflict(false) // only a request that the server has refused is sent again
 	}
-	if err = s.denials.markError(err); err != nil {
+	if err = s.denials.classifyError(err); err != nil {
 		// The server checks a quota before it notices that the Lease exists. Without this, a full
 		// quota would fail Check, and a call that has lost the race for a new Lease.
 		if version == "" && errors.Is(err, backend.ErrFull) {
@@ -113,7 +113,7 @@ func (s *store) Delete(ctx context.Context, key, version string) error {
 	case isMissing(err):
 		return nil
 	default:
-		return s.denials.markError(err)
+		return s.denials.classifyError(err)
 	}
 }
 
@@ -131,7 +131,7 @@ func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 		date, _ = http.ParseTime(firstDate)
 	}
 	if err != nil {
-		return cas.Page{}, s.denials.markError(err)
+		return cas.Page{}, s.denials.classifyError(err)
 	}
 	page := cas.Page{Entries: make(map[string]cas.Entry, len(list.Items))}
 	for i := range list.Items {

@@ -86,7 +86,7 @@ func serverWithLeases(t *testing.T) *fakeAPIServer {
 }
 
 // No job lives long enough to read past the busy Leases.
-func TestShortJobsShareASweep(t *testing.T) {
+func TestShortLivedProcessesCompleteASweepTogether(t *testing.T) {
 	for _, every := range []time.Duration{time.Second, 6 * time.Minute} {
 		runInBubble(t, fmt.Sprint("every ", every), func(t *testing.T) {
 			f := serverWithLeases(t)

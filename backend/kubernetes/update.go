@@ -17,14 +17,14 @@ func (s *store) write(ctx context.Context, key string, exists bool, body []byte)
 		return s.submit(ctx, key, "POST", runtime.ContentTypeJSON, body)
 	}
 	if s.useUpdate.Load() {
-		if l, err := s.update(ctx, key, body); !lacksRight(err) {
+		if l, err := s.update(ctx, key, body); !isRBACDenial(err) {
 			return l, err
 		}
 		s.useUpdate.Store(false)
 	}
 	l, err := s.submit(ctx, key, "PATCH", string(types.MergePatchType), body)
-	if lacksRight(err) {
-		if l, err := s.update(ctx, key, body); !lacksRight(err) {
+	if isRBACDenial(err) {
+		if l, err := s.update(ctx, key, body); !isRBACDenial(err) {
 			s.useUpdate.Store(true)
 			return l, err
 		}

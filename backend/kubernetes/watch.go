@@ -150,7 +150,7 @@ func (s *store) runWatch(ctx context.Context, key, watched string, w *leaseWatch
 	close(w.ended)
 	s.mu.Unlock()
 	if ctx.Err() == nil && err != io.EOF && s.opts.Report != nil {
-		s.opts.Report(backend.WrapError(ctx, "watch", key, s.opts.Name, markError(err)))
+		s.opts.Report(backend.WrapError(ctx, "watch", key, s.opts.Name, classifyError(err)))
 	}
 	// The server ends each watch after a while. A watch that has run for watchLinger can be
 	// replaced at once.
@@ -179,7 +179,7 @@ func (s *store) followWatch(ctx context.Context, watched string, w *leaseWatch) 
 		r = r.Param("fieldSelector", fields.OneTermEqualSelector("metadata.name", watched).String())
 	}
 	var header http.Header
-	stream, err := r.Watch(keepHeader(ctx, &header))
+	stream, err := r.Watch(withHeaderCapture(ctx, &header))
 	if err != nil {
 		s.throttle.pauseIfThrottled("", header, err)
 		return err

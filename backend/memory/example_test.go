@@ -10,27 +10,27 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// reportLease returns a request for the key "report" with a TTL of half a minute.
-func reportLease(owner string) backend.Lease {
+// newReportLease returns a request for the key "report" with a TTL of half a minute.
+func newReportLease(owner string) backend.Lease {
 	return backend.Lease{Key: "report", Owner: owner, TTL: 30 * time.Second, Start: time.Now()}
 }
 
 func ExampleNew() {
 	b := memory.New(&memory.Options{After: 1000}) // the options may also be nil
-	held, err := b.Acquire(context.Background(), reportLease("anna"))
+	held, err := b.Acquire(context.Background(), newReportLease("anna"))
 	fmt.Println(held.Token, err)
 	// Output: 1001 <nil>
 }
 
 func ExampleBackend_Acquire() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, err := b.Acquire(ctx, reportLease("anna"))
+	held, err := b.Acquire(ctx, newReportLease("anna"))
 	fmt.Println(held.Token, held.TTL, err)
 
-	_, err = b.Acquire(ctx, reportLease("bert"))
+	_, err = b.Acquire(ctx, newReportLease("bert"))
 	fmt.Println(err, errors.Is(err, backend.ErrHeld))
 
-	held, err = b.Acquire(ctx, reportLease("anna")) // a retry, as after a lost reply
+	held, err = b.Acquire(ctx, newReportLease("anna")) // a retry, as after a lost reply
 	fmt.Println(held.Token, err)
 	// Output:
 	// 1 30s <nil>
@@ -40,7 +40,7 @@ func ExampleBackend_Acquire() {
 
 func ExampleBackend_Renew() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, reportLease("anna"))
+	held, _ := b.Acquire(ctx, newReportLease("anna"))
 	fmt.Println(b.Renew(ctx, held))
 	b.Release(ctx, held)
 	fmt.Println(b.Renew(ctx, held))
@@ -51,11 +51,11 @@ func ExampleBackend_Renew() {
 
 func ExampleBackend_Release() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, reportLease("anna"))
+	held, _ := b.Acquire(ctx, newReportLease("anna"))
 	fmt.Println(b.Release(ctx, held))
 	fmt.Println(b.Release(ctx, held)) // repeated within the term
 
-	next, _ := b.Acquire(ctx, reportLease("bert"))
+	next, _ := b.Acquire(ctx, newReportLease("bert"))
 	fmt.Println(next.Token, b.Release(ctx, held))
 	// Output:
 	// <nil>
@@ -65,18 +65,18 @@ func ExampleBackend_Release() {
 
 func ExampleBackend_Wait() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, reportLease("anna"))
+	held, _ := b.Acquire(ctx, newReportLease("anna"))
 	time.AfterFunc(time.Millisecond, func() { b.Release(ctx, held) })
 
-	next, err := b.Wait(ctx, reportLease("bert"))
+	next, err := b.Wait(ctx, newReportLease("bert"))
 	fmt.Println(next.Token, next.TTL, err)
 	// Output: 2 30s <nil>
 }
 
 func ExampleBackend_AcquireBatch() {
-	invoice := reportLease("secret 2")
+	invoice := newReportLease("secret 2")
 	invoice.Key = "invoice"
-	results, _ := memory.New(nil).AcquireBatch(context.Background(), []backend.Lease{reportLease("secret 1"), invoice})
+	results, _ := memory.New(nil).AcquireBatch(context.Background(), []backend.Lease{newReportLease("secret 1"), invoice})
 	for _, r := range results {
 		fmt.Println(r.Lease.Key, r.Lease.Token, r.Err)
 	}
@@ -87,7 +87,7 @@ func ExampleBackend_AcquireBatch() {
 
 func ExampleBackend_Probe() {
 	ctx, b := context.Background(), memory.New(nil)
-	if _, err := b.Acquire(ctx, reportLease("secret")); err != nil {
+	if _, err := b.Acquire(ctx, newReportLease("secret")); err != nil {
 		panic(err)
 	}
 	fmt.Println(b.Probe(ctx, []string{"invoice", "report"}))

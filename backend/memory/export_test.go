@@ -7,7 +7,7 @@ func (b *Backend) Keys() int {
 		s := &b.shards[i]
 		s.mu.Lock()
 		n += len(s.holds)
-		if s.spare != nil {
+		if s.spareHold != nil {
 			n--
 		}
 		s.mu.Unlock()
@@ -21,7 +21,7 @@ func (b *Backend) Released() int {
 	for i := range b.shards {
 		s := &b.shards[i]
 		s.mu.Lock()
-		n += len(s.released)
+		n += len(s.releasedAttempts)
 		s.mu.Unlock()
 	}
 	return n

@@ -14,7 +14,7 @@ import (
 
 func ExampleBackend_Inspect() {
 	ctx, b := context.Background(), memory.New(nil)
-	b.Acquire(ctx, reportLease("anna"))
+	b.Acquire(ctx, newReportLease("anna"))
 	seen, err := b.Inspect(ctx, "report")
 	fmt.Println(seen.Held, seen.Token, err)
 	// Output: true 1 <nil>
@@ -22,7 +22,7 @@ func ExampleBackend_Inspect() {
 
 func ExampleBackend_Describe() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, reportLease("anna"))
+	held, _ := b.Acquire(ctx, newReportLease("anna"))
 	b.Describe(ctx, held, backend.Holder{Label: "nightly report"})
 	seen, _ := b.Inspect(ctx, "report")
 	fmt.Println(seen.Holder.Label)

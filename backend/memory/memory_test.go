@@ -28,7 +28,7 @@ func mustAcquire(t *testing.T, b *memory.Backend, w backend.Lease) backend.Lease
 	return got
 }
 
-func TestALeaseEndsOnTimeUnobserved(t *testing.T) {
+func TestLeaseExpiresOnTimeWithoutFurtherCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
 		mustAcquire(t, b, newLease("k", "a"))

@@ -13,7 +13,7 @@ import (
 
 func ExampleBackend_Park() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, reportLease("anna"))
+	held, _ := b.Acquire(ctx, newReportLease("anna"))
 	fmt.Println(b.Park(ctx, held, 12*time.Hour, backend.Holder{Label: "nightly"}))
 	seen, _ := b.Inspect(ctx, "report")
 	fmt.Println(seen.Parked, seen.Left.Round(time.Hour), seen.Holder.Label)

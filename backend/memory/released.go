@@ -47,18 +47,18 @@ func (b *Backend) rememberRelease(s *shard, l backend.Lease, now time.Duration) 
 // refuseAttempt merges r into the release record of an attempt. Merging keeps the Release of an
 // owner from lifting a refusal that a Revoke or a Transfer has recorded.
 func (b *Backend) refuseAttempt(s *shard, a attemptID, r releaseRecord, now time.Duration) {
-	if s.released == nil {
-		s.released = make(map[attemptID]releaseRecord)
+	if s.releasedAttempts == nil {
+		s.releasedAttempts = make(map[attemptID]releaseRecord)
 	}
 	a = attemptID{strings.Clone(a.key), strings.Clone(a.owner)}
-	old := s.released[a]
-	s.released[a] = releaseRecord{releasedAt: max(old.releasedAt, r.releasedAt), keepUntil: max(old.keepUntil, r.keepUntil)}
+	old := s.releasedAttempts[a]
+	s.releasedAttempts[a] = releaseRecord{releasedAt: max(old.releasedAt, r.releasedAt), keepUntil: max(old.keepUntil, r.keepUntil)}
 	b.scheduleSweep(s, r.keepUntil, now)
 }
 
 // beganBeforeRelease reports whether a request began before its owner's Release.
 func (b *Backend) beganBeforeRelease(s *shard, want backend.Lease) bool {
-	r, ok := s.released[attemptID{want.Key, want.Owner}]
+	r, ok := s.releasedAttempts[attemptID{want.Key, want.Owner}]
 	return ok && (want.Start.IsZero() || want.Start.Sub(b.createdAt) <= r.releasedAt)
 }
 
@@ -82,15 +82,15 @@ func (b *Backend) sweep(s *shard) {
 	s.sweepDue = 0
 	now := b.now()
 	first := backend.MaxTTL + b.now()
-	for a, r := range s.released {
+	for a, r := range s.releasedAttempts {
 		if r.keepUntil <= now {
-			delete(s.released, a)
+			delete(s.releasedAttempts, a)
 		} else {
 			first = min(first, r.keepUntil)
 		}
 	}
-	if len(s.released) == 0 {
-		s.released = nil // a map never shrinks
+	if len(s.releasedAttempts) == 0 {
+		s.releasedAttempts = nil // a map never shrinks
 		return
 	}
 	b.scheduleSweep(s, first, now)

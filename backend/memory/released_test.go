@@ -64,7 +64,7 @@ func TestASecondAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 }
 
 // A node of a quorum misses a request, and the other nodes decide the token.
-func TestRequestThatTheQuorumDidNotNeedIsRefusedAfterTheRelease(t *testing.T) {
+func TestQuorumNodeRejectsADelayedAcquireAfterRelease(t *testing.T) {
 	for name, before := range map[string]func(t *testing.T, b *memory.Backend, held backend.Lease){
 		"the first request": func(*testing.T, *memory.Backend, backend.Lease) {},
 		"a raise":           func(t *testing.T, b *memory.Backend, _ backend.Lease) { mustAcquire(t, b, newLease("k", "late")) },
@@ -92,7 +92,7 @@ func TestRequestThatTheQuorumDidNotNeedIsRefusedAfterTheRelease(t *testing.T) {
 	}
 }
 
-func TestReleaseDoesNotLiftTheRefusalOfATransferredOwner(t *testing.T) {
+func TestOldOwnerStaysRejectedAfterTransferAndRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
 		from := mustAcquire(t, b, newLease("k", "from"))

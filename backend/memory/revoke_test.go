@@ -14,10 +14,10 @@ import (
 
 func ExampleBackend_Revoke() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, reportLease("anna"))
+	held, _ := b.Acquire(ctx, newReportLease("anna"))
 	left, err := b.Revoke(ctx, "report", held.Token)
 	fmt.Println(left.Round(time.Second), err)
-	_, err = b.Acquire(ctx, reportLease("bert")) // the key stays locked for half a minute
+	_, err = b.Acquire(ctx, newReportLease("bert")) // the key stays locked for half a minute
 	fmt.Println(err)
 	// Output:
 	// 30s <nil>
@@ -65,8 +65,8 @@ func TestRevokedKeyStaysLockedUntilItsTermEnds(t *testing.T) {
 
 func ExampleBackend_Transfer() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, reportLease("anna"))
-	next, err := b.Transfer(ctx, held, reportLease("bert"))
+	held, _ := b.Acquire(ctx, newReportLease("anna"))
+	next, err := b.Transfer(ctx, held, newReportLease("bert"))
 	fmt.Println(next.Token, err)
 	// Output: 2 <nil>
 }

@@ -145,7 +145,7 @@ func TestReleaseUndoesAGrantThatRacedWithTheCancel(t *testing.T) {
 	t.Logf("the grant won %d times of 2000", granted)
 }
 
-func TestAWaitersGrantReachesItsFloor(t *testing.T) {
+func TestWaitGrantsAtLeastTheRequestedToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
 		held := mustAcquire(t, b, newLease("k", "first"))

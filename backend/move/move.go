@@ -34,8 +34,8 @@ type Backend struct {
 	// pendingUndos has the attempts for which the Release in undo got no answer.
 	pendingUndos *attemptNotes[partialFailure]
 
-	// transferAcquiredIn has the store in which a Transfer may have acquired the key.
-	transferAcquiredIn *attemptNotes[int]
+	// acquiredStoreByTransfer has the store in which a Transfer may have acquired the key.
+	acquiredStoreByTransfer *attemptNotes[int]
 }
 
 // memberStore is one of the two stores.
@@ -68,7 +68,7 @@ func New(from, to backend.Backend) (*Backend, error) {
 		return nil, &backend.InvalidError{Field: "to", Reason: "is nil"}
 	}
 	sides := [2]memberStore{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}
-	return &Backend{stores: sides, pendingUndos: new(attemptNotes[partialFailure]), transferAcquiredIn: new(attemptNotes[int])}, nil
+	return &Backend{stores: sides, pendingUndos: new(attemptNotes[partialFailure]), acquiredStoreByTransfer: new(attemptNotes[int])}, nil
 }
 
 // Acquire implements [backend.Backend]. It inspects both stores, and first asks the store that is
@@ -98,7 +98,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		}
 		// The other store may also have granted the key to a Wait, or to a call that this one
 		// repeats.
-		otherGranted := i != first || b.lastGranter(want.Ticket) == 1-i
+		otherGranted := i != first || b.lastGrantingStore(want.Ticket) == 1-i
 		return b.undo(ctx, want, partialFailure{seen: got[i], err: err, other: other, otherGranted: otherGranted})
 	}
 	return b.agreeOnToken(ctx, want, got)

@@ -76,8 +76,8 @@ func beforeEachCall(b backend.Backend, f func(backend.Op) error) backend.Backend
 	}})(b)
 }
 
-// inBothPhases runs test twice: first with the old store as soloStore, then with the new store.
-func inBothPhases(t *testing.T, test func(*testing.T, testFleet)) {
+// inBothMigrationPhases runs test twice: first with the old store as soloStore, then with the new store.
+func inBothMigrationPhases(t *testing.T, test func(*testing.T, testFleet)) {
 	for i, name := range []string{"beside the old store", "beside the new store"} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -111,7 +111,7 @@ func (f testFleet) wantKeyFree(b backend.Backend) {
 }
 
 func TestEveryProcessGetsTheLockAndTokensRise(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f testFleet) {
+	inBothMigrationPhases(t, func(t *testing.T, f testFleet) {
 		// Make the tokens of otherStore much larger than the tokens of soloStore.
 		ahead, err := f.otherStore.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "earlier", TTL: time.Second, Token: backend.MaxToken / 2})
 		wantErr(t, err, nil)
@@ -152,7 +152,7 @@ func TestEveryProcessGetsTheLockAndTokensRise(t *testing.T) {
 }
 
 func TestLeaderInEitherStoreIsSeenAndCanBeRevoked(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f testFleet) {
+	inBothMigrationPhases(t, func(t *testing.T, f testFleet) {
 		h, err := f.newSession(f.soloStore).Mutex("k").Hold(t.Context())
 		wantErr(t, err, nil)
 		s, waited := f.newMovingSession(), make(chan error, 1)
@@ -200,7 +200,7 @@ func TestRevokeInspectsOnlyForReaders(t *testing.T) {
 }
 
 func TestParkInEitherStoreKeepsAJobFromRunning(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f testFleet) {
+	inBothMigrationPhases(t, func(t *testing.T, f testFleet) {
 		for _, hosts := range [][2]*mutex.Session{{f.newSession(f.soloStore), f.newMovingSession()}, {f.newMovingSession(), f.newSession(f.soloStore)}} {
 			runs := 0
 			for _, s := range hosts {
@@ -220,7 +220,7 @@ func TestParkInEitherStoreKeepsAJobFromRunning(t *testing.T) {
 }
 
 func TestImportSucceedsForOnlyOneOfTwoRivals(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f testFleet) {
+	inBothMigrationPhases(t, func(t *testing.T, f testFleet) {
 		for _, exporter := range []*mutex.Session{f.newSession(f.soloStore), f.newMovingSession()} {
 			h, err := exporter.Mutex("k").Hold(t.Context())
 			wantErr(t, err, nil)
@@ -257,7 +257,7 @@ func TestImportSucceedsForOnlyOneOfTwoRivals(t *testing.T) {
 }
 
 func TestLockIsLostAndUnavailableWhileOneStoreIsDown(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f testFleet) {
+	inBothMigrationPhases(t, func(t *testing.T, f testFleet) {
 		var down atomic.Bool
 		for i, b := range f.stores {
 			if b == f.otherStore {
@@ -288,7 +288,7 @@ func TestLockIsLostAndUnavailableWhileOneStoreIsDown(t *testing.T) {
 func TestFailingAttemptAcquiresNothingInTheOtherStore(t *testing.T) {
 	for name, want := range map[string]error{"held": backend.ErrHeld, "down": backend.ErrUnavailable} {
 		t.Run(name, func(t *testing.T) {
-			inBothPhases(t, func(t *testing.T, f testFleet) {
+			inBothMigrationPhases(t, func(t *testing.T, f testFleet) {
 				obstacle := slices.Index(f.stores[:], f.soloStore)
 				if want == backend.ErrHeld {
 					wantErr(t, f.newSession(f.soloStore).Mutex("k").Lock(t.Context()), nil)
@@ -311,7 +311,7 @@ func TestFailingAttemptAcquiresNothingInTheOtherStore(t *testing.T) {
 
 // A call that is repeated may ask the stores in another order than the first time.
 func TestRefusalUndoesTheGrantOfAnEarlierCall(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f testFleet) {
+	inBothMigrationPhases(t, func(t *testing.T, f testFleet) {
 		want := backend.Lease{Key: "k", Owner: "o", TTL: time.Minute, Start: time.Now()}
 		_, err := f.otherStore.Acquire(t.Context(), want)
 		wantErr(t, err, nil)
@@ -325,7 +325,7 @@ func TestRefusalUndoesTheGrantOfAnEarlierCall(t *testing.T) {
 // A quorum refuses an owner whose Transfer has failed, so Import must not send it a Transfer that
 // is bound to fail.
 func TestImportIntoAQuorumThatLacksTheLease(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f testFleet) {
+	inBothMigrationPhases(t, func(t *testing.T, f testFleet) {
 		q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
 		wantErr(t, err, nil)
 		t.Cleanup(func() { wantErr(t, q.Close(context.Background()), nil) })

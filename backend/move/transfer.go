@@ -79,7 +79,7 @@ func (b *Backend) storeWithoutLease(ctx context.Context, from, to backend.Lease)
 	// A store treats a Transfer to the current holder as a repeat, and accepts it. So a repeated
 	// call must not send a Transfer to the store in which it has acquired the key. Otherwise a
 	// lease that has ended could be imported.
-	if store := b.transferAcquiredIn.find(to); store != nil {
+	if store := b.acquiredStoreByTransfer.find(to); store != nil {
 		return *store, nil
 	}
 	seen, errs := b.inspectBoth(ctx, to.Key)
@@ -121,11 +121,11 @@ func matchScore(seen backend.Inspection, exported backend.Lease) int {
 // acquireForTransfer acquires the key in the store that lacks the exported lease. After an error
 // the caller of Transfer repeats the call or releases.
 func (b *Backend) acquireForTransfer(ctx context.Context, store int, to backend.Lease) (backend.Lease, error) {
-	b.transferAcquiredIn.add(to, store)
+	b.acquiredStoreByTransfer.add(to, store)
 	got, err := b.stores[store].Acquire(ctx, to)
 	switch {
 	case errors.Is(err, backend.ErrHeld):
-		b.transferAcquiredIn.remove(to) // the holder may be another importer, so the next call looks again
+		b.acquiredStoreByTransfer.remove(to) // the holder may be another importer, so the next call looks again
 		return backend.Lease{}, backend.WrapError(ctx, "transfer", to.Key, "", errHeldInOtherStore)
 	case err != nil:
 		return backend.Lease{}, backend.Repeated(err)

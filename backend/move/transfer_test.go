@@ -21,10 +21,10 @@ func (f *testFleet) failOnce(op backend.Op, err error) {
 	})
 }
 
-func TestImportBesideARivalKeepsTheExport(t *testing.T) {
+func TestImportCanBeRetriedAfterARivalBlockedIt(t *testing.T) {
 	for name, rivalsToken := range map[string]backend.Token{"with the same token": 1, "with another token": 1000} {
 		t.Run(name, func(t *testing.T) {
-			inBothPhases(t, func(t *testing.T, f testFleet) {
+			inBothMigrationPhases(t, func(t *testing.T, f testFleet) {
 				h, err := f.newSession(f.soloStore).Mutex("k").Hold(t.Context())
 				wantErr(t, err, nil)
 				credential, _, err := h.Export(t.Context(), time.Hour)
@@ -56,7 +56,7 @@ func TestImportBesideARivalKeepsTheExport(t *testing.T) {
 // The first call acquires the key in one store. The repeated call must not mistake that grant for
 // the exported lease.
 func TestRepeatedTransferDoesNotImportALeaseThatHasEnded(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f testFleet) {
+	inBothMigrationPhases(t, func(t *testing.T, f testFleet) {
 		from, err := f.soloStore.Acquire(t.Context(), newLease("exporter"))
 		wantErr(t, err, nil)
 		f.failOnce(backend.OpTransfer, backend.ErrUnavailable)
@@ -73,7 +73,7 @@ func TestRepeatedTransferDoesNotImportALeaseThatHasEnded(t *testing.T) {
 }
 
 func TestTransferThatAStoreDoesNotSupportLeavesTheOtherFree(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f testFleet) {
+	inBothMigrationPhases(t, func(t *testing.T, f testFleet) {
 		from, err := f.soloStore.Acquire(t.Context(), newLease("exporter"))
 		wantErr(t, err, nil)
 		f.failOnce(backend.OpTransfer, errors.ErrUnsupported)

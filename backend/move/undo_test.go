@@ -28,18 +28,18 @@ func (s *lateReleaseStore) Release(ctx context.Context, l backend.Lease) error {
 	return s.firstReleaseErr()
 }
 
-// lateUndoMove is a move.Backend whose new store refuses one call, and whose undo reaches the old
+// delayedUndoBackend is a move.Backend whose new store refuses one call, and whose undo reaches the old
 // store late.
-type lateUndoMove struct {
+type delayedUndoBackend struct {
 	*move.Backend
 	oldStore *lateReleaseStore
 	newStore *memory.Backend
 }
 
-// newLateUndoMove makes the new store answer the nth call of op with refusal. The old store's
+// newDelayedUndoBackend makes the new store answer the nth call of op with refusal. The old store's
 // tokens are larger, so each grant of the new store is followed by an Acquire that raises its
 // token.
-func newLateUndoMove(t *testing.T, op backend.Op, nth int, refusal error) lateUndoMove {
+func newDelayedUndoBackend(t *testing.T, op backend.Op, nth int, refusal error) delayedUndoBackend {
 	old := &lateReleaseStore{Backend: memory.New(&memory.Options{After: 1000})}
 	old.firstReleaseErr = func() error { return backend.ErrUnavailable }
 	next := memory.New(nil)
@@ -54,11 +54,11 @@ func newLateUndoMove(t *testing.T, op backend.Op, nth int, refusal error) lateUn
 		}
 		return nil
 	})
-	return lateUndoMove{mustNewMove(t, old, refusing), old, next}
+	return delayedUndoBackend{mustNewMove(t, old, refusing), old, next}
 }
 
 // cancelDuringUndo returns a context that is cancelled while the undo has no answer.
-func (r lateUndoMove) cancelDuringUndo(t *testing.T) context.Context {
+func (r delayedUndoBackend) cancelDuringUndo(t *testing.T) context.Context {
 	ctx, cancel := context.WithCancel(t.Context())
 	r.oldStore.firstReleaseErr = func() error {
 		cancel()
@@ -77,7 +77,7 @@ func TestAcquireIsRefusedAgainAfterAnUnansweredUndo(t *testing.T) {
 	for name, nth := range map[string]int{"the request is refused": 1, "the raise is refused": 2} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newLateUndoMove(t, backend.OpAcquire, nth, backend.ErrHeld)
+				r := newDelayedUndoBackend(t, backend.OpAcquire, nth, backend.ErrHeld)
 				want := newLease("caller")
 				_, err := r.Acquire(r.cancelDuringUndo(t), want)
 				wantErr(t, err, context.Canceled)
@@ -96,7 +96,7 @@ func TestTransferIsRefusedAgainAfterAnUnansweredUndo(t *testing.T) {
 	for op, refusal := range map[backend.Op]error{backend.OpTransfer: backend.ErrLost, backend.OpAcquire: backend.ErrHeld} {
 		t.Run(string(op), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newLateUndoMove(t, op, 1, refusal)
+				r := newDelayedUndoBackend(t, op, 1, refusal)
 				from, err := mustNewMove(t, r.oldStore, r.newStore).Acquire(t.Context(), newLease("exporter"))
 				wantErr(t, err, nil)
 				// Another key takes a token, so the stores differ again, and the transfer needs a
@@ -117,7 +117,7 @@ func TestTransferIsRefusedAgainAfterAnUnansweredUndo(t *testing.T) {
 
 func TestUnansweredUndoNeitherBlocksNorFreesTheLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newLateUndoMove(t, backend.OpAcquire, 1, backend.ErrHeld)
+		r := newDelayedUndoBackend(t, backend.OpAcquire, 1, backend.ErrHeld)
 		f := testFleet{t: t}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second) // far less than a term
 		defer cancel()
@@ -128,9 +128,9 @@ func TestUnansweredUndoNeitherBlocksNorFreesTheLock(t *testing.T) {
 	})
 }
 
-func TestRefusalStandsIfAStoreThatGrantedNothingFails(t *testing.T) {
+func TestAcquireReturnsErrHeldEvenIfAPrecautionaryUndoFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newLateUndoMove(t, backend.OpAcquire, 1, backend.ErrHeld)
+		r := newDelayedUndoBackend(t, backend.OpAcquire, 1, backend.ErrHeld)
 		// The rival's lease makes Acquire ask the new store first.
 		_, err := r.newStore.Acquire(t.Context(), newLease("rival"))
 		wantErr(t, err, nil)
@@ -141,7 +141,7 @@ func TestRefusalStandsIfAStoreThatGrantedNothingFails(t *testing.T) {
 
 func TestPendingUndoIsRememberedForOneTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newLateUndoMove(t, backend.OpAcquire, 1, backend.ErrHeld)
+		r := newDelayedUndoBackend(t, backend.OpAcquire, 1, backend.ErrHeld)
 		want := newLease("caller")
 		_, err := r.Acquire(t.Context(), want)
 		wantErr(t, err, backend.ErrUnavailable)

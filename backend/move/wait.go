@@ -18,7 +18,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}
-	store := b.surveyKey(ctx, want.Key).storeToWaitIn(b.lastGranter(want.Ticket))
+	store := b.surveyKey(ctx, want.Key).storeToWaitIn(b.lastGrantingStore(want.Ticket))
 	s := b.stores[store]
 	waiter := s.Waiter()
 	if waiter == nil {
@@ -57,8 +57,8 @@ func (s memberStore) encodeTicket(got backend.Lease) string {
 	return string([]byte{s.ticketPrefix, ticketHinted}) + got.Ticket
 }
 
-// lastGranter returns the store that has granted the key in the caller's last Wait, or noStore.
-func (b *Backend) lastGranter(ticket string) int {
+// lastGrantingStore returns the store that has granted the key in the caller's last Wait, or noStore.
+func (b *Backend) lastGrantingStore(ticket string) int {
 	for i, s := range b.stores {
 		if s.hasIssued(ticket) && ticket[1] == ticketGranted {
 			return i

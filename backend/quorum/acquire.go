@@ -122,7 +122,7 @@ func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *
 func (b *ballot) askNode(i int, l backend.Lease, isHolder bool, inBatch *batch) {
 	nr, err := b.q.nodes[i].admit("acquire", l.Key, &b.votes.round)
 	if err != nil {
-		b.noteMiss(i, err)
+		b.noteMissedGrant(i, err)
 		b.votes.cast(i, backend.Lease{}, err)
 		return
 	}
@@ -157,7 +157,7 @@ func (b *ballot) trySend(nr nodeRequest) bool {
 func (b *ballot) askUnbatched(nr nodeRequest, l backend.Lease) {
 	got, err := nr.acquire(b.ctx, l, b.call)
 	if err != nil {
-		b.noteMiss(nr.index, err)
+		b.noteMissedGrant(nr.index, err)
 	}
 	nr.done()
 	b.votes.cast(nr.index, got, err)
@@ -188,12 +188,12 @@ func (nr nodeRequest) acquire(ctx context.Context, want backend.Lease, c *call) 
 		got, err = nr.backend.Acquire(ctx, nr.withOwnerSuffix(want))
 		return err
 	})
-	return got, nr.judgeGrant(c, want, got, err)
+	return got, nr.checkGrant(c, want, got, err)
 }
 
-// judgeGrant returns nil if the node's reply to an Acquire counts as a grant, and otherwise why
+// checkGrant returns nil if the node's reply to an Acquire counts as a grant, and otherwise why
 // not. For a grant that counts, judge records the node's promise.
-func (nr nodeRequest) judgeGrant(c *call, want, got backend.Lease, err error) error {
+func (nr nodeRequest) checkGrant(c *call, want, got backend.Lease, err error) error {
 	if !isAnswer(err) {
 		return err
 	}

@@ -25,8 +25,8 @@ func TestCycleTakesTwoRoundTripsToTheNearestMajority(t *testing.T) {
 			want := leaseFor(fmt.Sprint("owner ", i))
 			want.Key = fmt.Sprint("key ", i)
 			held, err := q.Acquire(t.Context(), want)
-			if err != nil || c.lockedNodes() != len(c) {
-				t.Fatalf("got %v and %d nodes, want all nodes", err, c.lockedNodes())
+			if err != nil || c.lockedNodeCount() != len(c) {
+				t.Fatalf("got %v and %d nodes, want all nodes", err, c.lockedNodeCount())
 			}
 			err = q.Release(t.Context(), held)
 			if took := time.Since(want.Start); err != nil || took != ms {
@@ -37,7 +37,7 @@ func TestCycleTakesTwoRoundTripsToTheNearestMajority(t *testing.T) {
 	})
 }
 
-func TestIdleNodesSeeTheShortestHold(t *testing.T) {
+func TestEvenBriefHoldsReachEveryIdleNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int32
 		q := newCluster(0, 0, 0).newClient(t, nil, func(_ int, op string, l backend.Lease) messageFate {
@@ -72,18 +72,18 @@ func TestFarNodeDoesNotFallBehind(t *testing.T) {
 			}
 		}
 		time.Sleep(2 * roundTrips[2])
-		if n := q.Remembered(); n != 0 || c.lockedNodes() != 0 {
+		if n := q.Remembered(); n != 0 || c.lockedNodeCount() != 0 {
 			t.Errorf("two round trips after the last hold, %d things are remembered and %q hold the key", n, c.owners())
 		}
 	})
 }
 
 // A repeated call that is refused releases the grants of the first one.
-func TestRefusedRepeatReleasesEarlierGrants(t *testing.T) {
+func TestRefusedRetryReleasesEarlierGrants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
 		for _, s := range c[2:] {
-			s.giveTo("other", time.Hour)
+			s.setHolder("other", time.Hour)
 		}
 		var repeat atomic.Bool
 		q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
@@ -109,7 +109,7 @@ func TestRefusedRepeatReleasesEarlierGrants(t *testing.T) {
 
 // An Acquire may be repeated after its term has ended. The release must still go to all nodes,
 // since the first Acquire may yet arrive at any of them.
-func TestRepeatAfterTheTermIsReleasedEverywhere(t *testing.T) {
+func TestAcquireRetriedAfterExpiryIsReleasedOnAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var far atomic.Bool
 		c := newCluster(0, 0, 0, 0, 0)

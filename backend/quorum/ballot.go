@@ -34,9 +34,9 @@ func (b *ballot) finish() (backend.Lease, error) {
 // advance sends the requests that the votes so far call for, and reports whether they are decisive.
 func (b *ballot) advance() bool {
 	if b.count(isOK) >= b.need {
-		b.dropSkewed()
+		b.dropSkewedGrants()
 	}
-	if b.count(isOK) >= b.need { // count again, since dropSkewed may have discarded grants
+	if b.count(isOK) >= b.need { // count again, since dropSkewedGrants may have discarded grants
 		b.chooseToken()
 		if !b.shared {
 			b.raiseTokens()
@@ -45,10 +45,10 @@ func (b *ballot) advance() bool {
 	// Look for duplicate servers and for nodes that are set aside only after a node has failed or
 	// refused. Until then, only the tokens matter.
 	if b.count(isFailed) > 0 {
-		b.dropDuplicates()
+		b.dropSelfCausedRefusals()
 		now := time.Now()
 		b.aside = b.q.nodesWhere(func(n *node) bool {
-			return b.replies[n.index].has(isOpen) && n.health.at(now).aside
+			return b.replies[n.index].has(isOpen) && n.health.stateAt(now).aside
 		})
 	}
 	return b.verdict() != undecided

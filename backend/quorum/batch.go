@@ -135,12 +135,12 @@ func (s *batch) send(ctx context.Context, all []batchPart) {
 		r := results[i]
 		x.to.noteOutcome(x.ballot.call, sent, r.Err)
 		if sent {
-			r.Err = x.to.judgeGrant(x.ballot.call, x.ballot.want, r.Lease, x.to.wrap(r.Err))
+			r.Err = x.to.checkGrant(x.ballot.call, x.ballot.want, r.Lease, x.to.wrap(r.Err))
 		} else {
 			r.Err = errorForKey(wants[i].Key, err)
 		}
 		if r.Err != nil {
-			x.ballot.noteMiss(nr.index, r.Err)
+			x.ballot.noteMissedGrant(nr.index, r.Err)
 		}
 		x.to.done()
 		x.ballot.votes.castQuietly(nr.index, r.Lease, r.Err)

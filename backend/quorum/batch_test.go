@@ -27,7 +27,7 @@ type batchNode struct {
 }
 
 func newBatchNodes(n int) (all []*batchNode) {
-	for _, r := range newRemotes(n) {
+	for _, r := range newRemoteNodes(n) {
 		r.delay = ms / 2
 		all = append(all, &batchNode{remoteNode: r})
 	}
@@ -341,7 +341,7 @@ func TestNodeThatDeclinesABatchGetsSingleCalls(t *testing.T) {
 	})
 }
 
-func TestBatchesNeedAllNodes(t *testing.T) {
+func TestBatchingRequiresSupportOnAllNodes(t *testing.T) {
 	nodes := newBatchNodes(3)
 	q := quorumOf(t, nodes...)
 	if !backend.Resolve(q).CanBatch() || backend.Resolve(struct{ *quorum.Backend }{q}).CanBatch() {

@@ -60,7 +60,7 @@ func TestAcquireIgnoresGrantsAfterContextEnds(t *testing.T) {
 			t.Error(err)
 		}
 		time.Sleep(10 * ms)
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold a key", n)
 		}
 	})

@@ -21,7 +21,7 @@ import (
 
 // A node that never answered an Acquire gets a release when it is back, even though the owner's
 // later Acquire was never sent to it.
-func TestUnansweredGrantIsReleasedInTheEnd(t *testing.T) {
+func TestGrantWithLostReplyIsEventuallyReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		var sick atomic.Bool
@@ -41,12 +41,12 @@ func TestUnansweredGrantIsReleasedInTheEnd(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)
-		if n := c.lockedNodes(); n != 1 {
+		if n := c.lockedNodeCount(); n != 1 {
 			t.Fatalf("%d nodes hold a key, want that which does not answer", n)
 		}
 		sick.Store(false)
 		time.Sleep(2 * time.Second)
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none: %v", n, c.owners())
 		}
 	})
@@ -190,7 +190,7 @@ func runContention(t *testing.T, seed int64) {
 	healed.Store(true)
 	time.Sleep(2 * time.Second)
 	r.checkHolds()
-	if r.nodes.lockedNodes() != 0 {
+	if r.nodes.lockedNodeCount() != 0 {
 		t.Errorf("seed %d: the key is still held: %q", seed, r.nodes.owners())
 	}
 }
@@ -245,13 +245,13 @@ func (r *seededRun) withShortDeadline(f func(ctx context.Context)) {
 
 // A node with readers takes a writer's release for the end of its wait, and wakes the other
 // waiters. If each refused attempt sent one, waiting writers would wake each other without end.
-func TestLateRefusalIsNotReleased(t *testing.T) {
+func TestNodeThatRefusesLateGetsNoRelease(t *testing.T) {
 	for _, lastIsHeld := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(0, 0, 0)
 			for i, s := range c {
 				if i < 2 || lastIsHeld {
-					s.giveTo("other", time.Hour)
+					s.setHolder("other", time.Hour)
 				}
 			}
 			var releases atomic.Int32

@@ -16,13 +16,13 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// endsWhenWatched is a context that is cancelled when its Done method is called.
-type endsWhenWatched struct {
+// cancelOnDoneContext is a context that is cancelled when its Done method is called.
+type cancelOnDoneContext struct {
 	context.Context
 	end context.CancelFunc
 }
 
-func (c endsWhenWatched) Done() <-chan struct{} {
+func (c cancelOnDoneContext) Done() <-chan struct{} {
 	c.end()
 	return c.Context.Done()
 }
@@ -50,7 +50,7 @@ func TestCloseWaitsForIdentityCheck(t *testing.T) {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		_, _ = q.Acquire(endsWhenWatched{ctx, cancel}, leaseFor("a"))
+		_, _ = q.Acquire(cancelOnDoneContext{ctx, cancel}, leaseFor("a"))
 		if err := q.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -144,7 +144,7 @@ func TestReleasesMayBeginAtAnyMomentOfAClose(t *testing.T) {
 }
 
 // While Close waits, late grants can be released. After it nothing is sent.
-func TestClosingQuorumTakesReleasesOnly(t *testing.T) {
+func TestQuorumAcceptsOnlyReleasesWhileClosing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		q := c.newClient(t, nil, func(int, string, backend.Lease) messageFate { return messageFate{requestDelay: 50 * ms} })
@@ -165,7 +165,7 @@ func TestClosingQuorumTakesReleasesOnly(t *testing.T) {
 		if err := <-closed; err != nil {
 			t.Error(err)
 		}
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none", n)
 		}
 		for op, verb := range callsByVerb(t, q, leaseFor("a")) {
@@ -181,7 +181,7 @@ func TestClosingQuorumTakesReleasesOnly(t *testing.T) {
 
 // Close succeeds on an idle quorum even if its context has ended, as it has in a program that was
 // told to shut down.
-func TestCloseOfAnIdleQuorumNeedsNoTime(t *testing.T) {
+func TestIdleQuorumClosesDespiteCancelledContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for range 100 {

@@ -83,8 +83,8 @@ func (s *modelServer) wipe() {
 	s.lock = redismodel.Lock[string]{}
 }
 
-// giveTo makes an owner the holder for a time, without a token.
-func (s *modelServer) giveTo(owner string, d time.Duration) {
+// setHolder makes an owner the holder for a time, without a token.
+func (s *modelServer) setHolder(owner string, d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lock.Holder, s.lock.Ends = owner, s.now()+d
@@ -102,7 +102,7 @@ type messageFate struct {
 	replyLost                bool
 }
 
-var errCut = errors.New("connection cut")
+var errConnectionCut = errors.New("connection cut")
 
 // newLink returns one client's connection to one server. It delays or drops each message as fateOf
 // says. As on a real network, a request travels on after ctx has ended. The test's cleanup waits
@@ -132,7 +132,7 @@ func newLink(t testing.TB, to backend.Backend, fateOf func(op string, l backend.
 		case a := <-answers:
 			return a.lease, a.err
 		case <-ctx.Done():
-			return backend.Lease{}, fmt.Errorf("%w: %w", errCut, ctx.Err())
+			return backend.Lease{}, fmt.Errorf("%w: %w", errConnectionCut, ctx.Err())
 		}
 	})
 }
@@ -173,7 +173,7 @@ func (c cluster) newClient(t testing.TB, o *quorum.Options, route func(node int,
 	return q
 }
 
-func (c cluster) lockedNodes() int {
+func (c cluster) lockedNodeCount() int {
 	n := 0
 	for _, s := range c {
 		if s.holder() != "" {

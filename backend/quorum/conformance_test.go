@@ -58,8 +58,8 @@ func TestConformance(t *testing.T) {
 				Disconnect: func(_ testing.TB, b backend.Backend) func() {
 					return combineFuncs(onEachLink(b, func(l faultlink.Waiting) func() { return l.Disconnect() }))
 				},
-				Hold:     func(_ testing.TB, b backend.Backend) func() { return holdBack(b.(*linkedQuorum).links) },
-				Minority: func(_ testing.TB, b backend.Backend) func() { return holdBack(b.(*linkedQuorum).nodes[:2]) },
+				Hold:     func(_ testing.TB, b backend.Backend) func() { return holdBackMessages(b.(*linkedQuorum).links) },
+				Minority: func(_ testing.TB, b backend.Backend) func() { return holdBackMessages(b.(*linkedQuorum).nodes[:2]) },
 			}})
 		})
 	}
@@ -162,7 +162,7 @@ func openLinkedQuorum(t testing.TB, nodes []faultlink.Waiting) *linkedQuorum {
 	return s
 }
 
-func holdBack(links []faultlink.Waiting) (deliver func()) {
+func holdBackMessages(links []faultlink.Waiting) (deliver func()) {
 	var all []func()
 	for _, l := range links {
 		all = append(all, l.Hold())

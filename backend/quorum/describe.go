@@ -27,7 +27,7 @@ func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 
 	d := &description{held, by}
 	s := newSurvey[struct{}](q, "describe", held.Key)
-	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (struct{}, error) {
+	s.askActiveNodes(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (struct{}, error) {
 		return struct{}{}, n.describe(ctx, c, d)
 	})
 	if err := s.collect(ctx, s.definite); err != nil {

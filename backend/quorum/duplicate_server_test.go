@@ -134,7 +134,7 @@ func TestOneServerHasOneVote(t *testing.T) {
 }
 
 // One server can't renew a lease that two servers granted, even if both addresses now lead to it.
-func TestOneServerRenewsOnce(t *testing.T) {
+func TestDuplicateServerHasOneVoteInRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes := newRedirectableQuorum(t, false)
 		nodes[2].redirectTo(nil, "")

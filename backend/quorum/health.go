@@ -61,7 +61,7 @@ type health struct {
 	identityErr      error // the last such failure
 }
 
-func (h *health) asideLocked(now time.Time) bool {
+func (h *health) isSetAsideLocked(now time.Time) bool {
 	return h.failures >= maxFailures || h.silenceLeftLocked(now) < 0
 }
 
@@ -81,7 +81,9 @@ func (h *health) votesCountLocked() bool {
 	return h.quarantine == nil && h.identityFailures < maxFailures
 }
 
-func (h *health) usableLocked(now time.Time) bool { return h.votesCountLocked() && !h.asideLocked(now) }
+func (h *health) usableLocked(now time.Time) bool {
+	return h.votesCountLocked() && !h.isSetAsideLocked(now)
+}
 
 // healthState is a snapshot of a node's health.
 type healthState struct {
@@ -93,10 +95,10 @@ type healthState struct {
 	lastErr     error         // the last failure since answeredAt
 }
 
-func (h *health) at(now time.Time) healthState {
+func (h *health) stateAt(now time.Time) healthState {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	aside := h.asideLocked(now)
+	aside := h.isSetAsideLocked(now)
 	return healthState{
 		aside:       aside,
 		silenceLeft: h.silenceLeftLocked(now),
@@ -144,7 +146,7 @@ func (h *health) unlockAndReport(out bool) {
 // OnNode.
 func (h *health) mayAsk(now time.Time) bool {
 	h.mu.Lock()
-	aside := h.asideLocked(now)
+	aside := h.isSetAsideLocked(now)
 	h.unlockAndReport(h.reportedAside || aside)
 	return !aside
 }
@@ -179,7 +181,7 @@ func (h *health) untilPingLocked(now time.Time) time.Duration {
 func (h *health) paceResend(now time.Time) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.asideLocked(now) {
+	if !h.isSetAsideLocked(now) {
 		return 0
 	}
 	if left := h.untilPingLocked(now); left > 0 {

@@ -47,7 +47,7 @@ func TestFrozenMinorityCostsNothing(t *testing.T) {
 				}
 				f.thaw()
 				time.Sleep(3 * time.Second)
-				if n := c.lockedNodes(); n != 0 {
+				if n := c.lockedNodeCount(); n != 0 {
 					t.Errorf("%d nodes hold a key after the thaw, want none: %v", n, c.owners())
 				}
 				if err := q.Close(t.Context()); err != nil {
@@ -76,12 +76,12 @@ func TestFrozenNodeGetsReleaseWhenItThaws(t *testing.T) {
 		if err := q.Release(t.Context(), got); err != nil {
 			t.Fatal(err)
 		}
-		if c.lockedNodes() != 1 {
-			t.Fatalf("%d keys while the node is frozen, want its own", c.lockedNodes())
+		if c.lockedNodeCount() != 1 {
+			t.Fatalf("%d keys while the node is frozen, want its own", c.lockedNodeCount())
 		}
 		f.thaw()
 		time.Sleep(2 * time.Second)
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold a key 2 s after the thaw, want none", n)
 		}
 		if err := q.Close(t.Context()); err != nil {
@@ -111,7 +111,7 @@ func TestPendingReleaseSurvivesOtherOwnersAttempts(t *testing.T) {
 		}
 		f.thaw()
 		time.Sleep(2 * time.Second)
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold a key 2 s after the thaw, want none: %v", n, c.owners())
 		}
 		if err := q.Close(t.Context()); err != nil {
@@ -224,7 +224,7 @@ func TestFrozenMajorityFailsCallsUntilItThaws(t *testing.T) {
 }
 
 // Contenders that split the vote all get the lock in the end.
-func TestSplitVotesEnd(t *testing.T) {
+func TestAllContendersAcquireDespiteSplitVotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const contenders = 20
 		c := newCluster(0, 0, 0, 0, 0)

@@ -32,7 +32,7 @@ func TestRenewalsSpreadHoldToAllNodes(t *testing.T) {
 			})
 			held := mustAcquire(t, q, "a")
 			time.Sleep(2 * time.Second)
-			if n := c.lockedNodes(); n != 3 {
+			if n := c.lockedNodeCount(); n != 3 {
 				t.Fatalf("%d nodes hold the key, want 3", n)
 			}
 			back.Store(true)
@@ -43,7 +43,7 @@ func TestRenewalsSpreadHoldToAllNodes(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 			}
-			if n := c.lockedNodes(); n != 5 {
+			if n := c.lockedNodeCount(); n != 5 {
 				t.Errorf("%v were away: %d nodes hold the key after two renewals, want 5", away, n)
 			}
 			c[0].wipe()
@@ -75,7 +75,7 @@ func TestFailedRenewalReleasesNothing(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Second)
-		if n := c.lockedNodes(); n != 3 || releases.Load() != 0 {
+		if n := c.lockedNodeCount(); n != 3 || releases.Load() != 0 {
 			t.Errorf("%d nodes hold the key after %d releases, want 3 and none", n, releases.Load())
 		}
 		down.Store(false)
@@ -182,12 +182,12 @@ func TestMissedReleaseIsResent(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)
-		if n := c.lockedNodes(); n != 1 {
+		if n := c.lockedNodeCount(); n != 1 {
 			t.Fatalf("%d nodes hold the key, want the dead one", n)
 		}
 		dead.Store(false)
 		time.Sleep(2 * time.Second)
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold the key 2 s after the node is back, want none", n)
 		}
 	})
@@ -199,7 +199,7 @@ func TestTwoRenewalsDoNotWaitForEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		for i, owner := range []string{"y", "x"} { // the third node is dead
-			c[i].giveTo(owner, time.Hour)
+			c[i].setHolder(owner, time.Hour)
 		}
 		var q *quorum.Backend
 		var both sync.WaitGroup

@@ -14,9 +14,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// holdOnFirstThree acquires a lease for the owner "a" on nodes 0 to 2 of five, and returns the
+// acquireOnFirstThreeNodes acquires a lease for the owner "a" on nodes 0 to 2 of five, and returns the
 // client and the lease. route decides the fate of the client's later messages.
-func holdOnFirstThree(t *testing.T, c cluster, route func(node int) messageFate) (q backend.Backend, got backend.Lease) {
+func acquireOnFirstThreeNodes(t *testing.T, c cluster, route func(node int) messageFate) (q backend.Backend, got backend.Lease) {
 	t.Helper()
 	var told atomic.Bool
 	q = c.newClient(t, nil, func(node int, op string, l backend.Lease) messageFate {
@@ -34,7 +34,7 @@ func holdOnFirstThree(t *testing.T, c cluster, route func(node int) messageFate)
 // lockForRival gives the key to another owner on these servers.
 func lockForRival(c cluster) {
 	for _, s := range c {
-		s.giveTo("other", time.Minute)
+		s.setHolder("other", time.Minute)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestHolderIsRefusedByAMajorityOnly(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(0, 0, 0, 0, 0)
-				q, got := holdOnFirstThree(t, c, func(node int) messageFate { return messageFate{requestDelay: ms, replyLost: node == 2} })
+				q, got := acquireOnFirstThreeNodes(t, c, func(node int) messageFate { return messageFate{requestDelay: ms, replyLost: node == 2} })
 				lockForRival(c[3:])
 				again := got
 				again.Token = floor
@@ -69,7 +69,7 @@ func TestHolderIsRefusedByAMajorityOnly(t *testing.T) {
 func TestHolderIsRefusedByAMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
-		q, got := holdOnFirstThree(t, c, func(int) messageFate { return messageFate{requestDelay: ms} })
+		q, got := acquireOnFirstThreeNodes(t, c, func(int) messageFate { return messageFate{requestDelay: ms} })
 		lockForRival(c[2:])
 		if _, err := q.Acquire(t.Context(), got); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("got %v, want ErrHeld", err)
@@ -82,7 +82,7 @@ func TestHolderIsRefusedByAMajority(t *testing.T) {
 func TestGrantedTokenNeverChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 7, 7)
-		q, got := holdOnFirstThree(t, c, func(node int) messageFate { return messageFate{requestDelay: ms, replyLost: node < 2} })
+		q, got := acquireOnFirstThreeNodes(t, c, func(node int) messageFate { return messageFate{requestDelay: ms, replyLost: node < 2} })
 		if again, err := q.Acquire(t.Context(), got); err == nil && again.Token != got.Token {
 			t.Errorf("token %d, then %d", got.Token, again.Token)
 		}
@@ -130,7 +130,7 @@ func newEchoNode() backend.Backend {
 	return d
 }
 
-func TestRaiseClaimsNoTokenThatAnotherHad(t *testing.T) {
+func TestReservedTokenRangeExcludesEarlierHoldersToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, err := quorum.New([]backend.Backend{newEchoNode(), newEchoNode(), newEchoNode()}, nil)
 		if err != nil {
@@ -156,7 +156,7 @@ func TestRaiseClaimsNoTokenThatAnotherHad(t *testing.T) {
 
 // If the nodes grant a shorter term than requested, an Acquire that is repeated after that term is
 // a new grant, with another token.
-func TestRepeatAfterAShorterTermIsANewGrant(t *testing.T) {
+func TestRetryAfterShortenedTTLExpiresGetsNewToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, err := quorum.New([]backend.Backend{withTermLimit(&modelServer{}, time.Second), withTermLimit(&modelServer{}, time.Second), withTermLimit(&modelServer{}, time.Second)}, nil)
 		if err != nil {

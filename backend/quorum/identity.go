@@ -39,8 +39,8 @@ func (i *serverIdentity) invalidate() {
 	i.verified = false
 }
 
-// isAt reports whether the node leads to the given server, as far as is known.
-func (i *serverIdentity) isAt(server string) bool {
+// reaches reports whether the node leads to the given server, as far as is known.
+func (i *serverIdentity) reaches(server string) bool {
 	last, verified := i.last()
 	return verified && server != "" && last == server
 }
@@ -73,7 +73,7 @@ func (q *Backend) identify(n *node, server string) error {
 	}
 	n.server.set(server, true)
 	for _, later := range q.nodes[n.index+1:] {
-		if later.server.isAt(server) {
+		if later.server.reaches(server) {
 			later.server.invalidate()
 		}
 	}
@@ -84,7 +84,7 @@ func (q *Backend) identify(n *node, server string) error {
 func (q *Backend) checkDuplicate(n *node) error {
 	server, _ := n.server.last()
 	for _, earlier := range q.nodes[:n.index] {
-		if earlier.server.isAt(server) {
+		if earlier.server.reaches(server) {
 			return duplicateError(earlier, n)
 		}
 	}
@@ -95,9 +95,9 @@ func duplicateError(a, b *node) error {
 	return &backend.InvalidError{Field: "nodes", Reason: fmt.Sprintf("has one server twice: %s and %s", a.name, b.name)}
 }
 
-// dropDuplicates discards refusals that this attempt caused itself, through another node that
+// dropSelfCausedRefusals discards refusals that this attempt caused itself, through another node that
 // reaches the same server. They say nothing about other clients.
-func (b *ballot) dropDuplicates() {
+func (b *ballot) dropSelfCausedRefusals() {
 	for i, n := range b.q.nodes {
 		server, _ := n.server.last()
 		if server == "" || !b.replies[i].has(isHeld) {

@@ -26,7 +26,7 @@ func (q *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	if err != nil {
 		return backend.Inspection{}, err
 	}
-	if seen, known := viewOf(s).decide(); known {
+	if seen, known := keyViewOf(s).decide(); known {
 		return seen, nil
 	}
 
@@ -48,15 +48,15 @@ func (q *Backend) inspect(ctx context.Context, key string) (*votes[backend.Inspe
 	}
 	defer q.inFlight.End()
 	s := newSurvey[backend.Inspection](q, "inspect", key)
-	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
+	s.askActiveNodes(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
 		return n.inspect(ctx, key)
 	})
 	err := s.collect(ctx, func() bool {
-		_, known := viewOf(s).decide()
+		_, known := keyViewOf(s).decide()
 		return known
 	})
-	if err == nil && !viewOf(s).isUnanimous() {
-		s.collectRest(ctx, q.silenceLimit(), neverEnough)
+	if err == nil && !keyViewOf(s).isUnanimous() {
+		s.collectRest(ctx, q.silenceLimit(), waitForAllVotes)
 	}
 	return s, err
 }
@@ -79,7 +79,7 @@ type keyView struct {
 	failed int                  // how many nodes have failed
 }
 
-func viewOf(s *votes[backend.Inspection]) keyView {
+func keyViewOf(s *votes[backend.Inspection]) keyView {
 	v := keyView{need: s.need, open: s.count(isOpen), failed: s.count(isFailed)}
 	for _, r := range s.replies {
 		if r.has(isOK) {

@@ -152,7 +152,7 @@ func TestInspectAndDescribeNeedNodeSupport(t *testing.T) {
 }
 
 // This runs on memory nodes in place of stubs.
-func TestInspectTellsTheHolderOfAQuorum(t *testing.T) {
+func TestInspectReportsTheHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := quorumOf(t, memory.New(nil), memory.New(&memory.Options{After: 4}), memory.New(nil))
 		held, err := q.Acquire(t.Context(), leaseFor("a"))

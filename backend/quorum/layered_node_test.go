@@ -35,7 +35,7 @@ func (r keyPrefixNode) Release(ctx context.Context, l backend.Lease) error {
 	return r.Backend.Release(ctx, withKeyPrefix(l))
 }
 
-func TestParkThatBypassesTheNodesLayersLosesNoLock(t *testing.T) {
+func TestLockSurvivesParkThatBypassesNodeWrappers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, err := quorum.New([]backend.Backend{keyPrefixNode{memory.New(nil)}, keyPrefixNode{memory.New(nil)}, keyPrefixNode{memory.New(nil)}}, nil)
 		if err != nil {

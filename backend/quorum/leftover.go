@@ -43,7 +43,7 @@ func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	s := b.inspectForLeftovers()
 	hasNoPark := func(r *reply[backend.Inspection]) bool { return r.has(isOK) && !r.value.Parked }
 	isSplit := func() bool { return answers+s.countFunc(hasNoPark) >= b.need }
-	hasHolder := func() bool { return viewOf(s).isUnanimous() } // a holder can exist although the refusals had different tokens
+	hasHolder := func() bool { return keyViewOf(s).isUnanimous() } // a holder can exist although the refusals had different tokens
 	err := s.collect(b.ctx, func() bool { return hasHolder() || isSplit() })
 	switch {
 	case err != nil:
@@ -73,7 +73,7 @@ func (b *ballot) inspectForLeftovers() *votes[backend.Inspection] {
 		switch r := &b.replies[i]; {
 		case !b.mayHaveLeftover(r):
 			s.skip(n, backend.ErrHeld) // any error keeps the node out of the counts
-		case r.has(isOpen) && n.health.at(time.Now()).aside:
+		case r.has(isOpen) && n.health.stateAt(time.Now()).aside:
 			s.skip(n, &asideError{})
 		default:
 			s.ask(context.WithoutCancel(b.ctx), n, b.q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {

@@ -67,7 +67,7 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyV
 	defer cancel()
 	begun := time.Now()
 	s := newSurvey[[]backend.Listing](q, "list", prefix)
-	s.askInUse(scans, listTimeoutFactor*q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Listing, error) {
+	s.askActiveNodes(scans, listTimeoutFactor*q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Listing, error) {
 		all, err := n.stack.List(ctx, prefix)
 		if err != nil {
 			return nil, err
@@ -80,7 +80,7 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyV
 	if !s.agreed() {
 		return nil, s.failure()
 	}
-	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), neverEnough) // the remaining nodes may have leftovers
+	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), waitForAllVotes) // the remaining nodes may have leftovers
 	views := make(map[string]keyView)
 	for _, r := range s.replies {
 		for _, l := range r.value {
@@ -98,7 +98,7 @@ func (q *Backend) inspectListed(ctx context.Context, key string) (backend.Inspec
 	if err != nil {
 		return backend.Inspection{}, err
 	}
-	v := viewOf(s)
+	v := keyViewOf(s)
 	if seen, known := v.decide(); known {
 		return seen, nil
 	}

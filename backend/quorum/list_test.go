@@ -40,13 +40,13 @@ func (emptyListNode) List(context.Context, string) ([]backend.Listing, error) { 
 
 func TestListMergesTheNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		q := quorumOf(t, nodes...)
-		leaveLeftover(t, nodes, 2, leaseOnKey("job/d"))
+		createLeftoverPark(t, nodes, 2, leaseOnKey("job/d"))
 		mustPark(t, q, leaseOnKey("job/c"))
-		holdOnAll(t, q, leaseOnKey("job/a"))
-		holdOnAll(t, q, leaseOnKey("other"))
-		if _, err := q.Revoke(t.Context(), "job/b", holdOnAll(t, q, leaseOnKey("job/b")).Token); err != nil {
+		mustAcquireOnAllNodes(t, q, leaseOnKey("job/a"))
+		mustAcquireOnAllNodes(t, q, leaseOnKey("other"))
+		if _, err := q.Revoke(t.Context(), "job/b", mustAcquireOnAllNodes(t, q, leaseOnKey("job/b")).Token); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := nodes[1].Acquire(t.Context(), leaseOnKey("job/minority")); err != nil {
@@ -77,9 +77,9 @@ func TestListMergesTheNodes(t *testing.T) {
 
 func TestListOutlastsNodeTimeoutAndEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		q := quorumOf(t, nodes...)
-		holdOnAll(t, q, leaseOnKey("a"))
+		mustAcquireOnAllNodes(t, q, leaseOnKey("a"))
 		for _, n := range nodes {
 			n.freeze()
 			time.AfterFunc(10*time.Second, n.thaw)

@@ -30,9 +30,9 @@ type node struct {
 	server  serverIdentity
 	pending pendingReleases
 
-	// straggles is set when collectRest times out on the node, and cleared when the node answers a
+	// isStraggler is set when collectRest times out on the node, and cleared when the node answers a
 	// survey promptly.
-	straggles atomic.Bool
+	isStraggler atomic.Bool
 }
 
 func newNode(q *Backend, index int, b backend.Backend) *node {
@@ -134,7 +134,7 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 
 	// Check the node's health again, since it may have been set aside while this request waited.
 	begun := time.Now()
-	skippable := !nr.forced && nr.health.at(begun).aside
+	skippable := !nr.forced && nr.health.stateAt(begun).aside
 	if skippable && !nr.q.tooFewUsable() {
 		return nr.setAsideError()
 	}
@@ -185,7 +185,7 @@ func (nr nodeRequest) takeSlot() bool {
 			return true
 		case <-ticker.C:
 			awaited := nr.round != nil && !nr.round.isClosed()
-			silence := time.Since(nr.health.at(time.Now()).answeredAt)
+			silence := time.Since(nr.health.stateAt(time.Now()).answeredAt)
 			if !awaited || silence >= nr.q.opts.NodeTimeout {
 				return false
 			}
@@ -220,7 +220,7 @@ func (nr nodeRequest) noteOutcome(c *call, sent bool, err error) {
 }
 
 func (nr nodeRequest) setAsideError() error {
-	last := nr.health.at(time.Now()).lastErr
+	last := nr.health.stateAt(time.Now()).lastErr
 	return &backend.Error{Op: nr.op, Key: nr.key, Node: nr.name, Err: &asideError{last}}
 }
 

@@ -57,7 +57,7 @@ func checkAttempt(t *testing.T, outcomes []int) {
 	for i, f := range outcomes {
 		count[f]++
 		if f == nodeRefuses {
-			c[i].giveTo("other", time.Hour)
+			c[i].setHolder("other", time.Hour)
 		}
 	}
 	q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
@@ -98,7 +98,7 @@ func TestRefusalsThatRuleOutAMajorityAreEnough(t *testing.T) {
 			var up []int
 			for i := range n - (n/2 + 1) + 1 {
 				up = append(up, i)
-				c[i].giveTo("other", time.Hour)
+				c[i].setHolder("other", time.Hour)
 			}
 			begun := time.Now()
 			_, err := c.newClient(t, nil, reachOnly(up...)).Acquire(t.Context(), leaseFor("a"))

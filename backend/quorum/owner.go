@@ -53,9 +53,9 @@ type ownerOnNode struct {
 	unanswered int  // how many of those were sent since the node's last answer
 	holds      bool // the node's last answer was that the owner has the lease
 
-	// refusedIn is set if the last request was an Acquire that the node refused. It is the call
+	// refusedCall is set if the last request was an Acquire that the node refused. It is the call
 	// that sent the request.
-	refusedIn *call
+	refusedCall *call
 
 	released        bool          // the owner was released on this node, while the hold goes on elsewhere
 	promise         promise       // the node's promise that ends last
@@ -134,7 +134,7 @@ func (s *ownerState) isReleased(node int) bool { return s.released || s.nodes[no
 func (n *ownerOnNode) countRequest() {
 	n.requests++
 	n.unanswered++
-	n.refusedIn = nil // this request may be granted
+	n.refusedCall = nil // this request may be granted
 }
 
 // isUntouched reports whether the node is known to have nothing for this owner.
@@ -295,8 +295,8 @@ type ownerView struct {
 	granted             bool // the caller was told of a grant
 }
 
-// ownerOn returns the owner's state on a node.
-func (c *call) ownerOn(node int) ownerView {
+// ownerStateOn returns the owner's state on a node.
+func (c *call) ownerStateOn(node int) ownerView {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
@@ -315,7 +315,7 @@ func (c *call) ownerOn(node int) ownerView {
 
 // isParked reports whether any node may have the key parked for the owner.
 func (c *call) isParked() bool {
-	return time.Now().Before(c.ownerOn(0).parkEnds) // parkEnds is the same for all nodes
+	return time.Now().Before(c.ownerStateOn(0).parkEnds) // parkEnds is the same for all nodes
 }
 
 // mayHoldUntil returns the latest time at which the node frees the key, given the end of the last
@@ -344,7 +344,7 @@ func (c *call) trySend(node int) bool {
 func (c *call) noteRefusal(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	c.owner.nodes[node].refusedIn = c
+	c.owner.nodes[node].refusedCall = c
 }
 
 // adoptRepair makes r the owner's repair. It reports false if the owner has a repair already, or if

@@ -109,8 +109,8 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 // node that misses a Park or its Release would otherwise be wrong for as long as the park.
 func (q *Backend) awaitRequests(ctx context.Context, c *call) {
 	for i, n := range q.nodes {
-		for last := c.ownerOn(i).lastRequestDone; last != nil; {
-			state := n.health.at(time.Now())
+		for last := c.ownerStateOn(i).lastRequestDone; last != nil; {
+			state := n.health.stateAt(time.Now())
 			if state.aside || state.silenceLeft == 0 {
 				break
 			}

@@ -43,8 +43,8 @@ func wantParked(t *testing.T, nodes []*remoteNode, held backend.Lease) {
 	}
 }
 
-// leaveLeftover parks a key and releases it while one node is down. The process then exits.
-func leaveLeftover(t *testing.T, nodes []*remoteNode, missed int, want backend.Lease) backend.Lease {
+// createLeftoverPark parks a key and releases it while one node is down. The process then exits.
+func createLeftoverPark(t *testing.T, nodes []*remoteNode, missed int, want backend.Lease) backend.Lease {
 	t.Helper()
 	q := quorumOf(t, nodes...)
 	held := mustPark(t, q, want)
@@ -76,7 +76,7 @@ func forceSetAside(t *testing.T, q *quorum.Backend, node *remoteNode, held backe
 func TestParkHasReachedAllNodesWhenItReturns(t *testing.T) {
 	for slow := range 5 {
 		synctest.Test(t, func(t *testing.T) {
-			nodes := newRemotes(5)
+			nodes := newRemoteNodes(5)
 			nodes[slow].setDelay(30 * ms)
 			q := quorumOf(t, nodes...)
 			held := mustPark(t, q, leaseFor("a"))
@@ -99,7 +99,7 @@ func TestParkHasReachedAllNodesWhenItReturns(t *testing.T) {
 
 func TestParkWaitsForAFrozenNodeOnlyOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		nodes[1].freeze()
 		q, begun := quorumOf(t, nodes...), time.Now()
 		for i := range 10 {
@@ -116,9 +116,9 @@ func TestParkWaitsForAFrozenNodeOnlyOnce(t *testing.T) {
 
 func TestParkNeedsAMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		q := quorumOf(t, nodes...)
-		held := holdOnAll(t, q, leaseFor("a"))
+		held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
 		nodes[0].setDown(true)
 		nodes[1].restartEmpty()
 		if err := parkFor(q, held, time.Hour); !errors.Is(err, backend.ErrUnavailable) {
@@ -131,7 +131,7 @@ func TestParkNeedsAMajority(t *testing.T) {
 
 func TestRepeatedParkOutlastsARollingRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		q := quorumOf(t, nodes...)
 		held := mustPark(t, q, leaseFor("a"))
 		for _, n := range nodes {
@@ -152,9 +152,9 @@ func TestRepeatedParkOutlastsARollingRestart(t *testing.T) {
 func TestLostParkLeavesNoLeftover(t *testing.T) {
 	for _, repeated := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			nodes := newRemotes(3)
+			nodes := newRemoteNodes(3)
 			q := quorumOf(t, nodes...)
-			held := holdOnAll(t, q, leaseFor("a"))
+			held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
 			if repeated {
 				if err := parkFor(q, held, time.Hour); err != nil {
 					t.Fatal(err)
@@ -179,7 +179,7 @@ func TestLostParkLeavesNoLeftover(t *testing.T) {
 // meanwhile.
 func TestOwnerOfALostParkKeepsItsNextGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		q := quorumOf(t, nodes...)
 		held := mustPark(t, q, leaseFor("a"))
 		nodes[0].restartEmpty()
@@ -204,7 +204,7 @@ func TestOwnerOfALostParkKeepsItsNextGrant(t *testing.T) {
 	})
 }
 
-func TestEndOfAParkReachesSlowNodesAndThoseSetAside(t *testing.T) {
+func TestEndingAParkReachesSlowAndSetAsideNodes(t *testing.T) {
 	for name, end := range map[string]func(*testing.T, *quorum.Backend, backend.Lease) error{
 		"Release": func(t *testing.T, q *quorum.Backend, held backend.Lease) error { return q.Release(t.Context(), held) },
 		"Revoke": func(t *testing.T, q *quorum.Backend, held backend.Lease) error {
@@ -218,7 +218,7 @@ func TestEndOfAParkReachesSlowNodesAndThoseSetAside(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				nodes := newRemotes(5)
+				nodes := newRemoteNodes(5)
 				q := quorumOf(t, nodes...)
 				held := mustPark(t, q, leaseFor("a"))
 				forceSetAside(t, q, nodes[0], held)
@@ -236,9 +236,9 @@ func TestEndOfAParkReachesSlowNodesAndThoseSetAside(t *testing.T) {
 	}
 }
 
-func TestReleaseOfAParkIsRememberedUntilItsEnd(t *testing.T) {
+func TestMissedReleaseOfParkedLeaseIsRetriedBeyondTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		q := quorumOf(t, nodes...)
 		held := mustPark(t, q, leaseFor("a"))
 		time.Sleep(time.Hour)
@@ -256,8 +256,8 @@ func TestReleaseOfAParkIsRememberedUntilItsEnd(t *testing.T) {
 
 func TestLeftoverIsSeenAndRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
-		held := leaveLeftover(t, nodes, 2, leaseFor("a"))
+		nodes := newRemoteNodes(3)
+		held := createLeftoverPark(t, nodes, 2, leaseFor("a"))
 		nodes[2].setDelay(40 * ms)
 		q := quorumOf(t, nodes...)
 		seen, err := q.Inspect(t.Context(), "k")
@@ -282,8 +282,8 @@ func TestLeftoverIsSeenAndRemoved(t *testing.T) {
 
 func TestInspectWaitsForAFrozenNodeOnlyOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
-		leaveLeftover(t, nodes, 2, leaseFor("a"))
+		nodes := newRemoteNodes(3)
+		createLeftoverPark(t, nodes, 2, leaseFor("a"))
 		nodes[2].freeze()
 		q, begun := quorumOf(t, nodes...), time.Now()
 		for range 10 {
@@ -303,12 +303,12 @@ func TestInspectWaitsForAFrozenNodeOnlyOnce(t *testing.T) {
 	})
 }
 
-func TestLeftoverAndAnUnavailableNodeAreAnOutage(t *testing.T) {
+func TestLeftoverParkPlusFailedNodeReturnsErrUnavailable(t *testing.T) {
 	for name, harm := range map[string]func(*remoteNode){"down": func(r *remoteNode) { r.setDown(true) }, "frozen": (*remoteNode).freeze} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				nodes := newRemotes(3)
-				held := leaveLeftover(t, nodes, 0, leaseFor("a"))
+				nodes := newRemoteNodes(3)
+				held := createLeftoverPark(t, nodes, 0, leaseFor("a"))
 				harm(nodes[2])
 				q, want := quorumOf(t, nodes...), leaseFor("b")
 				names := fmt.Sprintf("with token %d", held.Token)
@@ -327,7 +327,7 @@ func TestLeftoverAndAnUnavailableNodeAreAnOutage(t *testing.T) {
 				nodes[2].setDown(false)
 				nodes[2].thaw()
 				time.Sleep(2 * time.Second)
-				holdOnAll(t, q, leaseOnKey("other")) // this call pings the node, and shows that it is back
+				mustAcquireOnAllNodes(t, q, leaseOnKey("other")) // this call pings the node, and shows that it is back
 				if _, err := q.Acquire(t.Context(), want); err != nil {
 					t.Errorf("the same call when the node is back: %v", err)
 				}
@@ -341,8 +341,8 @@ func TestLeftoverAndAnUnavailableNodeAreAnOutage(t *testing.T) {
 // node, and on its way to the node that lacks it.
 func TestLeftoverIsRevokedWhileANodeIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
-		held := leaveLeftover(t, nodes, 0, leaseFor("a"))
+		nodes := newRemoteNodes(3)
+		held := createLeftoverPark(t, nodes, 0, leaseFor("a"))
 		nodes[2].setDown(true)
 		q := quorumOf(t, nodes...)
 		if _, err := q.Revoke(t.Context(), "k", held.Token); err == nil || backend.IsDefinite(err) {
@@ -355,12 +355,12 @@ func TestLeftoverIsRevokedWhileANodeIsUnavailable(t *testing.T) {
 
 // A lease with a long term on a minority is not a leftover, since its holder may also have the key
 // on the node that is down.
-func TestLongTermOnMinorityIsNotALeftover(t *testing.T) {
+func TestLongTTLOnMinorityIsNotALeftoverPark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		long := leaseFor("a")
 		long.TTL = time.Hour
-		holdOnAll(t, quorumOf(t, nodes...), long)
+		mustAcquireOnAllNodes(t, quorumOf(t, nodes...), long)
 		nodes[1].restartEmpty()
 		nodes[2].setDown(true)
 		if _, err := quorumOf(t, nodes...).Acquire(t.Context(), leaseFor("b")); !errors.Is(err, backend.ErrHeld) {
@@ -372,8 +372,8 @@ func TestLongTermOnMinorityIsNotALeftover(t *testing.T) {
 // Leftovers of two parks block the key although all nodes are healthy.
 func TestLeftoversOfTwoParksBlockTheKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
-		leaveLeftover(t, nodes, 0, leaseFor("a"))
+		nodes := newRemoteNodes(3)
+		createLeftoverPark(t, nodes, 0, leaseFor("a"))
 		q := quorumOf(t, nodes...)
 		mustPark(t, q, leaseFor("b"))
 		nodes[1].restartEmpty()
@@ -409,13 +409,13 @@ func (parkUnsupportedNode) Park(context.Context, backend.Lease, time.Duration, b
 
 func TestParkNeedsNodeSupport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(2)
+		nodes := newRemoteNodes(2)
 		q := quorumOf[backend.Backend](t, nodes[0], nodes[1], newServer(0))
-		if err := parkFor(q, holdOnAll(t, q, leaseFor("a")), time.Hour); !errors.Is(err, errors.ErrUnsupported) || nodes[0].stateOf("k").Parked {
+		if err := parkFor(q, mustAcquireOnAllNodes(t, q, leaseFor("a")), time.Hour); !errors.Is(err, errors.ErrUnsupported) || nodes[0].stateOf("k").Parked {
 			t.Errorf("one node is no Parker: got %v, want ErrUnsupported and no change", err)
 		}
 
-		nodes = newRemotes(3)
+		nodes = newRemoteNodes(3)
 		q, err := quorum.New([]backend.Backend{parkUnsupportedNode{nodes[0]}, parkUnsupportedNode{nodes[1]}, parkUnsupportedNode{nodes[2]}}, &quorum.Options{
 			OnNode: func(s backend.NodeState) { t.Errorf("a healthy node was reported: %+v", s) },
 		})
@@ -423,7 +423,7 @@ func TestParkNeedsNodeSupport(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer q.Close(t.Context())
-		held := holdOnAll(t, q, leaseFor("a"))
+		held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
 		for range 5 {
 			if err := parkFor(q, held, time.Hour); !errors.Is(err, errors.ErrUnsupported) || errors.Is(err, backend.ErrUnavailable) {
 				t.Errorf("got %v, want ErrUnsupported", err)
@@ -468,7 +468,7 @@ func TestParkReachesAQuarantinedNode(t *testing.T) {
 // Acquire.
 func TestParkedLeaseKeepsItsToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		ahead := leaseFor("a")
 		ahead.Token = backend.MaxToken / 2
 		earlier, err := nodes[0].Acquire(t.Context(), ahead)
@@ -491,7 +491,7 @@ func TestParkedLeaseKeepsItsToken(t *testing.T) {
 
 func TestOwnerOfARevokedParkGetsANewToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := quorumOf(t, newRemotes(3)...)
+		q := quorumOf(t, newRemoteNodes(3)...)
 		held := mustPark(t, q, leaseFor("a"))
 		if _, err := q.Revoke(t.Context(), held.Key, held.Token); err != nil {
 			t.Fatal(err)

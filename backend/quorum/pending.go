@@ -95,8 +95,8 @@ func (q *releaseQueue) Pop() any {
 func (p *pendingReleases) add(ctx context.Context, l backend.Lease, c *call) {
 	// Read the owner's state before the node's health, so that an answer that arrives between the
 	// two reads is not missed.
-	owner := c.ownerOn(p.node.index)
-	answeredAt := p.node.health.at(time.Now()).answeredAt
+	owner := c.ownerStateOn(p.node.index)
+	answeredAt := p.node.health.stateAt(time.Now()).answeredAt
 	if owner.unanswered == 0 && owner.askedAt.After(answeredAt) {
 		return
 	}
@@ -120,7 +120,7 @@ func (p *pendingReleases) add(ctx context.Context, l backend.Lease, c *call) {
 		old.call.end()
 	}
 	p.pushLocked(r)
-	p.armLocked(p.node.health.minSilence)
+	p.armTimerLocked(p.node.health.minSilence)
 }
 
 func (p *pendingReleases) pushLocked(r *pendingRelease) {
@@ -141,8 +141,8 @@ func (p *pendingReleases) removeLocked(r *pendingRelease) {
 	}
 }
 
-// armLocked plans the next attempt, unless one is planned or running.
-func (p *pendingReleases) armLocked(after time.Duration) {
+// armTimerLocked plans the next attempt, unless one is planned or running.
+func (p *pendingReleases) armTimerLocked(after time.Duration) {
 	underWay := p.sending || p.timer != nil
 	if p.queue.Len() > 0 && !underWay && !p.closed {
 		p.timer = time.AfterFunc(after, p.onTimer)
@@ -167,7 +167,7 @@ func (p *pendingReleases) onTimer() {
 		return
 	}
 	if left := p.node.health.paceResend(time.Now()); left > 0 {
-		p.armLocked(left)
+		p.armTimerLocked(left)
 		return
 	}
 	p.startLocked()
@@ -218,7 +218,7 @@ func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 	for p.queue.Len() > 0 && len(batch) < n {
 		r := p.queue[0]
 		p.removeLocked(r)
-		owner := r.call.ownerOn(p.node.index)
+		owner := r.call.ownerStateOn(p.node.index)
 		if now.Before(owner.mayHoldUntil(r.ends)) {
 			batch = append(batch, r)
 		} else {
@@ -239,7 +239,7 @@ func (p *pendingReleases) deliver(r *pendingRelease) bool {
 	err := p.node.forceAdmit("release", l.Key).run(ctx, func(ctx context.Context) error {
 		return p.node.backend.Release(ctx, l)
 	})
-	alive := p.node.health.at(time.Now()).answeredAt.After(l.Start)
+	alive := p.node.health.stateAt(time.Now()).answeredAt.After(l.Start)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// Don't put this release back if a later release of the same owner is pending, since the later
@@ -266,13 +266,13 @@ func (p *pendingReleases) pause(batch []*pendingRelease) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.sending = false
-	p.armLocked(after)
+	p.armTimerLocked(after)
 }
 
 // close makes a last attempt to send the releases if the node is answering, and plans no further
 // attempt.
 func (p *pendingReleases) close() {
-	answers := p.node.health.at(time.Now()).answering
+	answers := p.node.health.stateAt(time.Now()).answering
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true

@@ -16,14 +16,14 @@ import (
 
 // A frozen server grants an old Acquire when it wakes, for a whole term. It can't be reached
 // meanwhile, so the release has to be remembered for longer than the caller's term.
-func TestGrantOfANodeThatWakesAfterTheTermIsReleased(t *testing.T) {
+func TestLateGrantByThawedNodeIsReleased(t *testing.T) {
 	for name, releaseAfter := range map[string]time.Duration{"released within the term": 2 * time.Second, "released after it": time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				nodes := newRemotes(3)
+				nodes := newRemoteNodes(3)
 				q := quorumOf(t, nodes...)
 				nodes[2].freeze()
-				held := holdOnAll(t, q, leaseFor("a"))
+				held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
 				nodes[2].setDown(true) // no release gets into its backlog
 				time.Sleep(releaseAfter)
 				q.Remembered()                   // called to drop expired state
@@ -47,10 +47,10 @@ func TestGrantOfANodeThatWakesAfterTheTermIsReleased(t *testing.T) {
 
 func TestReleaseIsForgottenIfTheNodeNeverGotTheAcquire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		q := quorumOf(t, nodes...)
 		nodes[2].setDown(true)
-		if err := q.Release(t.Context(), holdOnAll(t, q, leaseFor("a"))); err != nil {
+		if err := q.Release(t.Context(), mustAcquireOnAllNodes(t, q, leaseFor("a"))); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
@@ -62,9 +62,9 @@ func TestReleaseIsForgottenIfTheNodeNeverGotTheAcquire(t *testing.T) {
 
 func TestCloseSendsPendingReleasesToANodeThatAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		q := quorumOf(t, nodes...)
-		held := holdOnAll(t, q, leaseFor("a"))
+		held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
 		nodes[2].setDown(true)
 		if err := q.Release(t.Context(), held); err != nil {
 			t.Fatal(err)
@@ -85,11 +85,11 @@ func TestCloseSendsPendingReleasesToANodeThatAnswers(t *testing.T) {
 }
 
 // The node does not answer one release, which is still running at Close. It answers other requests.
-func TestCloseSendsPendingReleasesBehindALostOne(t *testing.T) {
+func TestCloseKeepsSendingReleasesAfterOneIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		q := quorumOf(t, nodes...)
-		first, second := holdOnAll(t, q, leaseOnKey("a")), holdOnAll(t, q, leaseOnKey("b"))
+		first, second := mustAcquireOnAllNodes(t, q, leaseOnKey("a")), mustAcquireOnAllNodes(t, q, leaseOnKey("b"))
 		nodes[2].setDown(true)
 		for _, held := range []backend.Lease{first, second} {
 			if err := q.Release(t.Context(), held); err != nil {
@@ -101,7 +101,7 @@ func TestCloseSendsPendingReleasesBehindALostOne(t *testing.T) {
 		nodes[2].freeze()
 		time.Sleep(130 * ms)
 		nodes[2].withLock(func() { nodes[2].frozen, nodes[2].backlog = false, nil })
-		holdOnAll(t, q, leaseOnKey("c"))
+		mustAcquireOnAllNodes(t, q, leaseOnKey("c"))
 		if err := q.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -124,7 +124,7 @@ func TestBurstOfReleasesStaysWithinMaxInFlight(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				nodes := newRemotes(3)
+				nodes := newRemoteNodes(3)
 				q, err := quorum.New([]backend.Backend{nodes[0], nodes[1], nodes[2]}, &quorum.Options{MaxInFlight: limit})
 				if err != nil {
 					t.Fatal(err)
@@ -132,7 +132,7 @@ func TestBurstOfReleasesStaysWithinMaxInFlight(t *testing.T) {
 				defer q.Close(context.Background())
 				held := make(chan backend.Lease, keys)
 				for i := range keys {
-					held <- holdOnAll(t, q, backend.Lease{Key: fmt.Sprint(i), Owner: fmt.Sprint("o", i), TTL: time.Minute})
+					held <- mustAcquireOnAllNodes(t, q, backend.Lease{Key: fmt.Sprint(i), Owner: fmt.Sprint("o", i), TTL: time.Minute})
 				}
 				close(held)
 				nodes[0].setDelay(c.fast)
@@ -168,7 +168,7 @@ func TestBurstOfReleasesStaysWithinMaxInFlight(t *testing.T) {
 // made after the node is set aside, so it becomes pending before the first.
 func TestPendingReleasesAreSentOldestFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		var sent []string
 		watched := backendtest.Through(nodes[2], func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 			got, err := next(ctx, c.Lease)
@@ -182,7 +182,7 @@ func TestPendingReleasesAreSentOldestFirst(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer q.Close(context.Background())
-		older, newer := holdOnAll(t, q, leaseOnKey("b")), holdOnAll(t, q, leaseOnKey("a"))
+		older, newer := mustAcquireOnAllNodes(t, q, leaseOnKey("b")), mustAcquireOnAllNodes(t, q, leaseOnKey("a"))
 		nodes[2].freeze()
 		if err := q.Renew(t.Context(), older); err != nil {
 			t.Fatal(err)

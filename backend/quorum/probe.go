@@ -26,7 +26,7 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 		keys[i] = strings.Clone(key)
 	}
 	s := newSurvey[[]backend.Stamp](q, "probe", keys[0])
-	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Stamp, error) {
+	s.askActiveNodes(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Stamp, error) {
 		return n.probe(ctx, keys)
 	})
 

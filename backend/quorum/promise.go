@@ -32,10 +32,10 @@ func (p promise) isValidAt(now time.Time) bool {
 	return now.Before(p.until) && clock.SuspendedBetween(p.start, now) < p.until.Sub(now)
 }
 
-// judgeRenewal returns nil if the renewal that the node has just confirmed counts, and otherwise
+// checkRenewal returns nil if the renewal that the node has just confirmed counts, and otherwise
 // why not. It counts if it continues a promise, or if the node is not quarantined.
-func (nr nodeRequest) judgeRenewal(ctx context.Context, c *call, held backend.Lease) error {
-	if !c.ownerOn(nr.index).promise.isValidAt(time.Now()) {
+func (nr nodeRequest) checkRenewal(ctx context.Context, c *call, held backend.Lease) error {
+	if !c.ownerStateOn(nr.index).promise.isValidAt(time.Now()) {
 		if err := nr.checkQuarantine(ctx); err != nil {
 			return err
 		}

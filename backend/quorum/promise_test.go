@@ -93,7 +93,7 @@ func mustRenewAfter(t *testing.T, d time.Duration, q *quorum.Backend, held *back
 
 // Node 1 grants the key to B, and then restarts and forgets the grant. A repairs node 1, and is cut
 // off from node 0, where B's slow request then arrives. A and B must not both hold the lock.
-func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
+func TestRepairOfRestartedNodeCannotCreateTwoHolders(t *testing.T) {
 	for name, tc := range map[string]struct{ reader, hadNode bool }{
 		"a writer":                          {},
 		"a reader":                          {reader: true},
@@ -106,7 +106,7 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 				b, fromB := connectQuorum(t, nodes, guards)
 				fromB[0].acquireDelay = 900 * ms
 				fromA[1].cut.Store(!tc.hadNode)
-				held := holdOnAll(t, a, backend.Lease{Key: "k", Owner: "a", TTL: 600 * ms, Reader: tc.reader})
+				held := mustAcquireOnAllNodes(t, a, backend.Lease{Key: "k", Owner: "a", TTL: 600 * ms, Reader: tc.reader})
 				fromA[1].cut.Store(true)
 				mustRenewAfter(t, 300*ms, a, &held)
 				mustRenewAfter(t, 300*ms, a, &held)
@@ -146,7 +146,7 @@ func TestHoldOutlivesQuickRestartsOfAllNodes(t *testing.T) {
 	withAndWithoutGuards(t, func(t *testing.T, guards bool) {
 		nodes := newGuardedNodes(3)
 		q, _ := connectQuorum(t, nodes, guards)
-		held := holdOnAll(t, q, backend.Lease{Key: "k", Owner: "a", TTL: 3 * time.Second})
+		held := mustAcquireOnAllNodes(t, q, backend.Lease{Key: "k", Owner: "a", TTL: 3 * time.Second})
 		for _, n := range nodes {
 			n.setDown(true)
 			mustRenewAfter(t, time.Second, q, &held)
@@ -161,7 +161,7 @@ func TestHoldOutlivesSlowRestartsThatWaitForTheQuarantine(t *testing.T) {
 	withAndWithoutGuards(t, func(t *testing.T, guards bool) {
 		nodes := newGuardedNodes(3)
 		q, _ := connectQuorum(t, nodes, guards)
-		held := holdOnAll(t, q, backend.Lease{Key: "k", Owner: "a", TTL: 3 * time.Second})
+		held := mustAcquireOnAllNodes(t, q, backend.Lease{Key: "k", Owner: "a", TTL: 3 * time.Second})
 		for _, n := range nodes {
 			n.setDown(true)
 			renewFor(t, q, held, 5*time.Second)
@@ -175,12 +175,12 @@ func TestHoldOutlivesSlowRestartsThatWaitForTheQuarantine(t *testing.T) {
 }
 
 // The node has run a repair whose reply was lost, so no Acquire has told of its quarantine.
-func TestRenewalWithoutAPromiseAsksTheGuard(t *testing.T) {
+func TestRenewalChecksQuarantineOfNodeWithNoCountedGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newGuardedNodes(3)
 		q, ways := connectQuorum(t, nodes, true)
 		ways[1].cut.Store(true)
-		held := holdOnAll(t, q, leaseFor("a"))
+		held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
 		nodes[1].restart()
 		if _, err := nodes[1].remoteNode.Acquire(t.Context(), held); err != nil {
 			t.Fatal(err)
@@ -199,19 +199,19 @@ func TestAcquireWithFloorIsNotARepair(t *testing.T) {
 		nodes[1].restart()
 		want := leaseFor("a")
 		want.Token = 1
-		holdOnAll(t, quorumOf(t, nodes...), want)
+		mustAcquireOnAllNodes(t, quorumOf(t, nodes...), want)
 		if nodes[1].stateOf("k").Held {
 			t.Error("a quarantined node has granted a new lease")
 		}
 	})
 }
 
-func TestGrantOfAClockThatTurnsOutToBeAheadIsNoPromise(t *testing.T) {
+func TestRenewalIgnoresNodeWhoseClockIsAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes, _ := newQuarantineQuorum(t, 3)
-		held := holdOnAll(t, q, leaseFor("a"))
+		held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
 		nodes[1].setErrAndClock(nil, time.Hour)
-		holdOnAll(t, q, held) // the call is repeated
+		mustAcquireOnAllNodes(t, q, held) // the call is repeated
 		nodes[0].unreachable.Store(true)
 		err := renewAfter(t, time.Second, q, &held)
 		if why, ok := errors.AsType[*quorum.UncountedError](err); !ok || why.Reason != quorum.ClockAhead {
@@ -227,7 +227,7 @@ func TestManyHoldsOutliveQuickRestartsOfAllNodes(t *testing.T) {
 		q, ways := connectQuorum(t, nodes, true)
 		var holds []backend.Lease
 		for _, key := range []string{"a", "b", "c", "d"} {
-			holds = append(holds, holdOnAll(t, q, backend.Lease{Key: key, Owner: key, TTL: 3 * time.Second}))
+			holds = append(holds, mustAcquireOnAllNodes(t, q, backend.Lease{Key: key, Owner: key, TTL: 3 * time.Second}))
 		}
 		renewAllAfter := func(d time.Duration) {
 			time.Sleep(d)

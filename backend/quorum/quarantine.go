@@ -171,10 +171,10 @@ func (n *node) setQuarantine(why error) {
 	}
 }
 
-// dropSkewed discards the grants of nodes whose clocks are ahead. It runs once a majority has
+// dropSkewedGrants discards the grants of nodes whose clocks are ahead. It runs once a majority has
 // granted, since a clock may turn out to be ahead only when the other nodes' clocks have become
 // known.
-func (b *ballot) dropSkewed() {
+func (b *ballot) dropSkewedGrants() {
 	for i, n := range b.q.nodes {
 		if n.clock == nil {
 			continue

@@ -179,7 +179,7 @@ func TestQuarantinedMajorityIsUnavailable(t *testing.T) {
 
 // A hold survives if its nodes forget it one after the other. A quarantined node gets the key
 // again, and its renewals count since they continue its term.
-func TestHoldOutlivesNodesThatForget(t *testing.T) {
+func TestHoldSurvivesRollingDataLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes, _ := newQuarantineQuorum(t, 3)
 		held := mustAcquire(t, q, "a")

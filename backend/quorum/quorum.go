@@ -133,7 +133,7 @@ func New(nodes []backend.Backend, o *Options) (*Backend, error) {
 	for i, b := range nodes {
 		q.nodes = append(q.nodes, newNode(q, i, b))
 	}
-	q.maxTTL = q.largestTermOfMajority()
+	q.maxTTL = q.majorityMaxTTL()
 	return q, nil
 }
 
@@ -204,7 +204,7 @@ func (q *Backend) spawn(f func()) {
 // MaxTTL returns the largest term that a majority of the nodes accept.
 func (q *Backend) MaxTTL() time.Duration { return q.maxTTL }
 
-func (q *Backend) largestTermOfMajority() time.Duration {
+func (q *Backend) majorityMaxTTL() time.Duration {
 	all := make([]time.Duration, len(q.nodes))
 	for i, n := range q.nodes {
 		all[i] = backend.MaxTTLOf(n.backend)
@@ -230,7 +230,7 @@ func (q *Backend) tooFewUsable() bool {
 	now := time.Now()
 	used := 0
 	for _, n := range q.nodes {
-		if n.health.at(now).usable {
+		if n.health.stateAt(now).usable {
 			used++
 		}
 	}

@@ -79,7 +79,7 @@ func TestErrHeldNeedsAnswersFromAMajority(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(0, 0, 0, 0, 0)
 				for _, i := range tc.held {
-					c[i].giveTo("other", time.Hour)
+					c[i].setHolder("other", time.Hour)
 				}
 				q := c.newClient(t, nil, reachable(tc.up...))
 				_, err := q.Acquire(t.Context(), leaseFor("a"))
@@ -93,7 +93,7 @@ func TestErrHeldNeedsAnswersFromAMajority(t *testing.T) {
 					q.Release(t.Context(), leaseFor("a"))
 				}
 				time.Sleep(5 * time.Second)
-				if n := c.lockedNodes(); n != len(tc.held) {
+				if n := c.lockedNodeCount(); n != len(tc.held) {
 					t.Errorf("%d nodes hold a key, want only the %d of another", n, len(tc.held))
 				}
 			})
@@ -119,7 +119,7 @@ func TestCancelIsPromptAndLeavesNothing(t *testing.T) {
 			t.Errorf("release under a dead context: got %v", err)
 		}
 		time.Sleep(time.Second)
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none", n)
 		}
 	})
@@ -151,7 +151,7 @@ func TestRenewReturnsErrLostWhenNoMajorityIsLeft(t *testing.T) {
 			t.Errorf("one node of three forgot: %v", err)
 		}
 		time.Sleep(time.Second)
-		if n := c.lockedNodes(); n != 3 {
+		if n := c.lockedNodeCount(); n != 3 {
 			t.Errorf("%d nodes hold the key after a renewal, want 3: the one that forgot is refilled", n)
 		}
 		c[0].wipe()
@@ -160,7 +160,7 @@ func TestRenewReturnsErrLostWhenNoMajorityIsLeft(t *testing.T) {
 			t.Errorf("two nodes of three forgot: got %v, want ErrLost", err)
 		}
 		time.Sleep(time.Second)
-		if n := c.lockedNodes(); n != 1 {
+		if n := c.lockedNodeCount(); n != 1 {
 			t.Errorf("%d nodes hold the key, want 1: a hold that is lost is not refilled", n)
 		}
 	})
@@ -189,7 +189,7 @@ func TestRepairDoesNotOutliveTheRelease(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Second)
-			if n := c.lockedNodes(); n != 0 {
+			if n := c.lockedNodeCount(); n != 0 {
 				t.Errorf("released %v after the renewal: %d nodes hold a key, want none", late, n)
 			}
 		})
@@ -197,7 +197,7 @@ func TestRepairDoesNotOutliveTheRelease(t *testing.T) {
 }
 
 // The lease ends when fewer than a majority of its nodes hold it.
-func TestTermIsThatOfTheMajority(t *testing.T) {
+func TestGrantedTTLIsCoveredByAMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var nodes []backend.Backend
 		terms := []time.Duration{5, 1, 3, 2, 4}
@@ -250,7 +250,7 @@ func TestReleasedOwnerAcquiresNothing(t *testing.T) {
 			t.Errorf("granted token %d to a released owner", got.Token)
 		}
 		time.Sleep(time.Second)
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none", n)
 		}
 	})

@@ -18,10 +18,10 @@ func readerLease(owner string) backend.Lease {
 	return l
 }
 
-// readOnAll acquires a reader's lease on three nodes, which grant the tokens base+30, base+20 and
+// acquireReaderOnAllNodes acquires a reader's lease on three nodes, which grant the tokens base+30, base+20 and
 // base+10.
-func readOnAll(t *testing.T) (nodes []*remoteNode, q *quorum.Backend, held backend.Lease, base backend.Token) {
-	nodes, base = newRemotes(3), 1<<52
+func acquireReaderOnAllNodes(t *testing.T) (nodes []*remoteNode, q *quorum.Backend, held backend.Lease, base backend.Token) {
+	nodes, base = newRemoteNodes(3), 1<<52
 	for i, n := range nodes {
 		earlier := leaseFor("earlier")
 		earlier.Token = base + backend.Token(29-10*i)
@@ -33,7 +33,7 @@ func readOnAll(t *testing.T) (nodes []*remoteNode, q *quorum.Backend, held backe
 	nodes[1].setDelay(5 * ms) // so that the largest and the smallest token decide
 	defer nodes[1].setDelay(0)
 	q = quorumOf(t, nodes...)
-	if held = holdOnAll(t, q, readerLease("a")); !held.Shared {
+	if held = mustAcquireOnAllNodes(t, q, readerLease("a")); !held.Shared {
 		t.Fatalf("the lease is not shared: %+v", held)
 	}
 	return nodes, q, held, base
@@ -42,7 +42,7 @@ func readOnAll(t *testing.T) (nodes []*remoteNode, q *quorum.Backend, held backe
 func TestWriterTokenExceedsReaderTokenWhenNodesDisagree(t *testing.T) {
 	for down := range 3 {
 		synctest.Test(t, func(t *testing.T) {
-			nodes, q, held, base := readOnAll(t)
+			nodes, q, held, base := acquireReaderOnAllNodes(t)
 			if got := nodes[2].stateOf("k").Token; got != base+10 {
 				t.Errorf("a node was raised to %d", got-base)
 			}
@@ -63,8 +63,8 @@ func TestWriterTokenExceedsReaderTokenWhenNodesDisagree(t *testing.T) {
 
 func TestRevokeEndsReadersWhoseNodesDisagree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, q, a, base := readOnAll(t)
-		b := holdOnAll(t, q, readerLease("b"))
+		nodes, q, a, base := acquireReaderOnAllNodes(t)
+		b := mustAcquireOnAllNodes(t, q, readerLease("b"))
 		seen, err := q.Inspect(t.Context(), "k")
 		if err != nil || !seen.Held || seen.Readers != 2 || seen.Token == 0 {
 			t.Fatalf("Inspect: got %+v, %v; want two readers and a token", seen, err)
@@ -93,10 +93,10 @@ func TestRevokeEndsReadersWhoseNodesDisagree(t *testing.T) {
 // nodesAfterMissedWriter returns three nodes, and the token of a hold that the first node has
 // missed. That node grants the same token next.
 func nodesAfterMissedWriter(t *testing.T) (nodes []*remoteNode, last backend.Token) {
-	nodes = newRemotes(3)
+	nodes = newRemoteNodes(3)
 	nodes[0].setDown(true)
 	q := quorumOf(t, nodes...)
-	writer := holdOnAll(t, q, leaseFor("w"))
+	writer := mustAcquireOnAllNodes(t, q, leaseFor("w"))
 	if err := q.Release(t.Context(), writer); err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func TestRevokeOfTheLastWriterSparesLaterReaders(t *testing.T) {
 			nodes[2].setDelay(ms) // so that the first node is part of each majority
 			nodes[2].setDown(oneIsDown)
 			q := quorumOf(t, nodes...)
-			held := holdOnAll(t, q, readerLease("a"))
+			held := mustAcquireOnAllNodes(t, q, readerLease("a"))
 			if got := nodes[0].stateOf("k").Token; got != last {
 				t.Fatalf("the first node's readers have token %d, want the writer's %d", got, last)
 			}
@@ -163,7 +163,7 @@ func TestRevokeSparesAReaderThatArrivesAfterItsInspection(t *testing.T) {
 
 func TestFailedReaderReleasesOnlyItsOwnShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		for i, l := range []backend.Lease{leaseFor("w"), leaseFor("w"), readerLease("other")} {
 			if _, err := nodes[i].Acquire(t.Context(), l); err != nil {
 				t.Fatal(err)
@@ -194,19 +194,19 @@ func (u *exclusiveOnlyNode) Acquire(ctx context.Context, want backend.Lease) (ba
 
 func TestReaderIsSharedOnlyIfANodeShares(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		first := &exclusiveOnlyNode{remoteNode: nodes[0]}
 		mixed := quorumOf[backend.Backend](t, first, nodes[1], nodes[2])
 		for _, owner := range []string{"a", "b"} {
-			if held := holdOnAll(t, mixed, readerLease(owner)); !held.Shared {
+			if held := mustAcquireOnAllNodes(t, mixed, readerLease(owner)); !held.Shared {
 				t.Errorf("reader %s of a mixed quorum is not told that it shares", owner)
 			}
 		}
 
-		first = &exclusiveOnlyNode{remoteNode: newRemotes(1)[0]}
+		first = &exclusiveOnlyNode{remoteNode: newRemoteNodes(1)[0]}
 		want := readerLease("c")
 		want.Token = 1 << 52
-		if held := holdOnAll(t, quorumOf(t, first), want); held.Shared || held.Token != want.Token {
+		if held := mustAcquireOnAllNodes(t, quorumOf(t, first), want); held.Shared || held.Token != want.Token {
 			t.Errorf("got %+v, want an exclusive lease at the floor", held)
 		}
 		if first.floors[0] != 0 {
@@ -230,10 +230,10 @@ func TestTwinsReturnsReaderOwnersOnOtherNodes(t *testing.T) {
 	}
 }
 
-func TestRevokeTakesTheTokenOfAReadersLease(t *testing.T) {
+func TestRevokeAcceptsReaderToken(t *testing.T) {
 	for _, oneIsDown := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			nodes, _, held, _ := readOnAll(t)
+			nodes, _, held, _ := acquireReaderOnAllNodes(t)
 			nodes[1].setDown(oneIsDown)
 			other := quorumOf(t, nodes...)
 			if _, err := other.Revoke(t.Context(), "k", held.Token); err != nil {

@@ -37,7 +37,7 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	q.sendRelease(ctx, c, held, q.allNodes(), v)
 	err := v.settle(ctx)
 	wantsReceipt := found != backend.Receipt{}
-	if err == nil && wantsReceipt && wasGone(ctx, v) {
+	if err == nil && wantsReceipt && leaseWasGone(ctx, v) {
 		found.NoteGone()
 	}
 	if c.isParked() {
@@ -60,9 +60,9 @@ type releaseResult struct {
 	gone bool // the node had confirmed the lease, but no longer had it
 }
 
-// wasGone reports whether so many nodes had lost the lease that the others are not a majority. It
+// leaseWasGone reports whether so many nodes had lost the lease that the others are not a majority. It
 // waits only while the missing votes can make that true, so a failing minority never delays it.
-func wasGone(ctx context.Context, v *votes[releaseResult]) bool {
+func leaseWasGone(ctx context.Context, v *votes[releaseResult]) bool {
 	spare := len(v.replies) - v.need
 	gone := func() int { return v.countFunc(func(r *reply[releaseResult]) bool { return r.value.gone }) }
 	mayBeGone := func(r *reply[releaseResult]) bool {
@@ -97,14 +97,14 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			// the park if this process exited before a later attempt.
 			nr.forced = true
 		default:
-			v.cast(i, releaseResult{}, nr.missedRelease(ctx, l, c, err))
+			v.cast(i, releaseResult{}, nr.handleMissedRelease(ctx, l, c, err))
 			continue
 		}
 		q.sendInOrder(c.queue(i, false), func() {
 			var err error
 			var found releaseResult
-			switch before := c.ownerOn(i); {
-			case before.refusedIn == c:
+			switch before := c.ownerStateOn(i); {
+			case before.refusedCall == c:
 				// Send nothing to a node that has refused this attempt, even if the refusal came
 				// after the verdict. The attempt left nothing there, and the node would take a
 				// release for the end of the caller's wait, and wake the other waiters.
@@ -130,16 +130,16 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 func (nr nodeRequest) release(ctx context.Context, l backend.Lease, c *call) error {
 	err := nr.run(ctx, func(ctx context.Context) error { return nr.backend.Release(ctx, nr.withOwnerSuffix(l)) })
 	if !isAnswer(err) {
-		return nr.missedRelease(ctx, l, c, err)
+		return nr.handleMissedRelease(ctx, l, c, err)
 	}
 	c.noteAnswer(nr.index)
 	return err
 }
 
-// missedRelease returns the vote of a node that a release did not reach, and remembers the release
+// handleMissedRelease returns the vote of a node that a release did not reach, and remembers the release
 // if the node needs it.
-func (n *node) missedRelease(ctx context.Context, l backend.Lease, c *call, err error) error {
-	state := c.ownerOn(n.index)
+func (n *node) handleMissedRelease(ctx context.Context, l backend.Lease, c *call, err error) error {
+	state := c.ownerStateOn(n.index)
 	switch {
 	case l.Ticket != "" || !state.isUntouched:
 		n.pending.add(ctx, l, c)

@@ -16,7 +16,7 @@ import (
 
 // Each letter is a node, in the order in which they answer the release. It has kept the lease (k),
 // was wiped (w), has given the key to another (t), had refused the lease (r), or is frozen (f).
-func TestReleaseFindsALeaseGoneOnlyOnAMajority(t *testing.T) {
+func TestReleaseReportsGoneOnlyIfMajorityIsLost(t *testing.T) {
 	for fates, want := range map[string]bool{
 		"kkkkk": false, "wwkkk": false, "wkkkf": false, "rrwkk": false, "rrwwk": false, "wtkkk": false, "wkkk": false,
 		"wwwww": true, "kkwww": true, "wwwff": true, "rrwww": true, "kkwtt": true, "kkww": true, "w": true,

@@ -28,7 +28,7 @@ func TestReleaseCountsUnaskedNodeOnlyAfterItAnswers(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if took := time.Since(begun); took != 32*ms || c.lockedNodes() != 1 {
+		if took := time.Since(begun); took != 32*ms || c.lockedNodeCount() != 1 {
 			t.Errorf("after %v, %q hold the key; want 32 ms, and only the silent node", took, c.owners())
 		}
 	})

@@ -27,7 +27,7 @@ type remoteNode struct {
 	peakInFlight int
 }
 
-func newRemotes(n int) []*remoteNode {
+func newRemoteNodes(n int) []*remoteNode {
 	all := make([]*remoteNode, n)
 	for i := range all {
 		all[i] = &remoteNode{id: fmt.Sprint("server ", i), store: memory.New(nil)}
@@ -145,8 +145,8 @@ func (r *remoteNode) List(ctx context.Context, prefix string) ([]backend.Listing
 	return callRemote(ctx, r, func(ctx context.Context, m *memory.Backend) ([]backend.Listing, error) { return m.List(ctx, prefix) })
 }
 
-// holdOnAll acquires a key and waits until every node that answers has it.
-func holdOnAll(t *testing.T, q *quorum.Backend, want backend.Lease) backend.Lease {
+// mustAcquireOnAllNodes acquires a key and waits until every node that answers has it.
+func mustAcquireOnAllNodes(t *testing.T, q *quorum.Backend, want backend.Lease) backend.Lease {
 	t.Helper()
 	held, err := q.Acquire(t.Context(), want)
 	if err != nil {

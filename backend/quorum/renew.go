@@ -44,7 +44,7 @@ func (nr nodeRequest) renew(ctx context.Context, c *call, held backend.Lease) er
 		return err
 	}
 	nr.resendDescription(ctx, c)
-	return nr.judgeRenewal(ctx, c, held)
+	return nr.checkRenewal(ctx, c, held)
 }
 
 // restore gives a node the lease and its description again.
@@ -57,7 +57,7 @@ func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) 
 	// quarantined node's grant does not extend the promise, and the caller's next renewal may come
 	// after the promise has ended.
 	_, quarantine := nr.health.lastQuarantine()
-	if quarantine != nil && c.ownerOn(nr.index).promise.isValidAt(time.Now()) {
+	if quarantine != nil && c.ownerStateOn(nr.index).promise.isValidAt(time.Now()) {
 		_ = nr.renew(ctx, c, held) // the next renewal tries again
 		return
 	}
@@ -99,8 +99,8 @@ func (n *node) admitHolder(op string, c *call, r *round) (nodeRequest, error) {
 		return nr, err
 	}
 	now := time.Now()
-	silent := n.health.at(now).silenceLeft < 0
-	if silent || !c.ownerOn(n.index).promise.isValidAt(now) {
+	silent := n.health.stateAt(now).silenceLeft < 0
+	if silent || !c.ownerStateOn(n.index).promise.isValidAt(now) {
 		return nr, err
 	}
 	nr.forced = true

@@ -63,9 +63,9 @@ type repairScheduler struct {
 	checks  int         // the number of checks so far
 }
 
-// noteMiss records that a node has not granted the lease. If the ballot was won already, it plans a
+// noteMissedGrant records that a node has not granted the lease. If the ballot was won already, it plans a
 // repair.
-func (b *ballot) noteMiss(node int, err error) {
+func (b *ballot) noteMissedGrant(node int, err error) {
 	if needsNoRelease(err) {
 		b.call.noteRefusal(node)
 	}
@@ -93,7 +93,7 @@ func (rs *repairScheduler) plan(ctx context.Context, c *call, held backend.Lease
 // lease only if its promise ends more than half a term before the lease does. A quarantined node
 // gets no repair, since its grant would not count.
 func (n *node) needsRepair(c *call, held backend.Lease) bool {
-	owner := c.ownerOn(n.index)
+	owner := c.ownerStateOn(n.index)
 	halfway := owner.ends.Add(-held.TTL / 2)
 	if !owner.promise.until.Before(halfway) || owner.isReleased || owner.repairTries >= maxRepairTries {
 		return false
@@ -107,17 +107,17 @@ func (n *node) needsRepair(c *call, held backend.Lease) bool {
 
 // isReadyFor reports whether the node needs the repair and is likely to take it at once.
 func (n *node) isReadyFor(r *repair) bool {
-	return n.awaitsRepair(r) && n.health.at(time.Now()).answering
+	return n.awaitsRepair(r) && n.health.stateAt(time.Now()).answering
 }
 
 // awaitsRepair reports whether the node needs the repair, and has no request of that owner in
 // progress.
 func (n *node) awaitsRepair(r *repair) bool {
-	return n.q.wantsRepair(r) && n.needsRepair(r.call, r.held) && r.call.ownerOn(n.index).lastRequestDone == nil
+	return n.q.isRepairActive(r) && n.needsRepair(r.call, r.held) && r.call.ownerStateOn(n.index).lastRequestDone == nil
 }
 
-// wantsRepair reports whether the repair was not cancelled, and the quorum is open.
-func (q *Backend) wantsRepair(r *repair) bool { return r.ctx.Err() == nil && !q.inFlight.Closed() }
+// isRepairActive reports whether the repair was not cancelled, and the quorum is open.
+func (q *Backend) isRepairActive(r *repair) bool { return r.ctx.Err() == nil && !q.inFlight.Closed() }
 
 func (rs *repairScheduler) dispatchAfter(r *repair, d time.Duration) {
 	r.call.setRepairTimer(r, d, func() { rs.dispatch(r) })
@@ -128,7 +128,7 @@ func (rs *repairScheduler) dispatchAfter(r *repair, d time.Duration) {
 func (rs *repairScheduler) dispatch(r *repair) {
 	q := rs.q
 	isNeeded := func(n *node) bool { return n.needsRepair(r.call, r.held) }
-	if !q.wantsRepair(r) || !slices.ContainsFunc(q.nodes, isNeeded) {
+	if !q.isRepairActive(r) || !slices.ContainsFunc(q.nodes, isNeeded) {
 		r.call.endRepair(r)
 		return
 	}
@@ -163,7 +163,7 @@ func (rs *repairScheduler) checkWaiting() {
 	rs.mu.Unlock()
 
 	for _, n := range rs.q.nodes {
-		if n.health.at(time.Now()).answering {
+		if n.health.stateAt(time.Now()).answering {
 			continue
 		}
 		for i := range waiting {
@@ -260,7 +260,7 @@ func (q *Backend) renewEarly(r *repair, nodes []int) {
 		q.order.cancelRepairs(r.held.Owner) // the caller's next renewal reports the loss
 	}
 	for _, i := range nodes {
-		if last := c.ownerOn(i).lastRequestDone; last != nil {
+		if last := c.ownerStateOn(i).lastRequestDone; last != nil {
 			<-last
 		}
 	}
@@ -279,7 +279,7 @@ func (nr nodeRequest) renewEarly(r *repair, c *call) error {
 // restOfTerm returns the lease with a term from now to the latest end that its caller has asked
 // for. So a repair keeps no key locked for longer, whatever limits the caller has set to its hold.
 func (q *Backend) restOfTerm(r *repair) backend.Lease {
-	owner := r.call.ownerOn(0) // these fields are the same for all nodes
+	owner := r.call.ownerStateOn(0) // these fields are the same for all nodes
 	rest := r.held
 	rest.Token = owner.token
 	rest.Ticket = ""

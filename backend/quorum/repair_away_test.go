@@ -45,8 +45,8 @@ func (n *faultyNode) addInFlight(d int) {
 	n.peak = max(n.peak, n.inFlight)
 }
 
-// takePeak returns the most requests that were in flight since the last call.
-func (n *faultyNode) takePeak() int {
+// takePeakInFlight returns the most requests that were in flight since the last call.
+func (n *faultyNode) takePeakInFlight() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	peak := n.peak
@@ -104,7 +104,7 @@ func acquireMany(t *testing.T, q *quorum.Backend, n int) (all []backend.Lease) {
 	return all
 }
 
-func TestHoldsOutliveOneSickNodeAfterAnother(t *testing.T) {
+func TestHoldsSurviveSuccessiveNodeFailures(t *testing.T) {
 	for name, c := range map[string]struct {
 		absence nodeFault
 		// gap is the time between one node's return and the next node's failure.
@@ -241,7 +241,7 @@ func TestEarlyRenewalDoesNotCutTheCallersRenewalShort(t *testing.T) {
 	}
 }
 
-func TestEarlyRenewalsWaitForTheNodeAndAreFewAtATime(t *testing.T) {
+func TestRepairsWaitForNodeAndLimitConcurrency(t *testing.T) {
 	const leases = 500
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes := newFaultyQuorum(t)
@@ -254,10 +254,10 @@ func TestEarlyRenewalsWaitForTheNodeAndAreFewAtATime(t *testing.T) {
 			t.Errorf("got %d early renewals and %d pings while the node was away, want none and at most 8", early, pings)
 		}
 
-		nodes[0].takePeak()
+		nodes[0].takePeakInFlight()
 		nodes[2].setFault(noFault)
 		time.Sleep(time.Second)
-		if early, peak := nodes[0].requests.Load()-leases, nodes[0].takePeak(); early != leases || peak > 32 {
+		if early, peak := nodes[0].requests.Load()-leases, nodes[0].takePeakInFlight(); early != leases || peak > 32 {
 			t.Errorf("got %d early renewals, %d at a time; want %d, and at most 32", early, peak, leases)
 		}
 		for _, held := range all {
@@ -268,7 +268,7 @@ func TestEarlyRenewalsWaitForTheNodeAndAreFewAtATime(t *testing.T) {
 	})
 }
 
-func TestNodeThatGrantsNothingCostsThreeEarlyRenewalsInAll(t *testing.T) {
+func TestRepairOfFailingNodeStopsAfterThreeTries(t *testing.T) {
 	const renewals = 10
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes := newFaultyQuorum(t)
@@ -285,7 +285,7 @@ func TestNodeThatGrantsNothingCostsThreeEarlyRenewalsInAll(t *testing.T) {
 	})
 }
 
-func TestRepairsThatWaitEndWithTheirLeases(t *testing.T) {
+func TestPendingRepairsAreDroppedWhenLeasesEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes := newFaultyQuorum(t)
 		nodes[2].setFault(refusesConnections)

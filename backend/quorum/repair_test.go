@@ -69,7 +69,7 @@ func (r *racedQuorum) wantRepairs(t *testing.T, want int64) {
 	}
 }
 
-func TestRacedGrantOutlivesANode(t *testing.T) {
+func TestContendedGrantSurvivesNodeFailure(t *testing.T) {
 	for name, c := range map[string]struct {
 		loserStays, latency, diesAfter time.Duration
 		reader, batch                  bool
@@ -109,7 +109,7 @@ func TestRacedGrantOutlivesANode(t *testing.T) {
 	}
 }
 
-func TestRepairsOfARacedGrantAreFewAndEarly(t *testing.T) {
+func TestRepairTriesAreLimitedByCountAndTTL(t *testing.T) {
 	for ttl, want := range map[time.Duration]int64{time.Minute: 3, time.Second: 2, 150 * ms: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			q := newRacedQuorum(t, time.Hour, 0)
@@ -154,7 +154,7 @@ func TestEndOfAHoldCancelsItsRepair(t *testing.T) {
 	}
 }
 
-func TestJobsThatStartTogetherOutliveANode(t *testing.T) {
+func TestSimultaneousJobsSurviveNodeFailure(t *testing.T) {
 	const hosts, jobs = 3, 30
 	synctest.Test(t, func(t *testing.T) {
 		var firstIsDead atomic.Bool

@@ -16,7 +16,7 @@ import (
 
 // If a call is repeated after its term, the node grants a new term, which needs a release like any
 // other.
-func TestGrantAfterTheTermIsReleasedInTheEnd(t *testing.T) {
+func TestGrantAfterExpiryIsEventuallyReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		var sick atomic.Bool
@@ -36,7 +36,7 @@ func TestGrantAfterTheTermIsReleasedInTheEnd(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		sick.Store(false)
 		time.Sleep(2 * time.Second)
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none: %v", n, c.owners())
 		}
 	})
@@ -44,7 +44,7 @@ func TestGrantAfterTheTermIsReleasedInTheEnd(t *testing.T) {
 
 // A lease that a node grants to a waiter is released in the end, even if the node answered nothing
 // else.
-func TestGrantOfAWaitIsReleasedInTheEnd(t *testing.T) {
+func TestLeaseGrantedByWaitIsEventuallyReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s modelServer
 		var sick atomic.Bool
@@ -77,7 +77,7 @@ func TestRepeatedAcquireDoesNotShortenRenewedHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
 		var sick atomic.Bool
-		q, got := holdOnFirstThree(t, c, func(node int) messageFate { return messageFate{requestDelay: ms, replyLost: node == 2 && sick.Load()} })
+		q, got := acquireOnFirstThreeNodes(t, c, func(node int) messageFate { return messageFate{requestDelay: ms, replyLost: node == 2 && sick.Load()} })
 		lockForRival(c[3:])
 		time.Sleep(3 * time.Second)
 		renewed := got
@@ -98,10 +98,10 @@ func TestRepeatedAcquireDoesNotShortenRenewedHold(t *testing.T) {
 
 // An Acquire that was to raise the token has an unknown outcome. It returned no token, so the
 // repeated call may return a larger token.
-func TestRaiseCanBeRepeated(t *testing.T) {
+func TestTokenRaiseCanBeRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 7, 7)
-		q, got := holdOnFirstThree(t, c, func(node int) messageFate { return messageFate{requestDelay: time.Duration(5-node) * ms} })
+		q, got := acquireOnFirstThreeNodes(t, c, func(node int) messageFate { return messageFate{requestDelay: time.Duration(5-node) * ms} })
 		// This gives the lease to the other two nodes, which grant larger tokens.
 		if _, err := q.Acquire(t.Context(), got); err != nil {
 			t.Fatal(err)
@@ -122,7 +122,7 @@ func TestRaiseCanBeRepeated(t *testing.T) {
 
 // After ErrHeld nothing is left behind, even on a node that has been silent since it granted the
 // key.
-func TestLostHoldIsReleasedInTheEnd(t *testing.T) {
+func TestLostHoldIsEventuallyReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
 		var sick atomic.Bool

@@ -20,7 +20,7 @@ type guardedNode struct {
 }
 
 func newGuardedNodes(n int) (all []*guardedNode) {
-	for _, r := range newRemotes(n) {
+	for _, r := range newRemoteNodes(n) {
 		all = append(all, &guardedNode{remoteNode: r})
 	}
 	return all
@@ -67,7 +67,7 @@ func TestHolderIsKnownThroughARollingRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newGuardedNodes(3)
 		q := quorumOf(t, nodes...)
-		held := holdOnAll(t, q, leaseFor("a"))
+		held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
 		if err := q.Describe(t.Context(), held, nightlyHolder); err != nil {
 			t.Fatal(err)
 		}
@@ -83,12 +83,12 @@ func TestHolderIsKnownThroughARollingRestart(t *testing.T) {
 	})
 }
 
-func TestQuarantinedNodeIsEvidenceOnlyOfAHold(t *testing.T) {
+func TestInspectTrustsQuarantinedNodeOnlyIfKeyIsHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newGuardedNodes(3)
 		q := quorumOf(t, nodes...)
 		nodes[2].setDown(true)
-		held := holdOnAll(t, q, leaseFor("a"))
+		held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
 		nodes[2].setDown(false)
 		nodes[0].restart()
 		if seen, err := q.Inspect(t.Context(), "k"); !errors.Is(err, backend.ErrUnavailable) {
@@ -126,7 +126,7 @@ func TestNodeIsBackOnlyAfterItsQuarantine(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer q.Close(context.Background())
-		held := holdOnAll(t, q, leaseFor("a"))
+		held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
 		expect := func(d time.Duration, want ...string) {
 			t.Helper()
 			renewFor(t, q, held, d)
@@ -146,10 +146,10 @@ func TestNodeIsBackOnlyAfterItsQuarantine(t *testing.T) {
 
 func TestParkWaitsForAFarNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		nodes[2].setDelay(160 * ms)
 		q := quorumOf(t, nodes...)
-		holdOnAll(t, q, backend.Lease{Key: "other", Owner: "other", TTL: time.Minute})
+		mustAcquireOnAllNodes(t, q, backend.Lease{Key: "other", Owner: "other", TTL: time.Minute})
 		// Let the far node answer once, as a Redis node does before its first lock.
 		time.Sleep(time.Second)
 		wantParked(t, nodes, mustPark(t, q, leaseFor("a")))

@@ -72,7 +72,7 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	if err := s.collect(ctx, s.definite); err != nil {
 		return 0, err
 	}
-	s.collectRest(ctx, q.silenceLimit(), neverEnough) // wait briefly for the other nodes, since the process may exit next
+	s.collectRest(ctx, q.silenceLimit(), waitForAllVotes) // wait briefly for the other nodes, since the process may exit next
 
 	parked := false
 	for _, r := range s.replies {
@@ -88,9 +88,9 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	return 0, s.failure()
 }
 
-// errOtherReaders is a node's vote if it is unknown whether the token belongs to the node's current
+// errReadersTokenUnverified is a node's vote if it is unknown whether the token belongs to the node's current
 // readers.
-var errOtherReaders = errors.New("too few nodes answer to tell whether the token is that of its readers: inspect the key again")
+var errReadersTokenUnverified = errors.New("too few nodes answer to tell whether the token is that of its readers: inspect the key again")
 
 // checkReadersToken returns nil if the token names the present readers: at least one node has
 // readers with this token, and a majority has readers whose token is not token+1. It returns
@@ -116,5 +116,5 @@ func checkReadersToken(ctx context.Context, inspections *votes[backend.Inspectio
 	case ruledOut():
 		return backend.ErrLost
 	}
-	return errOtherReaders
+	return errReadersTokenUnverified
 }

@@ -133,9 +133,9 @@ func TestRevokeReturnsTheLongestTerm(t *testing.T) {
 	for longest := range 3 {
 		for _, delay := range []time.Duration{0, 2 * ms} {
 			synctest.Test(t, func(t *testing.T) {
-				nodes := newRemotes(3)
+				nodes := newRemoteNodes(3)
 				q := quorumOf(t, nodes...)
-				held := holdOnAll(t, q, leaseFor("a"))
+				held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
 				held.TTL = time.Minute
 				if err := nodes[longest].Renew(t.Context(), held); err != nil {
 					t.Fatal(err)
@@ -155,9 +155,9 @@ func TestRevokeReturnsTheLongestTerm(t *testing.T) {
 func TestInspectShowsARevokedKey(t *testing.T) {
 	for missed := range 3 {
 		synctest.Test(t, func(t *testing.T) {
-			nodes := newRemotes(3)
+			nodes := newRemoteNodes(3)
 			q := quorumOf(t, nodes...)
-			held := holdOnAll(t, q, leaseFor("a"))
+			held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
 			if err := q.Describe(t.Context(), held, backend.Holder{Host: "web-3"}); err != nil {
 				t.Fatal(err)
 			}

@@ -42,7 +42,7 @@ func TestTokenIsRaisedOnAMajority(t *testing.T) {
 
 // Raising the token on a node that did not grant the lease would let a second holder get the same
 // token.
-func TestRaiseGoesOnlyToNodesThatGranted(t *testing.T) {
+func TestTokenIsRaisedOnlyOnNodesThatGranted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1, 1, 0)
 		a := c.newClient(t, nil, func(node int, op string, l backend.Lease) messageFate {
@@ -115,7 +115,7 @@ func TestLateGrantAboveTheTokenDoesNotCount(t *testing.T) {
 }
 
 // If a node forgot its counter, its clock takes the counter's place.
-func TestTokensIncreaseOverANodeThatForgot(t *testing.T) {
+func TestTokensIncreaseAfterNodeLosesData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1, 1, 1)
 		for _, s := range c {
@@ -151,8 +151,8 @@ func TestTokensIncreaseOverAClockJump(t *testing.T) {
 func TestSlowReleaseDoesNotFreeTheNextAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		c[1].giveTo("other", 20*ms)
-		c[2].giveTo("other", 20*ms)
+		c[1].setHolder("other", 20*ms)
+		c[2].setHolder("other", 20*ms)
 		a := c.newClient(t, nil, func(_ int, op string, l backend.Lease) messageFate {
 			if op == "release" && l.Owner == "a1" {
 				return messageFate{requestDelay: 200 * ms}
@@ -189,7 +189,7 @@ func TestTokenNeedsAMajorityOfTheConfiguredNodes(t *testing.T) {
 }
 
 // A release does not overtake its acquire.
-func TestReleaseComesBehindItsAcquire(t *testing.T) {
+func TestReleaseDoesNotOvertakeItsAcquire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		a := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
@@ -203,7 +203,7 @@ func TestReleaseComesBehindItsAcquire(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(600 * ms)
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold a key after the release, want none", n)
 		}
 	})
@@ -211,7 +211,7 @@ func TestReleaseComesBehindItsAcquire(t *testing.T) {
 
 // The term counts from before the first message. Raising the token does not move the term, however
 // late that happens.
-func TestTermCountsFromTheFirstMessageThoughItIsRaised(t *testing.T) {
+func TestRaisingTheTokenDoesNotExtendTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(5, 0, 7) // each node grants a different token
 		q := c.newClient(t, nil, func(int, string, backend.Lease) messageFate {
@@ -232,7 +232,7 @@ func TestTermCountsFromTheFirstMessageThoughItIsRaised(t *testing.T) {
 }
 
 // A repeated call has the answer of the first, even if a late node has granted a larger token.
-func TestRepeatHasTheFirstToken(t *testing.T) {
+func TestRetriedAcquireReturnsSameToken(t *testing.T) {
 	for late := range 5 {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(0, 0, 0, 0, 0)

@@ -60,7 +60,7 @@ func TestSlowMinorityCostsNothing(t *testing.T) {
 				if took := time.Since(begun); took > 3*time.Second {
 					t.Errorf("Close took %v", took)
 				}
-				if n := c.lockedNodes(); n != 0 {
+				if n := c.lockedNodeCount(); n != 0 {
 					t.Errorf("%d nodes hold a key, want none: %v", n, c.owners())
 				}
 			})
@@ -167,7 +167,7 @@ func TestRepairOfUnaskedNodeIsReleased(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(100 * ms)
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none: %v", n, c.owners())
 		}
 	})
@@ -202,7 +202,7 @@ func TestSlowNodeGetsReleaseAfterTokenRaise(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none: %v", n, c.owners())
 		}
 	})
@@ -238,7 +238,7 @@ func TestSlowNodeIsReleasedAfterARepeat(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)
-		if n := c.lockedNodes(); n != 0 {
+		if n := c.lockedNodeCount(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none: %v", n, c.owners())
 		}
 	})
@@ -247,7 +247,7 @@ func TestSlowNodeIsReleasedAfterARepeat(t *testing.T) {
 // In a release's majority, a node that was never asked for the lease does not stand in for a node
 // that still has the key. Otherwise the next client would be refused there, and would wait for the
 // slow node.
-func TestReleaseIsNotShortenedByANodeThatWasNotAsked(t *testing.T) {
+func TestReleaseWaitsForNodesThatHoldTheKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		route := func(node int, op string, _ backend.Lease) messageFate {

@@ -16,7 +16,7 @@ func TestRefusedOwnerStaysRefusedWhileReleaseIsPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
 		for _, s := range c[:2] {
-			s.giveTo("other", 100*ms)
+			s.setHolder("other", 100*ms)
 		}
 		var healed atomic.Bool
 		q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {

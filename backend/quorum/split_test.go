@@ -16,7 +16,7 @@ import (
 
 // An owner with a bare majority holds the key. A TryLock is told so, and does not retry as it does
 // after a split vote.
-func TestBareMajorityIsAHolder(t *testing.T) {
+func TestLockHeldOnBareMajorityIsNotASplitVote(t *testing.T) {
 	for _, nodes := range []int{3, 5} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

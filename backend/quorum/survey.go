@@ -26,7 +26,7 @@ func (v *votes[T]) ask(ctx context.Context, n *node, timeout time.Duration, f fu
 		if ctx.Err() != nil && !isAnswer(err) {
 			err = &timeoutError{timeout}
 		} else if time.Since(begun) < v.q.silenceLimit() {
-			n.straggles.Store(false)
+			n.isStraggler.Store(false)
 		}
 		v.cast(n.index, value, n.wrap(v.op, v.key, err))
 	})
@@ -38,12 +38,12 @@ func (v *votes[T]) skip(n *node, why error) {
 	v.cast(n.index, none, n.wrap(v.op, v.key, why))
 }
 
-// askInUse asks the nodes that are not set aside, or all nodes if fewer than a majority are usable.
-func (v *votes[T]) askInUse(ctx context.Context, timeout time.Duration, f func(context.Context, *node) (T, error)) {
+// askActiveNodes asks the nodes that are not set aside, or all nodes if fewer than a majority are usable.
+func (v *votes[T]) askActiveNodes(ctx context.Context, timeout time.Duration, f func(context.Context, *node) (T, error)) {
 	now := time.Now()
 	all := v.q.tooFewUsable()
 	for _, n := range v.q.nodes {
-		if all || !n.health.at(now).aside {
+		if all || !n.health.stateAt(now).aside {
 			v.ask(ctx, n, timeout, f)
 		} else {
 			v.skip(n, &asideError{})
@@ -64,7 +64,7 @@ func (v *votes[T]) collectFor(ctx context.Context, d time.Duration, enough func(
 // a node that is set aside, or that was too slow the last time, so a silent node costs d only once.
 func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func() bool) {
 	isExpected := func(n *node) bool {
-		return v.replies[n.index].has(isOpen) && !n.straggles.Load() && !n.health.at(time.Now()).aside
+		return v.replies[n.index].has(isOpen) && !n.isStraggler.Load() && !n.health.stateAt(time.Now()).aside
 	}
 	timedOut := v.collectFor(ctx, d, func() bool {
 		if enough() {
@@ -75,10 +75,10 @@ func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func
 	})
 	for i, n := range v.q.nodes {
 		if timedOut && v.replies[i].has(isOpen) {
-			n.straggles.Store(true)
+			n.isStraggler.Store(true)
 		}
 	}
 }
 
-// neverEnough is the stop condition for a caller that wants to collect all votes.
-func neverEnough() bool { return false }
+// waitForAllVotes is the stop condition for a caller that wants to collect all votes.
+func waitForAllVotes() bool { return false }

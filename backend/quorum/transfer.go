@@ -120,7 +120,7 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	begun := time.Now()
 	s := newSurvey[bool](q, "transfer", from.Key)
-	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (bool, error) {
+	s.askActiveNodes(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (bool, error) {
 		if err := n.forceAdmit("transfer", from.Key).verifyIdentity(ctx); err != nil {
 			return false, err
 		}
@@ -138,7 +138,7 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	// Wait a moment for the nodes that are a little slower, so that all callers choose among the
 	// same nodes.
 	const leastWait = 2 * time.Millisecond
-	s.collectFor(ctx, min(leastWait+time.Since(begun), q.silenceLimit()), neverEnough)
+	s.collectFor(ctx, min(leastWait+time.Since(begun), q.silenceLimit()), waitForAllVotes)
 
 	var first *node
 	var firstServer string

@@ -194,8 +194,8 @@ func (d slowTransferNode) Transfer(ctx context.Context, from, to backend.Lease) 
 func TestTransferNeedsAMajorityThatHadTheOldOwner(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		synctest.Test(t, func(t *testing.T) {
-			nodes := newRemotes(n)
-			held := holdOnAll(t, quorumOf(t, nodes...), leaseFor("giver"))
+			nodes := newRemoteNodes(n)
+			held := mustAcquireOnAllNodes(t, quorumOf(t, nodes...), leaseFor("giver"))
 			for _, node := range nodes[n/2:] {
 				// The restarted nodes would grant an Acquire, and the others are one short of a
 				// majority.
@@ -238,8 +238,8 @@ func TestTransferDoesNotWaitForASickNode(t *testing.T) {
 	} {
 		for sick := range 3 {
 			synctest.Test(t, func(t *testing.T) {
-				nodes := newRemotes(3)
-				held := holdOnAll(t, quorumOf(t, withIdentities(nodes)...), leaseFor("giver"))
+				nodes := newRemoteNodes(3)
+				held := mustAcquireOnAllNodes(t, quorumOf(t, withIdentities(nodes)...), leaseFor("giver"))
 				harm(nodes[sick])
 				q, begun := quorumOf(t, withIdentities(nodes)...), time.Now()
 				got, err := q.Transfer(t.Context(), held, leaseFor("importer"))
@@ -285,8 +285,8 @@ func TestOneOfTwoTransfersGetsTheKeyFromABareMajority(t *testing.T) {
 	for seed := range uint64(60) {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 1))
-			nodes := newRemotes(3 + 2*int(seed%2))
-			held := holdOnAll(t, quorumOf(t, withIdentities(nodes)...), leaseFor("giver"))
+			nodes := newRemoteNodes(3 + 2*int(seed%2))
+			held := mustAcquireOnAllNodes(t, quorumOf(t, withIdentities(nodes)...), leaseFor("giver"))
 			random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 			for _, n := range nodes[:len(nodes)/2] {
 				n.setDown(true)
@@ -321,13 +321,13 @@ func TestOneOfTwoTransfersGetsTheKeyFromABareMajority(t *testing.T) {
 }
 
 // A repeated Transfer returns the first call's token, although a late node has a larger token.
-func TestRepeatedTransferHasTheFirstToken(t *testing.T) {
+func TestRetriedTransferReturnsSameToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newRemotes(3)
+		nodes := newRemoteNodes(3)
 		nodes[0].store = memory.New(&memory.Options{After: 1000})
 		nodes[0].setDelay(5 * ms)
 		q := quorumOf(t, nodes...)
-		held := holdOnAll(t, q, leaseFor("giver"))
+		held := mustAcquireOnAllNodes(t, q, leaseFor("giver"))
 		to := leaseFor("importer")
 		first, err := q.Transfer(t.Context(), held, to)
 		if err != nil {
@@ -350,7 +350,7 @@ func TestTransferTakesNoTokenFromAClockThatIsAhead(t *testing.T) {
 		nodes[0].store = memory.New(&memory.Options{After: early})
 		nodes[0].clockAhead = time.Hour
 		q := quorumOf(t, nodes...)
-		held := holdOnAll(t, q, leaseFor("giver"))
+		held := mustAcquireOnAllNodes(t, q, leaseFor("giver"))
 		got, err := q.Transfer(t.Context(), held, leaseFor("importer"))
 		if err != nil || got.Token <= held.Token || got.Token >= early {
 			t.Errorf("got token %d, %v; want one between %d and %d", got.Token, err, held.Token, early)

@@ -14,12 +14,12 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// newFailingNode returns a node that answers each call with err. If err is errCut, the node never
+// newFailingNode returns a node that answers each call with err. If err is errConnectionCut, the node never
 // answers.
 func newFailingNode(err error) backend.Backend {
 	d := backendtest.New(memory.New(nil))
 	d.OnRequest(func(ctx context.Context, _ backendtest.Call) error {
-		if err == errCut {
+		if err == errConnectionCut {
 			<-ctx.Done()
 			return ctx.Err()
 		}
@@ -38,10 +38,10 @@ func TestErrUnavailableMeansAMajorityMayRecover(t *testing.T) {
 		within    time.Duration
 	}{
 		"two refuse connections":        {nodes: []error{refused, refused, nil}, transient: true, within: 5 * ms},
-		"two are silent":                {nodes: []error{errCut, errCut, nil}, transient: true, within: 2 * time.Second},
-		"one is silent, one will never": {nodes: []error{errCut, permanent, nil}, transient: true, within: 2 * time.Second},
+		"two are silent":                {nodes: []error{errConnectionCut, errConnectionCut, nil}, transient: true, within: 2 * time.Second},
+		"one is silent, one will never": {nodes: []error{errConnectionCut, permanent, nil}, transient: true, within: 2 * time.Second},
 		"two never will":                {nodes: []error{permanent, permanent, nil}, transient: false, within: 5 * ms},
-		"two never will, one is silent": {nodes: []error{permanent, permanent, errCut}, transient: false, within: 5 * ms},
+		"two never will, one is silent": {nodes: []error{permanent, permanent, errConnectionCut}, transient: false, within: 5 * ms},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -72,7 +72,7 @@ func TestErrUnavailableMeansAMajorityMayRecover(t *testing.T) {
 
 // A program that shuts down while servers are dead does not wait for a release that none of them
 // needs.
-func TestReleaseNeedsNoNodeThatNeverGotTheAttempt(t *testing.T) {
+func TestReleaseSkipsNodesThatNeverGotTheAcquire(t *testing.T) {
 	for _, unsent := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			down, alive := &backend.Error{Err: backend.ErrUnavailable, Unsent: unsent}, backendtest.New(memory.New(nil))

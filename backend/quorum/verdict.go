@@ -183,10 +183,10 @@ func (s *acquireTally) hasMajority() bool {
 	if s.shared {
 		return s.count(isOK) >= s.need
 	}
-	return s.choice != tokenNotChosen && s.countFunc(s.isAtToken) >= s.need
+	return s.choice != tokenNotChosen && s.countFunc(s.grantedChosenToken) >= s.need
 }
 
-func (s *acquireTally) isAtToken(r *acquireReply) bool {
+func (s *acquireTally) grantedChosenToken(r *acquireReply) bool {
 	return r.has(isOK) && r.value.Token == s.token
 }
 
@@ -286,7 +286,7 @@ func (s *acquireTally) nextToken() (top backend.Token) {
 func (s *acquireTally) lease(want backend.Lease) backend.Lease {
 	terms := make([]time.Duration, 0, 8) // each term is counted from want.Start
 	for _, r := range s.replies {
-		counts := s.isAtToken(&r) || s.shared && r.has(isOK)
+		counts := s.grantedChosenToken(&r) || s.shared && r.has(isOK)
 		if !counts {
 			continue
 		}

@@ -9,11 +9,11 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// tallyOf reads one word for each node: its reply, and then a token of one digit if it has one.
+// parseTally reads one word for each node: its reply, and then a token of one digit if it has one.
 //
 //	?  no reply yet     +  agreed       ^  granted, and is being raised
 //	!  failed           h  ErrHeld      l  ErrLost
-func tallyOf(nodes string) *tally[backend.Lease] {
+func parseTally(nodes string) *tally[backend.Lease] {
 	words := strings.Fields(nodes)
 	t := &tally[backend.Lease]{need: len(words)/2 + 1}
 	for i, word := range words {
@@ -56,7 +56,7 @@ func TestVerdictOnAHeldLease(t *testing.T) {
 		{"l l +", []int{2}, refused},
 		{"+ ! +", []int{2}, agreed},
 	} {
-		votes := tallyOf(c.nodes)
+		votes := parseTally(c.nodes)
 		votes.untouched = c.untouched
 		if got := votes.verdict(); got != c.want {
 			t.Errorf("%q, untouched %v: verdict %d, want %d", c.nodes, c.untouched, got, c.want)
@@ -94,7 +94,7 @@ func TestVerdictOnAnAcquire(t *testing.T) {
 		"a repeat that a majority refuses":  {"h6 h6 !", repeated, refused},
 		"a repeat whose token is overtaken": {"+5 +6 +6", repeated, outcomeUnknown},
 	} {
-		c.tally = tallyOf(c.nodes)
+		c.tally = parseTally(c.nodes)
 		if got := c.verdict(); got != c.want {
 			t.Errorf("%s (%s): verdict %d, want %d", name, c.nodes, got, c.want)
 		}
@@ -113,16 +113,16 @@ func TestChosenTokenStaysWhileAMajorityCanReachIt(t *testing.T) {
 		{nodes: "+5 ! +7", choice: tokenChosen, want: 7},
 		{nodes: "+5 ! +7", choice: tokenFixed, want: 5},
 	} {
-		s := acquireTally{tally: tallyOf(c.nodes), choice: c.choice, token: 5}
+		s := acquireTally{tally: parseTally(c.nodes), choice: c.choice, token: 5}
 		if s.chooseToken(); s.token != c.want {
 			t.Errorf("%q, choice %d: token %d, want %d", c.nodes, c.choice, s.token, c.want)
 		}
 	}
 }
 
-func TestLeaseLastsWhileAMajorityAtTheTokenHasIt(t *testing.T) {
+func TestGrantedTTLComesFromNodesWithTheChosenToken(t *testing.T) {
 	start := time.Now()
-	s := acquireTally{tally: tallyOf("+5 +5 +5 +5 +6"), token: 5}
+	s := acquireTally{tally: parseTally("+5 +5 +5 +5 +6"), token: 5}
 	for i, l := range []backend.Lease{
 		{TTL: time.Second, First: 2},
 		{TTL: 9 * time.Second, First: 4, Start: start.Add(-6 * time.Second)}, // it ends after 3 s

@@ -19,11 +19,11 @@ import (
 // for ever. So a waiter that has one node stays in the other nodes' queues for a majority.
 func TestWaitersDoNotDeadlockOnSeparateNodes(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+effort.Rounds(*scheduleCount) && !t.Failed(); seed++ {
-		synctest.Test(t, func(t *testing.T) { takeTurns(t, seed) })
+		synctest.Test(t, func(t *testing.T) { runContendingWaiters(t, seed) })
 	}
 }
 
-func takeTurns(t *testing.T, seed int64) {
+func runContendingWaiters(t *testing.T, seed int64) {
 	r := &seededRun{t: t, seed: seed, rng: rand.New(rand.NewPCG(uint64(seed), 3))}
 	q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
 	if err != nil {
@@ -74,7 +74,7 @@ func waitAgain(t *testing.T, q *quorum.Backend, want *backend.Lease) time.Durati
 	return time.Since(begun)
 }
 
-func TestWaiterForALongHoldSeldomTries(t *testing.T) {
+func TestWaiterRarelyRetriesDuringLongHold(t *testing.T) {
 	for name, c := range map[string]struct {
 		hints       [3]time.Duration
 		least, most time.Duration // bounds on the time between two attempts
@@ -106,7 +106,7 @@ func TestWaiterForALongHoldSeldomTries(t *testing.T) {
 }
 
 // Without queues the fastest waiter wins, and that must not always be the one that came last.
-func TestOldWaiterIsAtTimesAsFastAsANewOne(t *testing.T) {
+func TestWaiterBackoffResetsPeriodically(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, want := newQueueQuorum(t, &queueNode{hintAfter: ms, wakesAll: true}), leaseFor("one")
 		first := waitAgain(t, q, &want)
@@ -124,7 +124,7 @@ func TestOldWaiterIsAtTimesAsFastAsANewOne(t *testing.T) {
 
 // Each of three waiters may be granted one node. None gets a second before another gives its node
 // up.
-func TestWaiterThatWasGrantedAMinorityTriesSoon(t *testing.T) {
+func TestWaitReturnsSoonAfterMinorityGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}
 		for i, n := range nodes[1:] {

@@ -29,23 +29,23 @@ func (n wakeAllNode) Wait(ctx context.Context, want backend.Lease) (backend.Leas
 	return backend.Lease{}, ctx.Err()
 }
 
-// brokenQueue is a node with a queue that nobody can join, as when a right is missing.
-type brokenQueue struct{ *remoteNode }
+// brokenQueueNode is a node with a queue that nobody can join, as when a right is missing.
+type brokenQueueNode struct{ *remoteNode }
 
-func (brokenQueue) Queues() bool                                { return true }
-func (brokenQueue) Clock() (ahead, _ time.Duration, known bool) { return 0, 0, true }
+func (brokenQueueNode) Queues() bool                                { return true }
+func (brokenQueueNode) Clock() (ahead, _ time.Duration, known bool) { return 0, 0, true }
 
-func (brokenQueue) Wait(context.Context, backend.Lease) (backend.Lease, error) {
+func (brokenQueueNode) Wait(context.Context, backend.Lease) (backend.Lease, error) {
 	return backend.Lease{}, errors.New("no permission")
 }
 
 // Each of three waiters is nearest to another node, so they split every vote that they begin
 // together.
-func TestWaitersInThreeZonesFallOutOfStep(t *testing.T) {
+func TestWaitersInThreeZonesDoNotLivelock(t *testing.T) {
 	for name, kind := range map[string]func(*remoteNode) backend.Backend{
 		"nodes wake all":    func(r *remoteNode) backend.Backend { return wakeAllNode{r} },
 		"nodes can't wait":  func(r *remoteNode) backend.Backend { return r },
-		"their queues fail": func(r *remoteNode) backend.Backend { return brokenQueue{r} },
+		"their queues fail": func(r *remoteNode) backend.Backend { return brokenQueueNode{r} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -64,7 +64,7 @@ func TestWaitersInThreeZonesFallOutOfStep(t *testing.T) {
 					}
 					q := quorumOf(t, nodes...)
 					waiters.Go(func() {
-						if err := takeOneTurn(ctx, q, zone); err != nil {
+						if err := waitAcquireAndRelease(ctx, q, zone); err != nil {
 							t.Errorf("the waiter in zone %d got no turn: %v", zone, err)
 						}
 					})
@@ -75,7 +75,7 @@ func TestWaitersInThreeZonesFallOutOfStep(t *testing.T) {
 	}
 }
 
-func takeOneTurn(ctx context.Context, q *quorum.Backend, waiter int) error {
+func waitAcquireAndRelease(ctx context.Context, q *quorum.Backend, waiter int) error {
 	ticket := ""
 	for attempt := 0; ; attempt++ {
 		want := leaseFor(fmt.Sprint(waiter, "-", attempt))

@@ -32,7 +32,7 @@ func callsByVerb(b *redis.Backend, l backend.Lease) map[string]func(context.Cont
 // openWithLongTimeout returns a backend from Open whose read time-out is longer than any test.
 func openWithLongTimeout(t *testing.T, addr string) *redis.Backend {
 	t.Helper()
-	b, err := openPatiently(t, nil, "redis://"+addr+"?read_timeout=5m")
+	b, err := openForSlowMachine(t, nil, "redis://"+addr+"?read_timeout=5m")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func withNewAndOpen(t *testing.T, test func(t *testing.T, s *redistest.Server, b
 }
 
 // go-redis does not end a read when its context is cancelled.
-func TestEndOfContextEndsACallToASilentServer(t *testing.T) {
+func TestCallToFrozenServerReturnsWhenContextEnds(t *testing.T) {
 	test := func(t *testing.T, s *redistest.Server, b *redis.Backend) {
 		warmUp(t, b)
 		s.Freeze()
@@ -93,7 +93,7 @@ func TestEndOfContextEndsACallToASilentServer(t *testing.T) {
 	})
 }
 
-func TestContextThatHasEndedSendsNothingButAReleaseIsCarriedOut(t *testing.T) {
+func TestCancelledContextSendsOnlyReleases(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		b := newBackend(t, c)
@@ -286,7 +286,7 @@ func TestReleaseDuringCloseLeavesItsTombstone(t *testing.T) {
 func TestLatePollCostsNoConnectionAndLeavesNothing(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		p := redistest.NewProxy(t, s[0].Addr)
-		b, err := openPatiently(t, nil, "redis://"+p.Addr, "redis://"+s[1].Addr, "redis://"+s[2].Addr)
+		b, err := openForSlowMachine(t, nil, "redis://"+p.Addr, "redis://"+s[1].Addr, "redis://"+s[2].Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -394,7 +394,7 @@ func TestCancellationDoesNotFailOtherCallers(t *testing.T) {
 
 // A caller that has cancelled may be gone, so a lock granted after the cancellation would have no
 // holder.
-func TestAnswerAfterTheEndOfTheContextIsNoGrant(t *testing.T) {
+func TestAcquireFailsIfReplyArrivesAfterCancellation(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)
 		b := openWithLongTimeout(t, p.Addr)
@@ -414,7 +414,7 @@ func TestAnswerAfterTheEndOfTheContextIsNoGrant(t *testing.T) {
 func TestURLWithRetriesRepeatsAFailedDial(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)
-		b, err := openPatiently(t, nil, "redis://"+p.Addr+"?max_retries=3&min_retry_backoff=200ms&max_retry_backoff=200ms")
+		b, err := openForSlowMachine(t, nil, "redis://"+p.Addr+"?max_retries=3&min_retry_backoff=200ms&max_retry_backoff=200ms")
 		if err != nil {
 			t.Fatal(err)
 		}

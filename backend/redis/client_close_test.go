@@ -79,14 +79,14 @@ func wantPromptClose(t *testing.T, b backend.Backend, closeClient func()) {
 
 func TestSessionClosesPromptlyAfterItsClient(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		c := goredis.NewClient(patientOptions(s.Addr))
+		c := goredis.NewClient(longTimeoutOptions(s.Addr))
 		wantPromptClose(t, newQuietBackend(t, c, redis.Options{MaxTTL: time.Hour}), func() { c.Close() })
 	})
 }
 
 func TestSessionClosesPromptlyAfterItsBackend(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		b, err := openPatiently(t, &redis.Options{MaxTTL: time.Hour}, "redis://"+s.Addr)
+		b, err := openForSlowMachine(t, &redis.Options{MaxTTL: time.Hour}, "redis://"+s.Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -123,7 +123,7 @@ func TestRetiredNodeIsAnOutageAndAClosedClientIsNot(t *testing.T) {
 	effort.Full(t, "a cluster and sentinels")
 	for name, connect := range map[string]func(*testing.T, redistest.Flavour) goredis.UniversalClient{
 		"cluster": func(t *testing.T, f redistest.Flavour) goredis.UniversalClient {
-			return goredis.NewClusterClient(patientClusterOptions(redistest.StartCluster(t, f, 1, 0).Masters[0].Addr))
+			return goredis.NewClusterClient(longTimeoutClusterOptions(redistest.StartCluster(t, f, 1, 0).Masters[0].Addr))
 		},
 		"Ring": func(t *testing.T, f redistest.Flavour) goredis.UniversalClient {
 			addrs := map[string]string{"one": redistest.Start(t, f, 1)[0].Addr}
@@ -211,7 +211,7 @@ func killOtherConns(t *testing.T, c goredis.UniversalClient) {
 
 // Connections may be closed between two calls of a busy client: by the server, by a sentinel that
 // ends a failover, or by a proxy that reloads.
-func TestConnectionClosedBetweenTwoCallsCostsNoCall(t *testing.T) {
+func TestCallsSucceedAfterIdleConnectionsAreClosed(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := openWithLongTimeout(t, s.Addr)
 		warmUp(t, b)

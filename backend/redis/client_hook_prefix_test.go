@@ -111,7 +111,7 @@ func TestHookPrefixIsAddedOnceAfterARingRetries(t *testing.T) {
 	})
 }
 
-func TestTokensGetOnePrefixAfterARetryOfARing(t *testing.T) {
+func TestTokensKeyIsPrefixedOnceAfterARingRetries(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		refuser := new(refusingHook)
 		ring := hookedRing(t, s, prefixHook("app:"), refuser)
@@ -134,9 +134,9 @@ func TestTokensGetOnePrefixAfterARetryOfARing(t *testing.T) {
 // which also sees the redirections of go-redis.
 func checkPrefixOnceOnCluster(t *testing.T, c *redistest.Cluster) {
 	const key = "{prefixed}job"
-	whole := goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr))
+	whole := goredis.NewClusterClient(longTimeoutClusterOptions(c.Masters[0].Addr))
 	refuser := addPrefixAndRefuser(whole)
-	b := backendOwningWith(t, whole, &redis.Options{MaxTTL: time.Minute})
+	b := newBackendWithOptions(t, whole, &redis.Options{MaxTTL: time.Minute})
 	holdForAMinute(t, b, key)
 	wantHeldAfterRetry(t, b, key, refuser, "evalsha", "TRYAGAIN Multiple keys request during rehashing of slot")
 
@@ -144,13 +144,13 @@ func checkPrefixOnceOnCluster(t *testing.T, c *redistest.Cluster) {
 	for i, hook := range []goredis.Hook{prefixHook("app:"), restoringHook{"app:"}} {
 		// A wrapper sends its requests singly, and a bare client sends them in pipelines.
 		for j, wrap := range []bool{false, true} {
-			byNode := goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr))
+			byNode := goredis.NewClusterClient(longTimeoutClusterOptions(c.Masters[0].Addr))
 			byNode.OnNewNode(func(node *goredis.Client) { node.AddHook(hook) })
 			var client goredis.UniversalClient = byNode
 			if wrap {
 				client = wrappedClient{byNode}
 			}
-			b := backendOwningWith(t, client, &redis.Options{MaxTTL: time.Minute})
+			b := newBackendWithOptions(t, client, &redis.Options{MaxTTL: time.Minute})
 			holdForAMinute(t, b, fmt.Sprint(key, "-before", i, j)) // the client learns the slots
 			stale = append(stale, b)
 		}
@@ -177,13 +177,13 @@ func TestPrefixHookOnAClusterGetsAdvice(t *testing.T) {
 		}
 		hooked := connect()
 		hooked.AddHook(prefixHook("app:"))
-		b := backendOwningWith(t, hooked, nil)
+		b := newBackendWithOptions(t, hooked, nil)
 		_, err := b.Acquire(t.Context(), newLease("k", 20*time.Second))
 		for _, text := range []string{"backend.Prefix", "hash tag", "CROSSSLOT"} {
 			wantCause(t, "acquire", err, text)
 		}
 		mustAcquire(t, b, newLease("{job}", 20*time.Second))
-		if _, err := backend.Prefix("app:")(backendOwningWith(t, connect(), nil)).Acquire(t.Context(), newLease("k", 20*time.Second)); err != nil {
+		if _, err := backend.Prefix("app:")(newBackendWithOptions(t, connect(), nil)).Acquire(t.Context(), newLease("k", 20*time.Second)); err != nil {
 			t.Error(err)
 		}
 	})

@@ -86,7 +86,7 @@ func wantRunsUnguarded(t *testing.T, c goredis.UniversalClient, reason string) {
 	}
 }
 
-func TestWrappedClientRunsWhereNoGuardIsAllowed(t *testing.T) {
+func TestWrappedClientFallsBackToUnguardedQuorum(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		servers := []*redistest.Server{s}
 		wantRunsUnguarded(t, ringOf(servers, time.Minute), "several servers")
@@ -115,7 +115,7 @@ func TestWrappedClientRunsWithoutWatch(t *testing.T) {
 	})
 }
 
-func TestWrappedClientMayDeclareAtEachStart(t *testing.T) {
+func TestDeclareNewOnUsedServerOnlyWarnsForWrappedClient(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		s.Look().Set(t.Context(), "used", "before", 0)
 		q, log := newOneNodeQuorum(t, wrappedClient{defaultClient(t, s.Addr)})
@@ -137,7 +137,7 @@ func TestInspectAndListNeedNoRightToWrite(t *testing.T) {
 		s.Look().Set(t.Context(), "k", "owner", time.Hour)
 		as := createUser(t, []*redistest.Server{s}, "~*", "+@read", "+eval", "+evalsha", "+time")
 		for _, plain := range []bool{false, true} {
-			b := backendOwningWith(t, defaultClient(t, s.Addr, as), &redis.Options{Plain: plain})
+			b := newBackendWithOptions(t, defaultClient(t, s.Addr, as), &redis.Options{Plain: plain})
 			if seen, err := b.Inspect(t.Context(), "k"); err != nil || !seen.Held {
 				t.Errorf("Plain %v: got %+v and %v, want a held lock", plain, seen, err)
 			}
@@ -148,9 +148,9 @@ func TestInspectAndListNeedNoRightToWrite(t *testing.T) {
 	})
 }
 
-// sendsNoUncountedGrant releases a lock through a client with one address, while the waiters are
+// checkNoGrantToRemoteSubscribers releases a lock through a client with one address, while the waiters are
 // subscribed at another node. They must not get a grant.
-func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
+func checkNoGrantToRemoteSubscribers(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0], t.Context()
 	b := newBackend(t, defaultClient(t, primary.Addr))
 	held := mustAcquire(t, b, newLease("{"+keyOn(t, c, primary)+"}handoff", 30*time.Second))
@@ -175,9 +175,9 @@ func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
 	}
 }
 
-// checksAGrantOnACluster checks that a waiter does not trust a grant message, since an earlier
+// checkWaiterVerifiesGrantMessage checks that a waiter does not trust a grant message, since an earlier
 // version sends grants that it then takes back.
-func checksAGrantOnACluster(t *testing.T, c *redistest.Cluster) {
+func checkWaiterVerifiesGrantMessage(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0].Look(), t.Context()
 	b := openWithLongTimeout(t, c.Masters[0].Addr)
 	held := mustAcquire(t, b, newLease("{"+keyOn(t, c, c.Masters[0])+"}checked", 30*time.Second))
@@ -194,12 +194,12 @@ func checksAGrantOnACluster(t *testing.T, c *redistest.Cluster) {
 	mustRelease(t, b, (<-got).mustGrant(t, want))
 }
 
-func freeCyclesPublishNothing(t *testing.T, c *redistest.Cluster) {
+func checkUncontendedLocksPublishNothing(t *testing.T, c *redistest.Cluster) {
 	primary := c.Owner("free").Look()
 	for name, o := range map[string]redis.Options{
 		"default": {}, "by scripts": {CounterLife: time.Hour}, "unordered": {Unordered: true, CounterLife: time.Hour}, "plain": {Plain: true},
 	} {
-		b := backendOwningWith(t, goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr)), &o)
+		b := newBackendWithOptions(t, goredis.NewClusterClient(longTimeoutClusterOptions(c.Masters[0].Addr)), &o)
 		before := commandCounts(t, primary)["publish"]
 		for i := range 4 {
 			want := newLease("free", 30*time.Second)
@@ -234,9 +234,9 @@ func (h *sharedPipelineHook) ProcessPipelineHook(next goredis.ProcessPipelineHoo
 // sharesPipelinesByShard checks that goroutines share pipelines, that these pass through the
 // program's hooks, and that they don't wait for another shard.
 func sharesPipelinesByShard(t *testing.T, c *redistest.Cluster) {
-	client, hook := goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr)), new(sharedPipelineHook)
+	client, hook := goredis.NewClusterClient(longTimeoutClusterOptions(c.Masters[0].Addr)), new(sharedPipelineHook)
 	client.AddHook(hook)
-	b := backendOwning(t, client)
+	b := newBackendOwningClient(t, client)
 	well, silent := keyOn(t, c, c.Masters[0]), keyOn(t, c, c.Masters[1])
 	inspect := func(key string) *sync.WaitGroup {
 		all := new(sync.WaitGroup)
@@ -262,9 +262,9 @@ func sharesPipelinesByShard(t *testing.T, c *redistest.Cluster) {
 // holdsSurviveAHalfMovedSlot renews and releases locks that have moved to another node, while their
 // side keys have not.
 func holdsSurviveAHalfMovedSlot(t *testing.T, c *redistest.Cluster) {
-	o, ctx := patientClusterOptions(c.Masters[0].Addr), t.Context()
+	o, ctx := longTimeoutClusterOptions(c.Masters[0].Addr), t.Context()
 	o.MinRetryBackoff, o.MaxRetryBackoff = -1, -1
-	b := backendOwningWith(t, goredis.NewClusterClient(o), &redis.Options{MaxTTL: time.Hour})
+	b := newBackendWithOptions(t, goredis.NewClusterClient(o), &redis.Options{MaxTTL: time.Hour})
 	writer := mustAcquire(t, b, newLease("{open}written", time.Minute))
 	reader := mustAcquire(t, b, newReaderLease("{open}read", time.Minute))
 	revoked := mustAcquire(t, b, newReaderLease("{open}revoked", time.Minute))
@@ -320,7 +320,7 @@ func TestClientReconnectsDespiteASilentSentinel(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.StartSentinels(t, f, 0, 2)
 		s.Sentinels[1].Freeze() // so that the client chooses the other sentinel
-		b, err := openPatiently(t, &redis.Options{MaxTTL: time.Hour}, s.URL()+"?dial_timeout=2s&read_timeout=2s")
+		b, err := openForSlowMachine(t, &redis.Options{MaxTTL: time.Hour}, s.URL()+"?dial_timeout=2s&read_timeout=2s")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -39,7 +39,7 @@ func warmUp(t *testing.T, b backend.Backend) {
 
 // The connection breaks after the server did what it was
 // asked, and the client asks again by itself.
-func TestClientThatSendsAgainChangesNoAnswer(t *testing.T) {
+func TestClientRetryAfterLostReplyIsIdempotent(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b, ctx := newBackend(t, defaultClient(t, p.Addr)), t.Context()
 		warmUp(t, b)
@@ -75,7 +75,7 @@ func TestClientThatSendsAgainChangesNoAnswer(t *testing.T) {
 
 // The server carries out the first request, but the client times out and sends it again before the
 // reply arrives.
-func TestClientThatSendsAgainAfterATimeoutChangesNoAnswer(t *testing.T) {
+func TestClientRetryAfterTimeoutIsIdempotent(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b := newBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.ReadTimeout = 150 * time.Millisecond }))
 		warmUp(t, b)
@@ -262,10 +262,10 @@ func TestRepeatedReleaseReportsThatItWasSentAgain(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b, other, ctx := newBackend(t, defaultClient(t, p.Addr)), newBackend(t, direct), t.Context()
 		warmUp(t, b)
-		held, granted := mustAcquire(t, b, newLease("k", queueTerm)), make(chan error, 1)
+		held, granted := mustAcquire(t, b, newLease("k", queueTestTTL)), make(chan error, 1)
 		held.Start = time.Now() // as after a renewal, so the script is the only request
-		_ = b.Release(ctx, newLease("loads the script", queueTerm))
-		next := newLease("k", queueTerm)
+		_ = b.Release(ctx, newLease("loads the script", queueTestTTL))
+		next := newLease("k", queueTestTTL)
 		go func() {
 			_, err := other.Wait(ctx, next)
 			granted <- err

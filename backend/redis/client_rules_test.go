@@ -31,13 +31,13 @@ const longTimeoutQuery = "?read_timeout=1h&dial_timeout=1h"
 // clientKind is one way in which a program reaches its servers. It has either url or client.
 type clientKind struct {
 	name   string
-	start  func(*testing.T, redistest.Flavour) ruleServers
+	start  func(*testing.T, redistest.Flavour) serverSet
 	url    string // a format string that takes the address
 	client func(addr string) goredis.UniversalClient
 }
 
-// ruleServers are the servers of a clientKind.
-type ruleServers struct {
+// serverSet are the servers of a clientKind.
+type serverSet struct {
 	primaries []*redistest.Server
 	sentinel  *redistest.Server // nil unless clients ask it for the primary
 }
@@ -66,40 +66,40 @@ func longTimeoutClient(addr string) goredis.UniversalClient {
 	return goredis.NewClient(&goredis.Options{Addr: addr, DialTimeout: time.Hour, ReadTimeout: time.Hour})
 }
 
-func startOneServer(t *testing.T, f redistest.Flavour) ruleServers {
-	return ruleServers{primaries: redistest.Start(t, f, 1)}
+func startOneServer(t *testing.T, f redistest.Flavour) serverSet {
+	return serverSet{primaries: redistest.Start(t, f, 1)}
 }
 
-func startOneSentinel(t *testing.T, f redistest.Flavour) ruleServers {
+func startOneSentinel(t *testing.T, f redistest.Flavour) serverSet {
 	effort.Full(t, "sentinels")
 	s := redistest.StartSentinels(t, f, 0, 1)
-	return ruleServers{primaries: []*redistest.Server{s.Primary}, sentinel: s.Sentinels[0]}
+	return serverSet{primaries: []*redistest.Server{s.Primary}, sentinel: s.Sentinels[0]}
 }
 
-func startOneShard(t *testing.T, f redistest.Flavour) ruleServers {
+func startOneShard(t *testing.T, f redistest.Flavour) serverSet {
 	effort.Full(t, "a cluster")
-	return ruleServers{primaries: redistest.StartCluster(t, f, 1, 0).Masters}
+	return serverSet{primaries: redistest.StartCluster(t, f, 1, 0).Masters}
 }
 
 // startNewQuorum starts a quorum of two. It needs both nodes, so it can't hide the fault of either.
-func startNewQuorum(t *testing.T, f redistest.Flavour) ruleServers {
+func startNewQuorum(t *testing.T, f redistest.Flavour) serverSet {
 	effort.Full(t, "a quorum")
 	s := redistest.Start(t, f, 2)
-	q, err := redis.NewQuorum([]goredis.UniversalClient{s[0].Client(), s[1].Client()}, ruleOptions())
+	q, err := redis.NewQuorum([]goredis.UniversalClient{s[0].Client(), s[1].Client()}, quietLongTTLOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer mustClose(t, q)
 	mustDeclareNew(t, q)
-	return ruleServers{primaries: s}
+	return serverSet{primaries: s}
 }
 
-func ruleOptions() *redis.Options {
+func quietLongTTLOptions() *redis.Options {
 	return &redis.Options{MaxTTL: time.Hour, Logger: slog.New(slog.DiscardHandler)}
 }
 
-// ruleTrial is one client with a faulty link to its first primary.
-type ruleTrial struct {
+// faultyLinkRig is one client with a faulty link to its first primary.
+type faultyLinkRig struct {
 	*testing.T
 	store  redis.Closer
 	stack  backend.Backend // store, possibly behind a layer
@@ -108,9 +108,9 @@ type ruleTrial struct {
 	key    string
 }
 
-func (k clientKind) newTrial(t *testing.T, servers ruleServers, o *redis.Options) *ruleTrial {
+func (k clientKind) newTrial(t *testing.T, servers serverSet, o *redis.Options) *faultyLinkRig {
 	addrs := redistest.Addrs(servers.primaries)
-	r := &ruleTrial{T: t, link: redistest.NewProxy(t, addrs[0]), direct: servers.primaries[0].Look(), key: rand.Text()}
+	r := &faultyLinkRig{T: t, link: redistest.NewProxy(t, addrs[0]), direct: servers.primaries[0].Look(), key: rand.Text()}
 	hidden, proxies := []string{addrs[0]}, []*redistest.Proxy{r.link}
 	if s := servers.sentinel; s != nil {
 		hidden = append(hidden, s.Addr)
@@ -152,8 +152,8 @@ func (k clientKind) connect(t *testing.T, addrs []string, o *redis.Options) (red
 	return redis.New(clients[0], o)
 }
 
-// derivingLayer gives each call an ordinary context of its own.
-var derivingLayer = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+// childContextLayer gives each call an ordinary context of its own.
+var childContextLayer = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	return c.Next(ctx)
@@ -161,13 +161,13 @@ var derivingLayer = backend.NewLayer(backend.Hooks{Around: func(ctx context.Cont
 
 func TestRequestsFollowTheRulesOnEachClient(t *testing.T) {
 	t.Parallel()
-	faults := map[string]func(*ruleTrial){
-		"a late reply costs no connection":    (*ruleTrial).checkLateReply,
-		"reset connections cost no lock":      (*ruleTrial).checkResetConnections,
-		"a silent connection costs no lock":   (*ruleTrial).checkSilentConnection,
-		"a slow dial costs no lock":           (*ruleTrial).checkSlowDial,
-		"a dead server needs no release":      (*ruleTrial).checkDeadServer,
-		"a silent server does not hold Close": (*ruleTrial).checkSilentServer,
+	faults := map[string]func(*faultyLinkRig){
+		"a late reply costs no connection":    (*faultyLinkRig).checkLateReply,
+		"reset connections cost no lock":      (*faultyLinkRig).checkResetConnections,
+		"a silent connection costs no lock":   (*faultyLinkRig).checkSilentConnection,
+		"a slow dial costs no lock":           (*faultyLinkRig).checkSlowDial,
+		"a dead server needs no release":      (*faultyLinkRig).checkDeadServer,
+		"a silent server does not hold Close": (*faultyLinkRig).checkSilentServer,
 	}
 	for _, kind := range clientKinds {
 		t.Run(kind.name, func(t *testing.T) {
@@ -176,10 +176,10 @@ func TestRequestsFollowTheRulesOnEachClient(t *testing.T) {
 				redistest.NeedsControl(t, f)
 				servers := kind.start(t, f)
 				for name, check := range faults {
-					t.Run(name, func(t *testing.T) { check(kind.newTrial(t, servers, ruleOptions())) })
+					t.Run(name, func(t *testing.T) { check(kind.newTrial(t, servers, quietLongTTLOptions())) })
 					t.Run(name+" behind a layer", func(t *testing.T) {
-						r := kind.newTrial(t, servers, ruleOptions())
-						r.stack = derivingLayer(r.store)
+						r := kind.newTrial(t, servers, quietLongTTLOptions())
+						r.stack = childContextLayer(r.store)
 						check(r)
 					})
 				}
@@ -188,7 +188,7 @@ func TestRequestsFollowTheRulesOnEachClient(t *testing.T) {
 	}
 }
 
-func (r *ruleTrial) checkLateReply() {
+func (r *faultyLinkRig) checkLateReply() {
 	r.link.Hold(false, true)
 	ctx := lazy.WithDeadline(r.Context(), time.Now().Add(50*time.Millisecond))
 	defer ctx.Cancel(nil)
@@ -205,13 +205,13 @@ func (r *ruleTrial) checkLateReply() {
 	}
 }
 
-func (r *ruleTrial) checkResetConnections() {
+func (r *faultyLinkRig) checkResetConnections() {
 	held := mustAcquireRetrying(r.T, r.stack, newLease(r.key, time.Hour))
 	r.resetConnections()
 	r.mustRenewAndRelease(held)
 }
 
-func (r *ruleTrial) checkSilentConnection() {
+func (r *faultyLinkRig) checkSilentConnection() {
 	for _, reader := range []bool{false, true} {
 		want := newLease(rand.Text(), time.Hour)
 		want.Reader = reader
@@ -225,20 +225,20 @@ func (r *ruleTrial) checkSilentConnection() {
 	r.mustRenewAndRelease(held)
 }
 
-func (r *ruleTrial) checkSlowDial() {
+func (r *faultyLinkRig) checkSlowDial() {
 	held := mustAcquireRetrying(r.T, r.stack, newLease(r.key, time.Hour))
 	r.resetConnections()
 	_ = r.stack.Renew(r.contextUntil(r.link.KeepReply(1, "hello")), held)
 	r.mustRenewAndRelease(held)
 }
 
-func (r *ruleTrial) checkDeadServer() {
+func (r *faultyLinkRig) checkDeadServer() {
 	r.link.Refuse(true)
 	r.resetConnections()
 	r.wantNothingToRelease()
 }
 
-func (r *ruleTrial) checkSilentServer() {
+func (r *faultyLinkRig) checkSilentServer() {
 	r.link.BlackHole(true)
 	r.resetConnections()
 	r.wantNothingToRelease()
@@ -246,7 +246,7 @@ func (r *ruleTrial) checkSilentServer() {
 
 // wantNothingToRelease lets a Lock give up, and closes its session and the backend. Either would
 // wait for the term of an hour if it tried to release the attempt.
-func (r *ruleTrial) wantNothingToRelease() {
+func (r *faultyLinkRig) wantNothingToRelease() {
 	s, err := mutex.NewSession(r.stack, &mutex.Options{TTL: time.Hour, Report: func(string, error) {}})
 	if err != nil {
 		r.Fatal(err)
@@ -275,9 +275,9 @@ func TestUnsentRequestStoresNothingWhenItsConnectionIsReady(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			onRealServer(t, func(t *testing.T, s *redistest.Server) {
-				o := ruleOptions()
+				o := quietLongTTLOptions()
 				o.Plain = c.plain
-				r := clientKinds[0].newTrial(t, ruleServers{primaries: []*redistest.Server{s}}, o)
+				r := clientKinds[0].newTrial(t, serverSet{primaries: []*redistest.Server{s}}, o)
 				b := r.store.(*redis.Backend)
 				if c.sharedScript {
 					b.AlwaysShare()
@@ -298,7 +298,7 @@ func TestUnsentRequestStoresNothingWhenItsConnectionIsReady(t *testing.T) {
 
 func TestUnsentWaitTakesNoLock(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		r := clientKinds[0].newTrial(t, ruleServers{primaries: []*redistest.Server{s}}, ruleOptions())
+		r := clientKinds[0].newTrial(t, serverSet{primaries: []*redistest.Server{s}}, quietLongTTLOptions())
 		r.wantWithdrawn(func(ctx context.Context) error {
 			_, err := r.store.(*redis.Backend).Wait(ctx, newLease(r.key, time.Hour))
 			return err
@@ -311,7 +311,7 @@ func TestUnsentWaitTakesNoLock(t *testing.T) {
 
 func TestUnsentTransferLeavesTheHolder(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		r := clientKinds[0].newTrial(t, ruleServers{primaries: []*redistest.Server{s}}, ruleOptions())
+		r := clientKinds[0].newTrial(t, serverSet{primaries: []*redistest.Server{s}}, quietLongTTLOptions())
 		held := mustAcquire(t, r.store, newLease(r.key, time.Hour))
 		r.wantWithdrawn(func(ctx context.Context) error {
 			_, err := r.store.(*redis.Backend).Transfer(ctx, held, newLease(r.key, time.Hour))
@@ -323,7 +323,7 @@ func TestUnsentTransferLeavesTheHolder(t *testing.T) {
 
 // wantWithdrawn cancels a call while its connection waits for the server's greeting. It then lets
 // the greeting pass, waits for the end of the request, and checks that the connection stays in use.
-func (r *ruleTrial) wantWithdrawn(call func(context.Context) error) {
+func (r *faultyLinkRig) wantWithdrawn(call func(context.Context) error) {
 	b := r.store.(*redis.Backend)
 	r.link.BlackHole(true)
 	r.resetConnections()
@@ -346,13 +346,13 @@ func (r *ruleTrial) wantWithdrawn(call func(context.Context) error) {
 }
 
 func TestOverlappingCallsShareAConnectionIfThereIsNoOther(t *testing.T) {
-	for name, forbidConnections := range map[string]func(*ruleTrial){
-		"dials are refused":  func(r *ruleTrial) { r.link.Refuse(true) },
-		"the server is full": func(r *ruleTrial) { r.direct.ConfigSet(r.Context(), "maxclients", "1") },
+	for name, forbidConnections := range map[string]func(*faultyLinkRig){
+		"dials are refused":  func(r *faultyLinkRig) { r.link.Refuse(true) },
+		"the server is full": func(r *faultyLinkRig) { r.direct.ConfigSet(r.Context(), "maxclients", "1") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			onRealServer(t, func(t *testing.T, s *redistest.Server) {
-				r := clientKinds[0].newTrial(t, ruleServers{primaries: []*redistest.Server{s}}, ruleOptions())
+				r := clientKinds[0].newTrial(t, serverSet{primaries: []*redistest.Server{s}}, quietLongTTLOptions())
 				forbidConnections(r)
 				r.link.Delay(0, 5*time.Millisecond)
 				// Repeat the round after a failure. A stall makes the open connection look dead.
@@ -376,11 +376,11 @@ func TestOverlappingCallsShareAConnectionIfThereIsNoOther(t *testing.T) {
 
 func TestPoolOfOneSurvivesASilentConnection(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, _ *goredis.Client, p *redistest.Proxy) {
-		b, err := openPatiently(t, ruleOptions(), "redis://"+p.Addr+longTimeoutQuery+"&pool_size=1&max_active_conns=1")
+		b, err := openForSlowMachine(t, quietLongTTLOptions(), "redis://"+p.Addr+longTimeoutQuery+"&pool_size=1&max_active_conns=1")
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := &ruleTrial{T: t, stack: b}
+		r := &faultyLinkRig{T: t, stack: b}
 		held := mustAcquire(t, b, newLease("silenced", time.Hour))
 		_ = b.Renew(r.contextUntil(p.KeepReply(1, held.Key)), held)
 		r.mustRenewAndRelease(held)
@@ -425,7 +425,7 @@ func TestLateRenewalChangesOnlyItsOwnLease(t *testing.T) {
 
 // resetConnections cuts the client's connections, and returns when the client can see that they are
 // gone.
-func (r *ruleTrial) resetConnections() {
+func (r *faultyLinkRig) resetConnections() {
 	open := r.link.Traffic().Opened
 	r.link.Cut()
 	eventually(r.T, "the connections are closed", func() bool { return r.link.Traffic().Closed >= open })
@@ -433,7 +433,7 @@ func (r *ruleTrial) resetConnections() {
 }
 
 // contextUntil returns a lazy context, like those of a session, that ends when event fires.
-func (r *ruleTrial) contextUntil(event <-chan struct{}) context.Context {
+func (r *faultyLinkRig) contextUntil(event <-chan struct{}) context.Context {
 	ctx := lazy.WithCancel(r.Context())
 	go func() {
 		defer ctx.Cancel(nil)
@@ -446,7 +446,7 @@ func (r *ruleTrial) contextUntil(event <-chan struct{}) context.Context {
 }
 
 // mustSucceed repeats a call while its outcome is unknown, as a session does.
-func (r *ruleTrial) mustSucceed(verb string, call func(context.Context) error) {
+func (r *faultyLinkRig) mustSucceed(verb string, call func(context.Context) error) {
 	r.Helper()
 	ctx, cancel := context.WithTimeout(r.Context(), redistest.Patience)
 	defer cancel()
@@ -455,16 +455,16 @@ func (r *ruleTrial) mustSucceed(verb string, call func(context.Context) error) {
 	}
 }
 
-func (r *ruleTrial) mustRenewAndRelease(held backend.Lease) {
+func (r *faultyLinkRig) mustRenewAndRelease(held backend.Lease) {
 	r.Helper()
 	r.mustSucceed("renew", func(ctx context.Context) error { return r.stack.Renew(ctx, held) })
 	r.mustSucceed("release", func(ctx context.Context) error { return r.stack.Release(ctx, held) })
 }
 
 // mustCycle acquires, renews and releases another key.
-func (r *ruleTrial) mustCycle() {
+func (r *faultyLinkRig) mustCycle() {
 	r.Helper()
 	r.mustRenewAndRelease(mustAcquireRetrying(r.T, r.stack, newLease(rand.Text(), time.Hour)))
 }
 
-func (r *ruleTrial) keyIsFree() bool { return r.direct.Exists(r.Context(), r.key).Val() == 0 }
+func (r *faultyLinkRig) keyIsFree() bool { return r.direct.Exists(r.Context(), r.key).Val() == 0 }

@@ -38,7 +38,7 @@ func (q hintedRig) withWrappedClients() hintedRig {
 
 // The wrapped clients of earlier releases are Unordered. So wrapped clients need a queue that lets
 // Unordered clients pass.
-func TestWrappedClientsQueueBesideUnorderedOnes(t *testing.T) {
+func TestWrappedClientQueueLetsUnorderedClientsPass(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		q := hintedRig{[]*redistest.Server{s}, func() *redistest.Server { return s }, func(user, password string) goredis.UniversalClient {
 			return defaultClient(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = user, password })

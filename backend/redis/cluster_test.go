@@ -27,16 +27,16 @@ func onCluster(t *testing.T, masters, replicas int, test func(t *testing.T, c *r
 // newClusterBackend returns a backend whose cluster client has go-redis's defaults, apart from the
 // time-outs.
 func newClusterBackend(t testing.TB, c *redistest.Cluster) *redis.Backend {
-	return backendOwning(t, goredis.NewClusterClient(patientClusterOptions(redistest.Addrs(c.Masters)...)))
+	return newBackendOwningClient(t, goredis.NewClusterClient(longTimeoutClusterOptions(redistest.Addrs(c.Masters)...)))
 }
 
-// backendOwning returns a backend that uses client. Both are closed when the test ends.
-func backendOwning(t testing.TB, client goredis.UniversalClient) *redis.Backend {
+// newBackendOwningClient returns a backend that uses client. Both are closed when the test ends.
+func newBackendOwningClient(t testing.TB, client goredis.UniversalClient) *redis.Backend {
 	t.Helper()
-	return backendOwningWith(t, client, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
+	return newBackendWithOptions(t, client, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 }
 
-func backendOwningWith(t testing.TB, client goredis.UniversalClient, o *redis.Options) *redis.Backend {
+func newBackendWithOptions(t testing.TB, client goredis.UniversalClient, o *redis.Options) *redis.Backend {
 	t.Helper()
 	b, err := redis.New(client, o)
 	if err != nil {
@@ -49,9 +49,9 @@ func backendOwningWith(t testing.TB, client goredis.UniversalClient, o *redis.Op
 	return b
 }
 
-// runSuiteInTurn runs the conformance suite in make long, if it is the turn of the flavour f.
-func runSuiteInTurn(t *testing.T, turn int, f redistest.Flavour, client func(testing.TB) *redis.Backend) {
-	if !isFlavoursTurn(f, turn) {
+// runSuiteOnSelectedFlavour runs the conformance suite in make long, if it is the turn of the flavour f.
+func runSuiteOnSelectedFlavour(t *testing.T, turn int, f redistest.Flavour, client func(testing.TB) *redis.Backend) {
+	if !isSelectedFlavour(f, turn) {
 		return
 	}
 	t.Run("Conformance", func(t *testing.T) {
@@ -70,7 +70,7 @@ func runSuiteWithBackends(t *testing.T, f redistest.Flavour, unfenced bool, clie
 
 func TestClusterAsOneNode(t *testing.T) {
 	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
-		runSuiteInTurn(t, 0, c.Masters[0].Flavour, func(t testing.TB) *redis.Backend { return newClusterBackend(t, c) })
+		runSuiteOnSelectedFlavour(t, 0, c.Masters[0].Flavour, func(t testing.TB) *redis.Backend { return newClusterBackend(t, c) })
 		t.Run("HashTags", func(t *testing.T) { checkHashTags(t, newClusterBackend(t, c)) })
 		t.Run("Wakes", func(t *testing.T) { wakesOnAllNodes(t, c) })
 		t.Run("Open", func(t *testing.T) { opensCluster(t, c) })
@@ -78,12 +78,12 @@ func TestClusterAsOneNode(t *testing.T) {
 		t.Run("FarSubscriber", hintedRigOnCluster(c).wakesASubscriberOfAnotherNode)
 		t.Run("WrappedQueue", hintedRigOnCluster(c).withWrappedClients().servesInOrder)
 		t.Run("WaiterFollowsItsSlot", func(t *testing.T) { waiterFollowsItsSlot(t, c) })
-		t.Run("NoUncountedGrant", func(t *testing.T) { sendsNoUncountedGrant(t, c) })
-		t.Run("ChecksAGrant", func(t *testing.T) { checksAGrantOnACluster(t, c) })
-		t.Run("FreeCycles", func(t *testing.T) { freeCyclesPublishNothing(t, c) })
+		t.Run("NoUncountedGrant", func(t *testing.T) { checkNoGrantToRemoteSubscribers(t, c) })
+		t.Run("ChecksAGrant", func(t *testing.T) { checkWaiterVerifiesGrantMessage(t, c) })
+		t.Run("FreeCycles", func(t *testing.T) { checkUncontendedLocksPublishNothing(t, c) })
 		t.Run("Pipelines", func(t *testing.T) { sharesPipelinesByShard(t, c) })
 		t.Run("WrappedInAQuorum", func(t *testing.T) {
-			wantRunsUnguarded(t, goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr)), "several servers")
+			wantRunsUnguarded(t, goredis.NewClusterClient(longTimeoutClusterOptions(c.Masters[0].Addr)), "several servers")
 			wantRunsUnguarded(t, defaultClient(t, c.Owner("unguarded").Addr), "")
 		})
 		t.Run("OnePrefix", func(t *testing.T) { checkPrefixOnceOnCluster(t, c) })
@@ -171,7 +171,7 @@ func keyOn(t *testing.T, c *redistest.Cluster, master *redistest.Server) string 
 
 func opensCluster(t *testing.T, c *redistest.Cluster) {
 	addrs := redistest.Addrs(c.Masters)
-	b, err := openPatiently(t, nil, "redis+cluster://"+redistest.Unused(t)+","+strings.Join(addrs, ",")+"?max_redirects=4")
+	b, err := openForSlowMachine(t, nil, "redis+cluster://"+redistest.Unused(t)+","+strings.Join(addrs, ",")+"?max_redirects=4")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -183,12 +183,12 @@ func opensCluster(t *testing.T, c *redistest.Cluster) {
 	if name := b.(*redis.Backend).Name(); !strings.Contains(name, addrs[0]) {
 		t.Errorf("got the name %q", name)
 	}
-	if _, err := openPatiently(t, nil, "redis+cluster://u:sesame@"+addrs[0]); err == nil || !strings.Contains(err.Error(), "WRONGPASS") || strings.Contains(err.Error(), "sesame") {
+	if _, err := openForSlowMachine(t, nil, "redis+cluster://u:sesame@"+addrs[0]); err == nil || !strings.Contains(err.Error(), "WRONGPASS") || strings.Contains(err.Error(), "sesame") {
 		t.Errorf("a wrong password: got %v", err)
 	}
 }
 
-func TestKeysWithABraceAndNoTagHaveATagOfTheSameSlot(t *testing.T) {
+func TestSideKeySharesSlotOfKeyWithStrayBrace(t *testing.T) {
 	// The specification's own example of its CRC-16.
 	if got := redis.Slot("123456789"); got != 0x31c3%16384 {
 		t.Fatalf("got slot %d, want %d", got, 0x31c3%16384)

@@ -32,7 +32,7 @@ func TestConformanceUnderFaults(t *testing.T) {
 	effort.Full(t, "the suite on Redis behind a faulty network")
 	t.Parallel()
 	h := durableFaultHarness(t, redistest.Flavours()[0], func(t testing.TB, addr string) backend.Backend {
-		return backendOwning(t, goredis.NewClient(patientOptions(addr)))
+		return newBackendOwningClient(t, goredis.NewClient(longTimeoutOptions(addr)))
 	})
 	h.Dir = storereport.Dir(t, "redis")
 	conformance.Run(t, h)
@@ -80,7 +80,7 @@ func TestConformanceOfSentinelsAndClustersUnderFaults(t *testing.T) {
 				}
 				return new(net.Dialer).DialContext(ctx, network, addr)
 			}
-			return backendOwning(t, goredis.NewUniversalClient(&o))
+			return newBackendOwningClient(t, goredis.NewUniversalClient(&o))
 		})
 		h.Faults.Crash = nil     // the primary keeps nothing on disk
 		h.Faults.MoveClock = nil // the primary has no movable clock
@@ -110,9 +110,9 @@ func durableFaultHarness(t *testing.T, f redistest.Flavour, connect func(t testi
 func runSuite(t *testing.T, f redistest.Flavour, edit func(*goredis.Options)) {
 	servers := redistest.StartClocked(t, f, 1)
 	conformance.Run(t, relaxForMiniredis(clockHarness(t, servers, func(t testing.TB) backend.Backend {
-		o := patientOptions(servers[0].Addr)
+		o := longTimeoutOptions(servers[0].Addr)
 		edit(o)
-		return backendOwning(t, goredis.NewClient(o))
+		return newBackendOwningClient(t, goredis.NewClient(o))
 	}), f))
 }
 

@@ -104,7 +104,7 @@ func (s *server) checkTenureAge(ctx context.Context, t tenure, key string) error
 	}
 	age, err := s.tenureAge(ctx, t, key)
 	if err != nil {
-		return explainTenuresKey(err)
+		return explainTenuresKeyError(err)
 	}
 	left := guard.Quarantine(s.maxTTL) - age
 	if left <= 0 {
@@ -116,7 +116,7 @@ func (s *server) checkTenureAge(ctx context.Context, t tenure, key string) error
 	return why
 }
 
-func explainTenuresKey(err error) error {
+func explainTenuresKeyError(err error) error {
 	switch {
 	case goredis.HasErrorPrefix(err, "NOPERM"):
 		return fmt.Errorf("a quarantine needs scripts and the key pattern ~distmutex:1:tenures*: %w", err)
@@ -145,7 +145,7 @@ func (s *server) probeQuarantine(ctx context.Context) error {
 		return s.ProbeWait(ctx)
 	}
 	if s.isPermanentRefusal(err) {
-		return explainTenuresKey(err)
+		return explainTenuresKeyError(err)
 	}
 	return nil
 }

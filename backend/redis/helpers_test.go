@@ -46,9 +46,9 @@ func onEachFlavour(t *testing.T, test func(t *testing.T, f redistest.Flavour)) {
 	}
 }
 
-// isFlavoursTurn reports whether f is the flavour for the n-th long run. The flavours take turns,
+// isSelectedFlavour reports whether f is the flavour for the n-th long run. The flavours take turns,
 // since these runs test much the same on all of them.
-func isFlavoursTurn(f redistest.Flavour, n int) bool {
+func isSelectedFlavour(f redistest.Flavour, n int) bool {
 	all := redistest.Flavours()
 	return all[n%len(all)] == f
 }
@@ -101,13 +101,13 @@ func mustReturnWithin(t *testing.T, what string, d time.Duration, call func() er
 	return <-answer
 }
 
-// patientOptions returns go-redis's defaults, but with time-outs that outlast a stall.
-func patientOptions(addr string) *goredis.Options {
+// longTimeoutOptions returns go-redis's defaults, but with time-outs that outlast a stall.
+func longTimeoutOptions(addr string) *goredis.Options {
 	return &goredis.Options{Addr: addr, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience}
 }
 
-// patientClusterOptions is like patientOptions, for a cluster.
-func patientClusterOptions(addrs ...string) *goredis.ClusterOptions {
+// longTimeoutClusterOptions is like longTimeoutOptions, for a cluster.
+func longTimeoutClusterOptions(addrs ...string) *goredis.ClusterOptions {
 	return &goredis.ClusterOptions{Addrs: addrs, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience}
 }
 
@@ -115,7 +115,7 @@ func patientClusterOptions(addrs ...string) *goredis.ClusterOptions {
 // request that got no answer, and ignores the end of a context.
 func defaultClient(t *testing.T, addr string, edits ...func(*goredis.Options)) *goredis.Client {
 	t.Helper()
-	o := patientOptions(addr)
+	o := longTimeoutOptions(addr)
 	for _, edit := range edits {
 		edit(o)
 	}

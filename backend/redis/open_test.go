@@ -26,9 +26,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// openPatiently opens a backend that waits out a stall of the machine, unless the test sets
+// openForSlowMachine opens a backend that waits out a stall of the machine, unless the test sets
 // time-outs.
-func openPatiently(t *testing.T, o *redis.Options, urls ...string) (redis.Closer, error) {
+func openForSlowMachine(t *testing.T, o *redis.Options, urls ...string) (redis.Closer, error) {
 	t.Helper()
 	o, urls = new(*cmp.Or(o, new(redis.Options))), slices.Clone(urls)
 	o.Quorum.NodeTimeout = cmp.Or(o.Quorum.NodeTimeout, longTimeout)
@@ -56,7 +56,7 @@ func openAsIs(t *testing.T, o *redis.Options, urls ...string) (redis.Closer, err
 
 func TestOpenedBackendLocksUntilItIsClosed(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
-		b, err := openPatiently(t, nil, "redis://"+s.Addr+"/0")
+		b, err := openForSlowMachine(t, nil, "redis://"+s.Addr+"/0")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,7 +91,7 @@ func TestOpenAcceptsASocketAndAPassword(t *testing.T) {
 		dir := admin.ConfigGet(t.Context(), "dir").Val()["dir"]
 		socket := "unix://:p%40ss@" + shortLinkTo(t, filepath.Join(dir, "s"))
 		for _, u := range []string{"redis://:p%40ss@" + s.Addr, "redis://default:p%40ss@" + s.Addr + "?max_retries=2", socket} {
-			b, err := openPatiently(t, nil, u)
+			b, err := openForSlowMachine(t, nil, u)
 			if err != nil {
 				t.Error(err)
 				continue
@@ -102,13 +102,13 @@ func TestOpenAcceptsASocketAndAPassword(t *testing.T) {
 			}
 		}
 		var refused *backend.InvalidError
-		if _, err := openPatiently(t, nil, "redis://:secret@"+s.Addr); err == nil || errors.As(err, &refused) || strings.Contains(err.Error(), "secret") || !strings.Contains(err.Error(), "WRONGPASS") {
+		if _, err := openForSlowMachine(t, nil, "redis://:secret@"+s.Addr); err == nil || errors.As(err, &refused) || strings.Contains(err.Error(), "secret") || !strings.Contains(err.Error(), "WRONGPASS") {
 			t.Errorf("a wrong password: got %v, want WRONGPASS and no password", err)
 		}
 	}, "--requirepass", "p@ss", "--unixsocket", "s")
 }
 
-func TestOpenRefusesWrongURLsWithoutTheirPasswords(t *testing.T) {
+func TestOpenRejectsBadURLsWithoutLeakingPasswords(t *testing.T) {
 	t.Parallel()
 	for _, u := range []string{
 		"", "host:6379", "http://:sesame@host", "redis://:sesame@host:port", "redis://:ses/ame@host", "redis://u:ses ame@host",
@@ -177,7 +177,7 @@ func TestOpenAcceptsAnOutageButNotAnUnfitServer(t *testing.T) {
 		var log logBuffer
 		o := &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}
 		s.Kill()
-		b, err := openPatiently(t, o, "redis://"+s.Addr)
+		b, err := openForSlowMachine(t, o, "redis://"+s.Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -191,10 +191,10 @@ func TestOpenAcceptsAnOutageButNotAnUnfitServer(t *testing.T) {
 		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 
 		demote(t, s.Client())
-		if _, err := openPatiently(t, o, "redis://"+s.Addr); err == nil || !strings.Contains(err.Error(), "replica") {
+		if _, err := openForSlowMachine(t, o, "redis://"+s.Addr); err == nil || !strings.Contains(err.Error(), "replica") {
 			t.Errorf("a replica: got %v", err)
 		}
-		if _, err := openPatiently(t, o, "redis+cluster://"+s.Addr); err == nil || !strings.Contains(err.Error(), s.Addr) {
+		if _, err := openForSlowMachine(t, o, "redis+cluster://"+s.Addr); err == nil || !strings.Contains(err.Error(), s.Addr) {
 			t.Errorf("no cluster: got %v, want an error that names the server", err)
 		}
 	})
@@ -209,7 +209,7 @@ func TestFailedOpenClosesItsClients(t *testing.T) {
 			return b
 		}}
 		good := redistest.Start(t, redistest.Miniredis, 1)[0]
-		if _, err := openPatiently(t, o, "redis://"+good.Addr, "redis://"+s.Addr); err == nil || len(nodes) != 2 {
+		if _, err := openForSlowMachine(t, o, "redis://"+good.Addr, "redis://"+s.Addr); err == nil || len(nodes) != 2 {
 			t.Fatalf("got %v with %d nodes, want that one of two evicts locks", err, len(nodes))
 		}
 		for _, b := range nodes {
@@ -262,7 +262,7 @@ func TestIdentityOfASimulationIsEmpty(t *testing.T) {
 	}
 }
 
-func TestServerThatEvictsIsWarnedOfOnce(t *testing.T) {
+func TestEvictionWarningIsLoggedOnce(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logBuffer
 		b, err := redis.New(s.Client(), &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
@@ -317,7 +317,7 @@ func TestOpenNamesTheRightKindOfURL(t *testing.T) {
 			"redis+cluster://localhost:" + secured:    "with rediss",
 			"redis+sentinel://" + sentinel + "/other": "no primary of the name",
 		} {
-			if _, err := openPatiently(t, o, u); err == nil || !strings.Contains(err.Error(), want) {
+			if _, err := openForSlowMachine(t, o, u); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: got %v, want %q", u, err, want)
 			}
 		}
@@ -378,7 +378,7 @@ func TestFirstErrorNamesTheRightKindOfClient(t *testing.T) {
 	})
 }
 
-func TestPasswordOfSentinelsIsNotTakenForTheServers(t *testing.T) {
+func TestSentinelAuthErrorNamesTheSentinelPassword(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		watched := redistest.StartSentinels(t, f, 0, 1)
@@ -387,7 +387,7 @@ func TestPasswordOfSentinelsIsNotTakenForTheServers(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, password := range []string{"", "wrong"} {
-			_, err := openPatiently(t, nil, watched.URL()+"?sentinel_password="+password)
+			_, err := openForSlowMachine(t, nil, watched.URL()+"?sentinel_password="+password)
 			if err == nil || !strings.Contains(err.Error(), "sentinel_password in the URL") {
 				t.Errorf("Open: got %v, want advice on sentinel_password", err)
 			}
@@ -429,7 +429,7 @@ func firstErrors(t *testing.T, c goredis.UniversalClient) map[string]error {
 	t.Helper()
 	o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
 	o.Quorum.NodeTimeout = redistest.Patience
-	one := backendOwningWith(t, c, o)
+	one := newBackendWithOptions(t, c, o)
 	q, quorumErr := redis.NewQuorum([]goredis.UniversalClient{c}, o)
 	tokens, tokensErr := redis.NewTokens(c)
 	if err := errors.Join(quorumErr, tokensErr); err != nil {

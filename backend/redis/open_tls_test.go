@@ -28,7 +28,7 @@ func TestOwnClientWorksOverTLSAndVerifiesCertificates(t *testing.T) {
 		_, port := redistest.StartTLS(t, f, ca)
 		with := func(c *tls.Config) *redis.Backend {
 			o := &redis.Options{Unordered: true, Logger: slog.New(slog.DiscardHandler)}
-			return backendOwningWith(t, goredis.NewClient(&goredis.Options{Addr: "localhost:" + port, TLSConfig: c, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience, MaxRetries: -1, DialerRetries: 1}), o)
+			return newBackendWithOptions(t, goredis.NewClient(&goredis.Options{Addr: "localhost:" + port, TLSConfig: c, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience, MaxRetries: -1, DialerRetries: 1}), o)
 		}
 		good := with(&tls.Config{RootCAs: ca.Pool})
 		held := mustAcquire(t, good, newLease("k", 20*time.Second))
@@ -66,7 +66,7 @@ func TestOpenWithTLSOptions(t *testing.T) {
 		one := "rediss://localhost:" + port + patient
 		sentinel := "rediss+sentinel://localhost:" + redistest.StartTLSSentinel(t, f, ca, port) + "/" + redistest.Watched + patient
 		for _, u := range []string{one, sentinel} {
-			b, err := openPatiently(t, &redis.Options{TLS: mutual}, u)
+			b, err := openForSlowMachine(t, &redis.Options{TLS: mutual}, u)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -74,20 +74,20 @@ func TestOpenWithTLSOptions(t *testing.T) {
 
 			other := mutual.Clone()
 			other.ServerName = "example.com"
-			if _, err := openPatiently(t, &redis.Options{TLS: other}, u); !errors.As(err, new(*tls.CertificateVerificationError)) {
+			if _, err := openForSlowMachine(t, &redis.Options{TLS: other}, u); !errors.As(err, new(*tls.CertificateVerificationError)) {
 				t.Errorf("another ServerName: %v, want the certificate refused", err)
 			}
 			var asked atomic.Bool
 			other.ServerName = ""
 			other.VerifyConnection = func(s tls.ConnectionState) error { asked.Store(len(s.VerifiedChains) > 0); return nil }
-			if _, err := openPatiently(t, &redis.Options{TLS: other}, u); err != nil || !asked.Load() {
+			if _, err := openForSlowMachine(t, &redis.Options{TLS: other}, u); err != nil || !asked.Load() {
 				t.Errorf("%v; VerifyConnection saw a chain: %v", err, asked.Load())
 			}
 		}
-		if _, err := openPatiently(t, &redis.Options{TLS: &tls.Config{RootCAs: ca.Pool}}, one); !errors.Is(err, redis.ErrClientCertificate) {
+		if _, err := openForSlowMachine(t, &redis.Options{TLS: &tls.Config{RootCAs: ca.Pool}}, one); !errors.Is(err, redis.ErrClientCertificate) {
 			t.Errorf("without a client certificate: %v", err)
 		}
-		if _, err := openPatiently(t, &redis.Options{TLS: mutual}, "redis://"+s.Addr); !errors.As(err, new(*backend.InvalidError)) {
+		if _, err := openForSlowMachine(t, &redis.Options{TLS: mutual}, "redis://"+s.Addr); !errors.As(err, new(*backend.InvalidError)) {
 			t.Errorf("a URL without TLS: %v, want an *InvalidError", err)
 		}
 	})
@@ -97,7 +97,7 @@ func TestOpenWithTLSOptions(t *testing.T) {
 // test's authority replaces them.
 func TestOpenVerifiesCertificates(t *testing.T) {
 	if u := os.Getenv("REDIS_TEST_TLS_URL"); u != "" {
-		b, err := openPatiently(t, nil, u)
+		b, err := openForSlowMachine(t, nil, u)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -121,7 +121,7 @@ func TestOpenVerifiesCertificates(t *testing.T) {
 			var err error
 			// Retry, since Open returns no error for a server that answers too slowly.
 			eventually(t, "the server is reached", func() bool {
-				_, err = openPatiently(t, o, u)
+				_, err = openForSlowMachine(t, o, u)
 				return err != nil
 			})
 			var e *tls.CertificateVerificationError

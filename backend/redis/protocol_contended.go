@@ -77,8 +77,8 @@ func (c *contendedKeys) get(key string) contention {
 	return c.keys[key]
 }
 
-// wasAwaited reports whether a caller has waited for the key a moment ago.
-func (c *contendedKeys) wasAwaited(key string) bool {
+// hadRecentWaiter reports whether a caller has waited for the key a moment ago.
+func (c *contendedKeys) hadRecentWaiter(key string) bool {
 	waitedAt := c.get(key).waitedAt
 	return !waitedAt.IsZero() && time.Since(waitedAt) < c.life
 }

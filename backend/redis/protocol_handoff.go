@@ -205,7 +205,7 @@ func (h *handoff) release(ctx context.Context, held backend.Lease, value *secret
 	// that was free. Otherwise the lock was passed to this holder, or was renewed since. Others may
 	// then be waiting, and the script finds that out.
 	if held.Token == backend.Token(held.Start.UnixMicro()) && entry == "" {
-		done, err := h.releaseUnawaited(ctx, held, value, tombstone)
+		done, err := h.releaseIfNoWaiters(ctx, held, value, tombstone)
 		if done || err != nil {
 			return reply{outcome: succeeded}, err
 		}

@@ -21,7 +21,7 @@ import (
 
 // A waiter that could not leave the queue, because the server was unavailable, costs the next
 // waiter a round trip: its process receives the grant and declines it.
-func TestWaiterWhoCouldNotLeaveCostsARoundTrip(t *testing.T) {
+func TestLeakedQueueEntryDelaysNextWaiterByOneRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimServer(t, 1)
 		join := func() *simNetwork { return &simNetwork{simServer: b, random: rand.New(rand.NewPCG(1, 2))} }
@@ -263,7 +263,7 @@ func TestHandoffEntryOutlivesALostSubscription(t *testing.T) {
 		if ownerOf(c, "k") != first.Owner {
 			t.Fatal("the lock is not the first one's")
 		}
-		releaseShort(t, b, (<-got).mustGrant(t, first))
-		releaseShort(t, other, (<-next).mustGrant(t, second))
+		releaseShortLease(t, b, (<-got).mustGrant(t, first))
+		releaseShortLease(t, other, (<-next).mustGrant(t, second))
 	})
 }

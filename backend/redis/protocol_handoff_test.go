@@ -78,7 +78,7 @@ func TestHandoffIsFirstComeFirstServed(t *testing.T) {
 
 // A release skips the waiter of a process that has gone, and serves the next waiter in the same
 // step.
-func TestHandoffPassesOverAProcessThatHasGone(t *testing.T) {
+func TestHandoffSkipsADeadProcess(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		b, gone := newBackend(t, s.Client()), newBackend(t, s.Client())
@@ -95,13 +95,13 @@ func TestHandoffPassesOverAProcessThatHasGone(t *testing.T) {
 		if owner := ownerOf(c, "k"); owner != second.Owner {
 			t.Error("the lock is not the second one's")
 		}
-		releaseShort(t, b, (<-got).mustGrant(t, second))
+		releaseShortLease(t, b, (<-got).mustGrant(t, second))
 	})
 }
 
 // A process that is subscribed but does nothing, as if it were stopped, delays the next waiter by
 // two seconds.
-func TestHandoffPassesOverAProcessThatIsStopped(t *testing.T) {
+func TestHandoffRecoversFromAPausedProcess(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, s.Client())
@@ -118,7 +118,7 @@ func TestHandoffPassesOverAProcessThatIsStopped(t *testing.T) {
 		if left := c.PTTL(ctx, "k").Val(); ownerOf(c, "k") != "nobody" || left > 2*time.Second {
 			t.Errorf("it is %q for %v, want nobody's for two seconds at most", ownerOf(c, "k"), left)
 		}
-		releaseShort(t, b, (<-got).mustGrant(t, want))
+		releaseShortLease(t, b, (<-got).mustGrant(t, want))
 	})
 }
 
@@ -141,8 +141,8 @@ func TestHandoffEntryOutlivesTheConnection(t *testing.T) {
 		})
 		eventually(t, "both listen", func() bool { return subscriberCount(t, c) == 2 })
 		mustRelease(t, other, held)
-		releaseShort(t, b, (<-got).mustGrant(t, want))
-		releaseShort(t, other, (<-next).mustGrant(t, behind))
+		releaseShortLease(t, b, (<-got).mustGrant(t, want))
+		releaseShortLease(t, other, (<-next).mustGrant(t, behind))
 	})
 }
 
@@ -161,8 +161,8 @@ func TestLockDeletedByHandGoesToTheFirstWaiter(t *testing.T) {
 			l, err := b.Wait(t.Context(), second)
 			later <- waitResult{l, err}
 		}()
-		releaseShort(t, b, (<-got).mustGrant(t, first))
-		releaseShort(t, b, (<-later).mustGrant(t, second))
+		releaseShortLease(t, b, (<-got).mustGrant(t, first))
+		releaseShortLease(t, b, (<-later).mustGrant(t, second))
 	})
 }
 
@@ -189,7 +189,7 @@ func TestHandoffBesideClientsThatDoNotQueue(t *testing.T) {
 		want = newLease("k", 20*time.Second)
 		got = queueWaiter(t, b, c, want)
 		mustRelease(t, hinted, held) // this client knows of no queue
-		releaseShort(t, b, (<-got).mustGrant(t, want))
+		releaseShortLease(t, b, (<-got).mustGrant(t, want))
 	})
 }
 
@@ -301,8 +301,8 @@ func TestHandoffQueueOutlivesAClockThatIsSetBack(t *testing.T) {
 		})
 		next := queueWaiter(t, b, c, second)
 		mustRelease(t, b, held)
-		releaseShort(t, b, (<-got).mustGrant(t, first))
-		releaseShort(t, b, (<-next).mustGrant(t, second))
+		releaseShortLease(t, b, (<-got).mustGrant(t, first))
+		releaseShortLease(t, b, (<-next).mustGrant(t, second))
 	})
 }
 
@@ -316,13 +316,13 @@ func TestHandoffEntryOutlivesALostAnswer(t *testing.T) {
 		next := queueWaiter(t, other, c, second)
 		<-p.LoseReply(1, first.Owner) // lose the reply to its next poll
 		mustRelease(t, other, held)
-		releaseShort(t, b, (<-got).mustGrant(t, first))
-		releaseShort(t, other, (<-next).mustGrant(t, second))
+		releaseShortLease(t, b, (<-got).mustGrant(t, first))
+		releaseShortLease(t, other, (<-next).mustGrant(t, second))
 	})
 }
 
 // The next live waiter is notified at once, however many dead waiters are ahead of it.
-func TestHandoffPassesOverHundredsThatHaveGone(t *testing.T) {
+func TestHandoffSkipsHundredsOfDeadWaiters(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, b := s.Client(), newBackend(t, s.Client())
 		held := mustAcquire(t, b, newLease("k", 30*time.Second))
@@ -340,6 +340,6 @@ func TestHandoffPassesOverHundredsThatHaveGone(t *testing.T) {
 		if owner := ownerOf(c, "k"); owner == "nobody" {
 			t.Fatal("one of them has the lock")
 		}
-		releaseShort(t, b, (<-got).mustGrant(t, want))
+		releaseShortLease(t, b, (<-got).mustGrant(t, want))
 	})
 }

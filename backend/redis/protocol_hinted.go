@@ -113,7 +113,7 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 		return hint, err
 	}
 	channels := []string{wakeChannel(want.Key)}
-	if h.server.subscribers.countable() {
+	if h.server.subscribers.countableByScript() {
 		channels = append(channels, insideChannel(want.Key))
 	}
 	w, err := h.server.listenInQueue(ctx, subscriber, want.Key, want.Ticket, channels...)
@@ -126,7 +126,7 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 		queued := w.Live()
 		r, err := h.pollOnce(ctx, want, queued)
 		if queued && client.IsReply(err) && !h.server.isTemporary(err) { // the server refuses the queue
-			return h.waitOutside(ctx, subscriber, want)
+			return h.waitOutsideQueue(ctx, subscriber, want)
 		}
 		if err != nil {
 			return hint, last.explainNoExpiry(ctx, err)
@@ -167,17 +167,17 @@ func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, queued bool) 
 // whether the waiter should try for the lock. It returns false if the subscription has just begun,
 // so that the waiter can join the queue.
 func awaitSubscription(ctx context.Context, w listener, r reply) (bool, error) {
-	_, err := w.Wait(ctx, w.delayOutside(r))
+	_, err := w.Wait(ctx, w.delayOutsideQueue(r))
 	return !w.Live(), err
 }
 
-// waitOutside waits for a caller that is not allowed to join the queue. It returns a hint after a
+// waitOutsideQueue waits for a caller that is not allowed to join the queue. It returns a hint after a
 // release or when the next poll is due. The server counts subscribed connections, and this waiter's
 // connection is subscribed to insideChannel too. So the waiter subscribes to outsideChannel to show
 // that it is outside the queue.
-func (h *hinted) waitOutside(ctx context.Context, at *wake.Subscriber, want backend.Lease) (hint backend.Lease, err error) {
+func (h *hinted) waitOutsideQueue(ctx context.Context, at *wake.Subscriber, want backend.Lease) (hint backend.Lease, err error) {
 	hint.Ticket = want.Ticket + unqueuedSuffix
-	w, err := h.server.listenOutside(ctx, at, want.Key, outsideChannel(want.Key))
+	w, err := h.server.listenOutsideQueue(ctx, at, want.Key, outsideChannel(want.Key))
 	if err != nil {
 		return hint, err
 	}
@@ -187,7 +187,7 @@ func (h *hinted) waitOutside(ctx context.Context, at *wake.Subscriber, want back
 		return hint, err
 	}
 	hint.Key = want.Key
-	if _, err := w.Wait(ctx, w.delayOutside(r)); err != nil {
+	if _, err := w.Wait(ctx, w.delayOutsideQueue(r)); err != nil {
 		return hint, r.explainNoExpiry(ctx, err)
 	}
 	return hint, nil

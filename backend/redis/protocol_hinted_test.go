@@ -26,7 +26,7 @@ type hintedRig struct {
 
 func hintedRigOnCluster(c *redistest.Cluster) hintedRig {
 	return hintedRig{c.Masters, func() *redistest.Server { return c.Owner("{q}") }, func(user, password string) goredis.UniversalClient {
-		o := patientClusterOptions(redistest.Addrs(c.Masters)...)
+		o := longTimeoutClusterOptions(redistest.Addrs(c.Masters)...)
 		o.Username, o.Password = user, password
 		o.DisableRoutingPolicies = true
 		return goredis.NewClusterClient(o)
@@ -43,27 +43,27 @@ func hintedRigOnSentinels(s *redistest.Sentinels) hintedRig {
 
 func (q hintedRig) run(t *testing.T) {
 	q.runSingleCalls(t)
-	t.Run("batch", q.stopsABatch)
+	t.Run("batch", q.reservationRefusesBatch)
 }
 
 // runSingleCalls is like run, for a client that offers no batches.
 func (q hintedRig) runSingleCalls(t *testing.T) {
 	t.Run("in order", q.servesInOrder)
 	t.Run("after a refusal", q.joinsWithOneRequest)
-	t.Run("rank", q.keepsARank)
+	t.Run("rank", q.retryKeepsQueuePosition)
 	t.Run("turn", q.reservesTheLock)
 	t.Run("no ticket", q.servesACallerThatDropsItsTicket)
-	t.Run("few rights", q.letsOutsidersPass)
+	t.Run("few rights", q.admitsClientsWithoutQueueRights)
 }
 
 // newProcess returns a backend whose turns outlast the test.
 func (q hintedRig) newProcess(t *testing.T) *redis.Backend {
-	b := backendOwning(t, q.client("", ""))
+	b := newBackendOwningClient(t, q.client("", ""))
 	b.SetTurnLife(time.Hour)
 	return b
 }
 
-func (q hintedRig) awaitLength(t *testing.T, key string, n int) {
+func (q hintedRig) awaitQueueLength(t *testing.T, key string, n int) {
 	t.Helper()
 	c := q.primary().Look()
 	eventually(t, "the queue has its length", func() bool { return c.ZCard(t.Context(), redis.WaitersKey(key)).Val() == int64(n) })
@@ -93,7 +93,7 @@ func (q hintedRig) startWaiterOn(t *testing.T, b *redis.Backend, want backend.Le
 			t.Error(err)
 		}
 	})
-	q.awaitLength(t, want.Key, n)
+	q.awaitQueueLength(t, want.Key, n)
 }
 
 func wantServed(t *testing.T, served <-chan string, want ...backend.Lease) {
@@ -135,7 +135,7 @@ func (q hintedRig) joinsWithOneRequest(t *testing.T) {
 
 	c, clock := q.client("", ""), &scriptWatchHook{text: redis.Lua("clock")}
 	c.AddHook(clock)
-	refused := backendOwning(t, c)
+	refused := newBackendOwningClient(t, c)
 	refused.SetTurnLife(time.Hour)
 	refused.SetContendedFor(time.Hour)
 	if _, err := refused.Acquire(t.Context(), newLease(held.Key, held.TTL)); !errors.Is(err, backend.ErrHeld) {
@@ -196,18 +196,18 @@ func (q hintedRig) waitInQueue(ctx context.Context, b *redis.Backend, want backe
 	return result
 }
 
-func (q hintedRig) keepsARank(t *testing.T) {
+func (q hintedRig) retryKeepsQueuePosition(t *testing.T) {
 	b, served := q.newProcess(t), make(chan string, 2)
 	held := mustAcquire(t, b, newLease("{q}rank", 30*time.Second))
 	first, later, back := newLease(held.Key, held.TTL), newLease(held.Key, held.TTL), newLease(held.Key, held.TTL)
 	ctx, giveUp := context.WithCancel(t.Context())
 	result := q.waitInQueue(ctx, b, first)
-	q.awaitLength(t, held.Key, 1)
+	q.awaitQueueLength(t, held.Key, 1)
 	q.startWaiter(t, later, 2, served)
 	giveUp()
 	back.Ticket = (<-result).Ticket
 	mustRelease(t, b, first) // without a ticket
-	q.awaitLength(t, held.Key, 1)
+	q.awaitQueueLength(t, held.Key, 1)
 	q.startWaiter(t, back, 2, served)
 	mustRelease(t, b, held)
 	wantServed(t, served, back, later)
@@ -218,7 +218,7 @@ func (q hintedRig) reserve(t *testing.T, key string) {
 	b := q.newProcess(t)
 	held := mustAcquire(t, b, newLease(key, 30*time.Second))
 	result := q.waitInQueue(t.Context(), b, newLease(key, held.TTL))
-	q.awaitLength(t, key, 1)
+	q.awaitQueueLength(t, key, 1)
 	mustRelease(t, b, held)
 	<-result
 }
@@ -237,8 +237,8 @@ func (q hintedRig) reservesTheLock(t *testing.T) {
 	if _, err := outsider.ReceiveTimeout(ctx, redistest.Patience); err != nil {
 		t.Errorf("the release was not announced: %v", err)
 	}
-	newcomer := backendOwningWith(t, q.client("", ""), &redis.Options{Unsharded: true})
-	without := backendOwningWith(t, q.client("", ""), &redis.Options{Unordered: true})
+	newcomer := newBackendWithOptions(t, q.client("", ""), &redis.Options{Unsharded: true})
+	without := newBackendWithOptions(t, q.client("", ""), &redis.Options{Unordered: true})
 	for _, want := range []backend.Lease{newLease(key, 30*time.Second), newReaderLease(key, 30*time.Second)} {
 		if _, err := newcomer.Acquire(ctx, want); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("a newcomer (reader: %v): got %v, want ErrHeld", want.Reader, err)
@@ -247,10 +247,10 @@ func (q hintedRig) reservesTheLock(t *testing.T) {
 	}
 }
 
-func (q hintedRig) stopsABatch(t *testing.T) {
+func (q hintedRig) reservationRefusesBatch(t *testing.T) {
 	const key = "{q}batch"
 	q.reserve(t, key)
-	newcomer := backendOwningWith(t, q.client("", ""), &redis.Options{Unsharded: true})
+	newcomer := newBackendWithOptions(t, q.client("", ""), &redis.Options{Unsharded: true})
 	results, err := newcomer.AcquireBatch(t.Context(), []backend.Lease{newLease(key, time.Second), newLease("{q}other", time.Second)})
 	if err != nil || !errors.Is(results[0].Err, backend.ErrHeld) {
 		t.Errorf("got %v, %v; want ErrHeld", results, err)
@@ -262,16 +262,16 @@ func (q hintedRig) servesACallerThatDropsItsTicket(t *testing.T) {
 	held := mustAcquire(t, b, newLease("{q}dropped", 30*time.Second))
 	want := newLease(held.Key, held.TTL)
 	result := q.waitInQueue(t.Context(), b, want)
-	q.awaitLength(t, held.Key, 1)
+	q.awaitQueueLength(t, held.Key, 1)
 	mustRelease(t, b, held)
 	<-result
 	mustRelease(t, b, mustAcquire(t, b, want))
 }
 
-func (q hintedRig) letsOutsidersPass(t *testing.T) {
+func (q hintedRig) admitsClientsWithoutQueueRights(t *testing.T) {
 	for name, rights := range map[string][]string{"locks alone": nil, "no queue": wakeRights, "no wake-ups": queueRights, "no subscription": slices.Concat(queueRights, []string{"+publish"})} {
 		createUser(t, q.servers, slices.Concat(scriptRights, rights, []string{"~*", "&*", "+cluster|slots"})...)
-		b, key := backendOwning(t, q.client("app", "p@ss")), "{q}"+name
+		b, key := newBackendOwningClient(t, q.client("app", "p@ss")), "{q}"+name
 		q.reserve(t, key)
 		ctx, cancel := context.WithTimeout(t.Context(), redistest.Patience)
 		defer cancel()
@@ -305,7 +305,7 @@ func TestReleaseWakesOnlyThoseWhoNeedIt(t *testing.T) {
 		}}
 		for kind, q := range map[string]hintedRig{"sentinels": hintedRigOnSentinels(sentinels), "ring": ring} {
 			for name, test := range map[string]func(*listenerRig){
-				"all in the queue":       (*listenerRig).announcesNoTurn,
+				"all in the queue":       (*listenerRig).skipsBroadcastIfAllAreQueued,
 				"a lost entry":           (*listenerRig).wakesAWaiterWhoseEntryIsGone,
 				"an earlier release":     (*listenerRig).wakesABareSubscriber,
 				"unordered":              (*listenerRig).wakesAnUnorderedWaiter,
@@ -357,7 +357,7 @@ func (l *listenerRig) handOver(holder, b *redis.Backend, meanwhile func(), want 
 			granted <- got
 		}
 	}()
-	l.awaitLength(l.t, l.key, 1)
+	l.awaitQueueLength(l.t, l.key, 1)
 	meanwhile()
 	mustRelease(l.t, holder, held)
 	eventually(l.t, "the waiter has the lock", func() bool { return len(granted) > 0 })
@@ -373,7 +373,7 @@ func (l *listenerRig) handOver(holder, b *redis.Backend, meanwhile func(), want 
 func (l *listenerRig) processWithRights(rights ...string) *redis.Backend {
 	patterns := []string{"~*", "&distmutex:1:wake*{q}*", "&distmutex:1:wake:*"}
 	createUser(l.t, l.servers, slices.Concat(scriptRights, wakeRights, patterns, rights)...)
-	b := backendOwning(l.t, l.client("app", "p@ss"))
+	b := newBackendOwningClient(l.t, l.client("app", "p@ss"))
 	b.SetTurnLife(time.Hour)
 	return b
 }
@@ -383,9 +383,9 @@ func (l *listenerRig) awaitSubscribers(channel string, n int64) {
 	eventually(l.t, "all have subscribed", func() bool { return l.admin.PubSubNumSub(l.t.Context(), channel).Val()[channel] == n })
 }
 
-// announcesNoTurn checks that only the last release, which has no waiter to notify, uses the lock's
+// skipsBroadcastIfAllAreQueued checks that only the last release, which has no waiter to notify, uses the lock's
 // channel.
-func (l *listenerRig) announcesNoTurn() {
+func (l *listenerRig) skipsBroadcastIfAllAreQueued() {
 	b := l.processWithRights(append(queueRights, "+pubsub|numsub")...)
 	l.handOver(b, l.newProcess(l.t), func() {}, "")
 }
@@ -396,7 +396,7 @@ func (l *listenerRig) wakesAWaiterWhoseEntryIsGone() {
 	ctx, holder := l.t.Context(), l.newProcess(l.t)
 	held := mustAcquire(l.t, holder, newLease(l.key, 30*time.Second))
 	l.waitInQueue(ctx, l.newProcess(l.t), newLease(l.key, held.TTL))
-	l.awaitLength(l.t, l.key, 1)
+	l.awaitQueueLength(l.t, l.key, 1)
 	heard := l.spy()
 	l.admin.Del(ctx, redis.WaitersKey(l.key))
 	mustRelease(l.t, holder, held)
@@ -430,7 +430,7 @@ func (l *listenerRig) keepWaiting(b *redis.Backend) {
 
 func (l *listenerRig) wakesAnUnorderedWaiter() {
 	l.handOver(l.newProcess(l.t), l.newProcess(l.t), func() {
-		l.keepWaiting(backendOwningWith(l.t, l.client("", ""), &redis.Options{Unordered: true}))
+		l.keepWaiting(newBackendWithOptions(l.t, l.client("", ""), &redis.Options{Unordered: true}))
 		l.awaitSubscribers(redis.WakeChannel(l.key), 2)
 	}, "reserved", "")
 }
@@ -441,7 +441,7 @@ func (l *listenerRig) wakesAProcessThatAlsoWaitsOutside() {
 	ctx, holder, both := l.t.Context(), l.newProcess(l.t), l.processWithRights(queueRights...)
 	held := mustAcquire(l.t, holder, newLease(l.key, 30*time.Second))
 	inside := l.waitInQueue(ctx, both, newLease(l.key, held.TTL))
-	l.awaitLength(l.t, l.key, 1)
+	l.awaitQueueLength(l.t, l.key, 1)
 	l.admin.Do(ctx, "acl", "setuser", "app", "-zrank")
 	outside := l.waitInQueue(ctx, both, newLease(l.key, held.TTL))
 	l.awaitSubscribers(redis.OutsideChannel(l.key), 1)

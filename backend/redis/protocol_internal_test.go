@@ -18,25 +18,25 @@ func TestContendedKeyFollowsTheServersClockUntilItIsForgotten(t *testing.T) {
 		if got, want := c.serverNow("hot"), serverTime.Add(contentionLife/2).UnixMicro(); got != want {
 			t.Errorf("the clock shows %d, want %d", got, want)
 		}
-		if !c.wasAwaited("no clock") || c.serverNow("no clock") != 0 {
+		if !c.hadRecentWaiter("no clock") || c.serverNow("no clock") != 0 {
 			t.Error("a wait must show contention, and no clock")
 		}
-		if c.wasAwaited("hot") {
+		if c.hadRecentWaiter("hot") {
 			t.Error("a refused try counts as a wait")
 		}
-		if c.wasAwaited("calm") || c.serverNow("calm") != 0 {
+		if c.hadRecentWaiter("calm") || c.serverNow("calm") != 0 {
 			t.Error("another key counts as contended")
 		}
 
 		time.Sleep(contentionLife / 2)
-		if c.wasAwaited("no clock") || c.serverNow("hot") != 0 {
+		if c.hadRecentWaiter("no clock") || c.serverNow("hot") != 0 {
 			t.Error("the key still counts as contended")
 		}
 	})
 }
 
 // A ticket from a late reply would be older than those of callers that have come meanwhile.
-func TestOnlyAPromptGrantShowsTheClock(t *testing.T) {
+func TestServerTimeIsCachedOnlyFromAFastGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := contendedKeys{life: contentionLife}
 		start := time.Now()
@@ -58,8 +58,8 @@ func TestContendedKeysAreBounded(t *testing.T) {
 	for i := range 3 * maxContendedKeys {
 		key := strconv.Itoa(i)
 		c.noteWait(key)
-		if !c.wasAwaited(key) || len(c.keys) > maxContendedKeys {
-			t.Fatalf("after key %d: it is known: %t, and %d keys are kept", i, c.wasAwaited(key), len(c.keys))
+		if !c.hadRecentWaiter(key) || len(c.keys) > maxContendedKeys {
+			t.Fatalf("after key %d: it is known: %t, and %d keys are kept", i, c.hadRecentWaiter(key), len(c.keys))
 		}
 	}
 }

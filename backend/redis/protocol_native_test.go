@@ -86,7 +86,7 @@ func TestReleaseIsNativeWhereTheServerHasIt(t *testing.T) {
 
 // A native command can neither leave a tombstone nor tell why it deleted nothing, so those releases
 // need a script.
-func TestReleaseIsAScriptWhereATombstoneOrAVerdictIsNeeded(t *testing.T) {
+func TestReleaseUsesScriptToLeaveTombstoneOrReportLoss(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, admin, ctx := newBackend(t, s.Client()), s.Client(), t.Context()
 		warmUp(t, b)

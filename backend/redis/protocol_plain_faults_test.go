@@ -181,9 +181,9 @@ func TestPlainCallsEndWithTheirContextsAndStayInOrder(t *testing.T) {
 
 // Plain has no tombstone to refuse an acquire that arrives after its release. So a release must not
 // overtake an abandoned acquire, even with the client of Open.
-func TestPlainAcquireThatWasGivenUpIsNotOvertaken(t *testing.T) {
+func TestPlainReleaseWaitsForAbandonedAcquire(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		b, err := openPatiently(t, &redis.Options{Plain: true}, "redis://"+p.Addr)
+		b, err := openForSlowMachine(t, &redis.Options{Plain: true}, "redis://"+p.Addr)
 		if err != nil {
 			t.Fatal(err)
 		}

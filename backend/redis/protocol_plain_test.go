@@ -63,7 +63,7 @@ func TestConformanceOfPlain(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		client := func(t testing.TB) backend.Backend {
-			return newPlain(t, goredis.NewClient(patientOptions(s.Addr)))
+			return newPlain(t, goredis.NewClient(longTimeoutOptions(s.Addr)))
 		}
 		conformance.Run(t, relaxForMiniredis(conformance.Harness{
 			New:      client,
@@ -94,7 +94,7 @@ func TestConformanceOfAPlainQuorum(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		// One flavour is enough, since TestConformanceOfPlain covers the commands of each.
-		if !isFlavoursTurn(f, 1) {
+		if !isSelectedFlavour(f, 1) {
 			return
 		}
 		servers := redistest.Start(t, f, 3)

@@ -177,15 +177,15 @@ func (p readers) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	r, err := p.runScript(ctx, renewReaderScript, []string{held.Key, counterKey(held.Key), readersKey(held.Key)}, p.value(held),
 		held.TTL.Milliseconds(), int64(held.Token), heldCounterMargin.Milliseconds())
 	if p.SlotMoves(err) {
-		return p.renewApart(ctx, held, err)
+		return p.renewKeysSeparately(ctx, held, err)
 	}
 	return r, err
 }
 
-// renewApart renews a reader with one script for each key, while a cluster moves the lock's slot.
+// renewKeysSeparately renews a reader with one script for each key, while a cluster moves the lock's slot.
 // Separate scripts can't prove that the lease is lost, so if a script does not find the reader,
-// renewApart returns the cluster's refusal.
-func (p readers) renewApart(ctx context.Context, held backend.Lease, refusal error) (reply, error) {
+// renewKeysSeparately returns the cluster's refusal.
+func (p readers) renewKeysSeparately(ctx context.Context, held backend.Lease, refusal error) (reply, error) {
 	r, err := p.runScript(ctx, renewApartScript, []string{readersKey(held.Key)}, p.value(held), held.TTL.Milliseconds())
 	if r.outcome == succeeded {
 		r, err = p.runScript(ctx, renewApartScript, []string{held.Key}, p.value(held), held.TTL.Milliseconds(), int64(held.Token))

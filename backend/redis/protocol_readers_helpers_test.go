@@ -18,13 +18,13 @@ import (
 
 // These constants repeat the values in lua/lib/readers.lua and lua/lib/admission.lua.
 const (
-	writerSilence = 4 * time.Second
-	gapPeriod     = 20 * time.Second
-	gapDrain      = 2 * time.Second
+	writerPollTimeout = 4 * time.Second
+	gapPeriod         = 20 * time.Second
+	gapDrainTime      = 2 * time.Second
 )
 
-// readTerm is a term that outlasts any test and any stall.
-const readTerm = time.Hour
+// readerTestTTL is a term that outlasts any test and any stall.
+const readerTestTTL = time.Hour
 
 // waitingKinds names the ways in which readers and writers can wait.
 var waitingKinds = []string{"handoff", "tickets", "unordered"}
@@ -50,7 +50,7 @@ func newReaderRig(t *testing.T, s *redistest.Server, kind string, connect func()
 
 // client returns the backend of another process.
 func (l *readerRig) client() *redis.Backend {
-	b := newQuietBackend(l.t, l.connect(), redis.Options{Unordered: l.kind == "unordered", MaxTTL: readTerm})
+	b := newQuietBackend(l.t, l.connect(), redis.Options{Unordered: l.kind == "unordered", MaxTTL: readerTestTTL})
 	if l.kind == "tickets" {
 		b.UseTicketQueue()
 	}
@@ -99,7 +99,7 @@ func (l *readerRig) reader(ttl time.Duration) backend.Lease {
 	return want
 }
 
-func (l *readerRig) writer() backend.Lease { return newLease(l.key, readTerm) }
+func (l *readerRig) writer() backend.Lease { return newLease(l.key, readerTestTTL) }
 
 func (l *readerRig) acquire(want backend.Lease) backend.Lease {
 	l.t.Helper()
@@ -110,7 +110,7 @@ func (l *readerRig) acquire(want backend.Lease) backend.Lease {
 
 func (l *readerRig) mustRead() backend.Lease {
 	l.t.Helper()
-	return l.acquire(l.reader(readTerm))
+	return l.acquire(l.reader(readerTestTTL))
 }
 
 func (l *readerRig) wantRefused(why string, want backend.Lease) backend.Lease {
@@ -122,7 +122,7 @@ func (l *readerRig) wantRefused(why string, want backend.Lease) backend.Lease {
 
 // admitsReader reports whether a new reader gets in, and releases it.
 func (l *readerRig) admitsReader() bool {
-	got, err := l.b.Acquire(l.t.Context(), l.reader(readTerm))
+	got, err := l.b.Acquire(l.t.Context(), l.reader(readerTestTTL))
 	return err == nil && l.b.Release(l.t.Context(), got) == nil
 }
 
@@ -242,8 +242,8 @@ func (c *backgroundWaiter) wantGrant(who string) backend.Lease {
 	c.l.t.Helper()
 	c.l.check(trueWithin(wakeUpLimit, c.done, c.l.admin), "%s does not get the lock at once", who)
 	c.l.check(c.err == nil && c.lease.Shared == c.lease.Reader, "%s: shared %v, %v", who, c.lease.Shared, c.err)
-	if c.lease.TTL < readTerm { // a hand-off grants only a short term
-		c.lease.TTL = readTerm
+	if c.lease.TTL < readerTestTTL { // a hand-off grants only a short term
+		c.lease.TTL = readerTestTTL
 		c.l.wantErr("renewal of "+who, c.l.renew(c.lease), nil)
 	}
 	return c.lease

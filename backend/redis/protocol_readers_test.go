@@ -31,7 +31,7 @@ var readerScenarios = map[string]struct {
 	"terms":       {readersHaveOwnTerms, []string{"handoff"}},
 	"late":        {lateReaderIsRefused, []string{"handoff"}},
 	"twins":       {readerHasOneVote, []string{"handoff"}},
-	"deleted":     {readersOutliveTheirKeys, []string{"handoff"}},
+	"deleted":     {readersHandleDeletedKeys, []string{"handoff"}},
 	"operator":    {operatorSeesReaders, []string{"handoff"}},
 	"full":        {readersOnAFullServer, []string{"handoff"}},
 	"thousand":    {thousandReaders, []string{"handoff"}},
@@ -43,10 +43,10 @@ var readerScenarios = map[string]struct {
 	"together":    {readersEnterTogether, waitingKinds},
 	"order":       {readersKeepTheOrder, []string{"handoff", "tickets"}},
 	"reader-left": {waitingReaderLeaves, []string{"handoff", "tickets"}},
-	"expired":     {writerIsNextAfterATerm, []string{"handoff", "tickets"}},
+	"expired":     {writerIsNextAfterLockExpires, []string{"handoff", "tickets"}},
 	"outsider":    {writerWithoutAnEntry, []string{"handoff", "tickets"}},
 	"older":       {olderReaderComesLate, []string{"handoff", "tickets"}},
-	"elsewhere":   {writerIsServedElsewhere, []string{"tickets"}},
+	"elsewhere":   {writerWinsOnOtherNodes, []string{"tickets"}},
 	"crossing":    {writerLeavesWithTheLastReader, []string{"handoff", "tickets"}},
 	"alone":       {readersAloneAreNeverRefused, waitingKinds},
 	"gap":         {readersLeaveAGap, []string{"unordered"}},
@@ -75,7 +75,7 @@ func readersShare(l *readerRig) {
 	ahead := l.writer()
 	ahead.Token = backend.MaxToken / 2 // so only the counter keeps tokens in order
 	before := l.acquire(ahead)
-	l.check(!l.wantRefused("a reader beside a writer", l.reader(readTerm)).Shared, "a writer's lock is called shared")
+	l.check(!l.wantRefused("a reader beside a writer", l.reader(readerTestTTL)).Shared, "a writer's lock is called shared")
 	l.release(before)
 	a, b := l.mustRead(), l.mustRead()
 	l.check(a.Token > before.Token && b.Token == a.Token, "readers have tokens %d and %d after %d", a.Token, b.Token, before.Token)
@@ -119,16 +119,16 @@ func readersHaveOwnTerms(l *readerRig) {
 }
 
 func lateReaderIsRefused(l *readerRig) {
-	late := l.reader(readTerm)
+	late := l.reader(readerTestTTL)
 	l.release(late)
 	_, err := l.client().Acquire(l.t.Context(), late)
 	l.wantErr("an Acquire that arrives after its Release", err, backend.ErrHeld)
 	l.check(!l.inspect().Held, "it has left a lock")
 }
 
-// readersOutliveTheirKeys deletes the readers' lock key, and then their set, as an operator or an
+// readersHandleDeletedKeys deletes the readers' lock key, and then their set, as an operator or an
 // eviction might.
-func readersOutliveTheirKeys(l *readerRig) {
+func readersHandleDeletedKeys(l *readerRig) {
 	ctx, old := l.t.Context(), l.mustRead()
 	l.admin.Del(ctx, l.key)
 	l.wantErr("renewal without the placeholder", l.renew(old), backend.ErrLost)
@@ -143,7 +143,7 @@ func readersOutliveTheirKeys(l *readerRig) {
 
 	old = l.mustRead()
 	l.admin.Del(ctx, redis.ReadersKey(l.key))
-	l.wantRefused("a reader, whose release would free the lock under the forgotten one", l.reader(readTerm))
+	l.wantRefused("a reader, whose release would free the lock under the forgotten one", l.reader(readerTestTTL))
 	l.wantErr("renewal without the set", l.renew(old), backend.ErrLost)
 	_ = l.b.Release(ctx, old)
 	l.wantRefused("a writer, while forgotten readers may rely on the lock", l.writer())
@@ -181,7 +181,7 @@ func operatorSeesReaders(l *readerRig) {
 	l.check(seen.Revoked && seen.Readers == 2 && seen.Token == a.Token, "after Revoke: %+v", seen)
 	l.wantErr("renewal after Revoke", l.renew(b), backend.ErrLost)
 	l.wantErr("release after Revoke", l.b.Release(ctx, a), backend.ErrLost)
-	l.wantRefused("a reader during the revoked term", l.reader(readTerm))
+	l.wantRefused("a reader during the revoked term", l.reader(readerTestTTL))
 	l.admin.Del(ctx, l.key, redis.HandoffKey(l.key))
 	l.wantRefused("a revoked reader", b)
 }
@@ -190,11 +190,11 @@ func readersOnAFullServer(l *readerRig) {
 	ctx, a, b := l.t.Context(), l.mustRead(), l.mustRead()
 	l.admin.ConfigSet(ctx, "maxmemory", "1")
 	defer l.admin.ConfigSet(ctx, "maxmemory", "0")
-	_, err := l.b.Acquire(ctx, l.reader(readTerm))
+	_, err := l.b.Acquire(ctx, l.reader(readerTestTTL))
 	l.wantErr("a further reader", err, backend.ErrFull)
 	l.wantErr("renewal", l.renew(a), nil)
 	l.release(a, b)
-	_, err = l.b.Acquire(ctx, l.reader(readTerm))
+	_, err = l.b.Acquire(ctx, l.reader(readerTestTTL))
 	l.wantErr("the first reader", err, backend.ErrFull)
 	l.check(!l.inspect().Held, "the lock is held after all have left")
 }
@@ -219,7 +219,7 @@ func thousandReaders(l *readerRig) {
 	few := cost()
 	var all sync.WaitGroup
 	for range 1000 {
-		all.Go(func() { _, _ = l.b.Acquire(l.t.Context(), l.reader(readTerm)) })
+		all.Go(func() { _, _ = l.b.Acquire(l.t.Context(), l.reader(readerTestTTL)) })
 	}
 	all.Wait()
 	l.check(l.inspect().Readers == 1001, "%d readers, want 1001", l.inspect().Readers)
@@ -230,8 +230,8 @@ func thousandReaders(l *readerRig) {
 func writerStopsReaders(l *readerRig) {
 	a, b := l.mustRead(), l.mustRead()
 	w := l.startWaiter(l.writer())
-	l.wantRefused("a new reader while a writer waits", l.reader(readTerm))
-	floored := l.reader(readTerm)
+	l.wantRefused("a new reader while a writer waits", l.reader(readerTestTTL))
+	floored := l.reader(readerTestTTL)
 	floored.Token = 1
 	l.wantRefused("a new reader with a floor", floored)
 	l.acquire(a) // a repeated call
@@ -245,7 +245,7 @@ func writerStopsReaders(l *readerRig) {
 func writerGivesUp(l *readerRig) {
 	l.mustRead()
 	w := l.startWaiter(l.writer())
-	r := l.startWaiter(l.reader(readTerm))
+	r := l.startWaiter(l.reader(readerTestTTL))
 	w.giveUp()
 	r.wantGrant("the reader behind a writer that has given up")
 	l.check(trueWithin(wakeUpLimit, l.admitsReader, l.admin), "new readers are refused after the writer has given up")
@@ -256,13 +256,13 @@ func writerFallsSilent(l *readerRig) {
 	l.mustRead()
 	w := l.startWaiter(l.writer())
 	for range 2 { // the writer stops readers for as long as it polls
-		l.wantRefused("a new reader while a writer waits", l.reader(readTerm))
-		l.server.MoveClock(5 * writerSilence)
+		l.wantRefused("a new reader while a writer waits", l.reader(readerTestTTL))
+		l.server.MoveClock(5 * writerPollTimeout)
 		l.waitUntil("the writer polls", l.writerHasPolled)
 	}
 	w.hang()
-	l.wantRefused("a new reader just after the writer's poll", l.reader(readTerm))
-	l.server.MoveClock(writerSilence)
+	l.wantRefused("a new reader just after the writer's poll", l.reader(readerTestTTL))
+	l.server.MoveClock(writerPollTimeout)
 	l.check(l.admitsReader(), "a writer that has stopped polling keeps readers out")
 	l.check(l.inspect().Waiting <= 0, "its entry stays")
 }
@@ -274,7 +274,7 @@ func readerBehindADeadWriter(l *readerRig) {
 	for _, ended := range []bool{false, true} {
 		l.key += "/next"
 		held := l.mustRead()
-		dead, r, live := l.startWaiter(l.writer()), l.startWaiter(l.reader(readTerm)), l.startWaiter(l.writer())
+		dead, r, live := l.startWaiter(l.writer()), l.startWaiter(l.reader(readerTestTTL)), l.startWaiter(l.writer())
 		dead.hang()
 		l.wantErr("renewal", l.renew(held), nil) // it notices the dead writer's last poll
 		for range 2 {
@@ -284,9 +284,9 @@ func readerBehindADeadWriter(l *readerRig) {
 			} else {
 				l.release(l.writer()) // act as a third writer that gives up
 			}
-			l.server.MoveClock(writerSilence / 2)
+			l.server.MoveClock(writerPollTimeout / 2)
 		}
-		l.wantRefused("a new reader while the second writer waits", l.reader(readTerm))
+		l.wantRefused("a new reader while the second writer waits", l.reader(readerTestTTL))
 		l.release(r.wantGrant("the reader between the writers"), held)
 		l.release(live.wantGrant("the second writer"))
 	}
@@ -299,7 +299,7 @@ func TestReaderBehindADeadWriterInAQuorum(t *testing.T) {
 		mustDeclareNew(t, p.Quorum)
 		held := mustAcquire(t, p, longReaderLease("k"))
 		for _, x := range s {
-			renewUntilOn(t, p, held, x)
+			renewUntilServerHasKey(t, p, held, x)
 		}
 		var waiters sync.WaitGroup
 		t.Cleanup(waiters.Wait)
@@ -333,7 +333,7 @@ func TestReaderBehindADeadWriterInAQuorum(t *testing.T) {
 }
 
 // Without channels, nothing but its polls shows that a waiter is alive.
-func TestDeadWritersWithoutChannelsCostTwoSilencesInAll(t *testing.T) {
+func TestDeadWritersBlockReadersForTwoTimeoutsWithoutPubSub(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
@@ -349,10 +349,10 @@ func TestDeadWritersWithoutChannelsCostTwoSilencesInAll(t *testing.T) {
 		}
 		// Remove the mark, as the first writer's last poll would.
 		l.admin.Set(t.Context(), l.key, strings.TrimPrefix(l.admin.Get(t.Context(), l.key).Val(), redis.Unawaited), goredis.KeepTTL)
-		l.wantRefused("a new reader just after the first writer's poll", l.reader(readTerm))
-		s.MoveClock(writerSilence)
-		l.wantRefused("a new reader before the other writers had time to poll", l.reader(readTerm))
-		s.MoveClock(writerSilence)
+		l.wantRefused("a new reader just after the first writer's poll", l.reader(readerTestTTL))
+		s.MoveClock(writerPollTimeout)
+		l.wantRefused("a new reader before the other writers had time to poll", l.reader(readerTestTTL))
+		s.MoveClock(writerPollTimeout)
 		l.check(l.admitsReader(), "each dead writer costs a silence of its own")
 	})
 }
@@ -364,8 +364,8 @@ func clockIsSetBack(l *readerRig) {
 	l.wantErr("renewal", l.renew(held), nil)
 	l.server.MoveClock(-24 * time.Hour)
 	defer l.server.MoveClock(24 * time.Hour)
-	l.wantRefused("a new reader just after the writer's poll", l.reader(readTerm))
-	l.server.MoveClock(writerSilence)
+	l.wantRefused("a new reader just after the writer's poll", l.reader(readerTestTTL))
+	l.server.MoveClock(writerPollTimeout)
 	l.check(l.admitsReader(), "a writer counts as waiting for as long as the clock was set back")
 	l.wantErr("renewal", l.renew(held), nil)
 }
@@ -374,7 +374,7 @@ func readersEnterTogether(l *readerRig) {
 	writer := l.acquire(l.writer())
 	var all []*backgroundWaiter
 	for range 3 {
-		all = append(all, l.startWaiter(l.reader(readTerm)))
+		all = append(all, l.startWaiter(l.reader(readerTestTTL)))
 	}
 	l.release(writer)
 	for _, r := range all {
@@ -385,10 +385,10 @@ func readersEnterTogether(l *readerRig) {
 
 func readersKeepTheOrder(l *readerRig) {
 	writer := l.acquire(l.writer())
-	r1, r2, w, r3 := l.startWaiter(l.reader(readTerm)), l.startWaiter(l.reader(readTerm)), l.startWaiter(l.writer()), l.startWaiter(l.reader(readTerm))
+	r1, r2, w, r3 := l.startWaiter(l.reader(readerTestTTL)), l.startWaiter(l.reader(readerTestTTL)), l.startWaiter(l.writer()), l.startWaiter(l.reader(readerTestTTL))
 	l.release(writer)
 	a, b := r1.wantGrant("the first reader"), r2.wantGrant("the second reader")
-	l.wantRefused("a new reader while a writer waits", l.reader(readTerm))
+	l.wantRefused("a new reader while a writer waits", l.reader(readerTestTTL))
 	l.check(!r3.done() && !w.done(), "somebody has passed the waiting writer, or it has joined the readers")
 	l.release(a, b)
 	writer = w.wantGrant("the writer")
@@ -402,7 +402,7 @@ func readersKeepTheOrder(l *readerRig) {
 // afterwards.
 func waitingReaderLeaves(l *readerRig) {
 	writer := l.acquire(l.writer())
-	early, late, w := l.startWaiter(l.reader(readTerm)), l.startWaiter(l.reader(readTerm)), l.startWaiter(l.writer())
+	early, late, w := l.startWaiter(l.reader(readerTestTTL)), l.startWaiter(l.reader(readerTestTTL)), l.startWaiter(l.writer())
 	early.giveUp()
 	l.check(l.inspect().Waiting == 2, "%d wait after one of three has left", l.inspect().Waiting)
 	late.hang()
@@ -411,13 +411,13 @@ func waitingReaderLeaves(l *readerRig) {
 	w.wantGrant("the writer behind readers that have left")
 }
 
-// writerIsNextAfterATerm frees the lock without a release, which would choose the next holder. The
+// writerIsNextAfterLockExpires frees the lock without a release, which would choose the next holder. The
 // waiting writer must get the lock, although a reader asks first.
-func writerIsNextAfterATerm(l *readerRig) {
+func writerIsNextAfterLockExpires(l *readerRig) {
 	l.mustRead()
 	w := l.startWaiter(l.writer())
 	l.admin.Del(l.t.Context(), l.key)
-	l.wantRefused("a new reader while a writer waits", l.reader(readTerm))
+	l.wantRefused("a new reader while a writer waits", l.reader(readerTestTTL))
 	w.wantGrant("the writer")
 }
 
@@ -428,10 +428,10 @@ func writerWithoutAnEntry(l *readerRig) {
 	outside.kind = "unordered"
 	outside.startWaiter(l.writer()).hang()
 	l.check(l.inspect().Waiting != 0, "Inspect says that nobody waits")
-	r := l.startWaiter(l.reader(readTerm))
+	r := l.startWaiter(l.reader(readerTestTTL))
 	sent := time.Now()
 	l.release(held)
-	_, err := l.b.Acquire(l.t.Context(), l.reader(readTerm))
+	_, err := l.b.Acquire(l.t.Context(), l.reader(readerTestTTL))
 	l.check(errors.Is(err, backend.ErrHeld) || time.Since(sent) > 400*time.Millisecond, "readers leave no gap for the writer: %v", err)
 	l.waitUntil("the reader enters after the gap", r.done)
 }
@@ -439,7 +439,7 @@ func writerWithoutAnEntry(l *readerRig) {
 // A reader has begun to wait before a writer, but its request arrives after the writer's.
 func olderReaderComesLate(l *readerRig) {
 	held := l.mustRead()
-	older, newer := l.reader(readTerm), l.reader(readTerm)
+	older, newer := l.reader(readerTestTTL), l.reader(readerTestTTL)
 	older.Ticket = ticketAt(l.admin.Time(l.t.Context()).Val())
 	w := l.startWaiter(l.writer())
 	newer.Ticket = ticketAt(l.admin.Time(l.t.Context()).Val())
@@ -451,7 +451,7 @@ func olderReaderComesLate(l *readerRig) {
 
 // The other nodes of a quorum grant a writer the lock, while a reader's release is late on this
 // node.
-func writerIsServedElsewhere(l *readerRig) {
+func writerWinsOnOtherNodes(l *readerRig) {
 	held := l.mustRead()
 	w := l.startWaiter(l.writer())
 	w.hang()
@@ -470,7 +470,7 @@ func writerLeavesWithTheLastReader(l *readerRig) {
 		c := l.connect()
 		c.AddHook(&scriptWatchHook{text: redis.Lua("reopen"), before: func() {
 			_ = l.b.Release(l.t.Context(), held)
-			l.admin.PExpire(l.t.Context(), redis.GapKey(l.key), readTerm) // so that a stall does not end the gap
+			l.admin.PExpire(l.t.Context(), redis.GapKey(l.key), readerTestTTL) // so that a stall does not end the gap
 		}})
 		return c
 	}
@@ -491,7 +491,7 @@ func readersAloneAreNeverRefused(l *readerRig) {
 
 func readersLeaveAGap(l *readerRig) {
 	l.needsClock()
-	l.b = newQuietBackend(l.t, l.connect(), redis.Options{Unordered: true, Gaps: true, MaxTTL: readTerm})
+	l.b = newQuietBackend(l.t, l.connect(), redis.Options{Unordered: true, Gaps: true, MaxTTL: readerTestTTL})
 	l.wantGaps()
 }
 
@@ -512,7 +512,7 @@ func (l *readerRig) wantGaps() {
 	closing := func() time.Time {
 		for range 5 {
 			l.server.MoveClock(gapPeriod)
-			l.setClockTo(gapPeriod - gapDrain + 10*time.Millisecond)
+			l.setClockTo(gapPeriod - gapDrainTime + 10*time.Millisecond)
 			if asked := time.Now(); !l.admitsReader() {
 				return asked
 			}
@@ -520,7 +520,7 @@ func (l *readerRig) wantGaps() {
 		l.fatalf("readers never stop for writers that only poll")
 		return time.Time{}
 	}
-	l.setClockTo(gapPeriod - gapDrain)
+	l.setClockTo(gapPeriod - gapDrainTime)
 	long := l.mustRead()
 	l.check(l.admitsReader(), "a new group refuses readers")
 	closing()
@@ -566,10 +566,10 @@ func TestReadersNeedTheRightsOfAQueuedWaiter(t *testing.T) {
 			t.Run(name, func(t *testing.T) { runReaderScenario(t, s, name, as(scriptRights, queueRights, wakeRights)) })
 		}
 		l := newReaderRig(t, s, "unordered", as(scriptRights))
-		if _, err := l.b.Acquire(t.Context(), l.reader(readTerm)); err == nil || backend.IsDefinite(err) || l.inspect().Held {
+		if _, err := l.b.Acquire(t.Context(), l.reader(readerTestTTL)); err == nil || backend.IsDefinite(err) || l.inspect().Held {
 			t.Errorf("without +zrange: got %v and %+v, want the server's error and a free key", err, l.inspect())
 		}
-		mustAcquire(t, newQuietBackend(t, s.Client(), redis.Options{MaxTTL: readTerm}), l.reader(readTerm))
+		mustAcquire(t, newQuietBackend(t, s.Client(), redis.Options{MaxTTL: readerTestTTL}), l.reader(readerTestTTL))
 		if seen := l.inspect(); !seen.Held || seen.Readers != 1 {
 			t.Errorf("Inspect without +zrange: got %+v, want a reader", seen)
 		}
@@ -582,7 +582,7 @@ func TestReadersWorkOnAClusterWithAnyKey(t *testing.T) {
 		b := newClusterBackend(t, c)
 		keys := []string{"k", "k{tag}", "k}", "k{}"}
 		for _, key := range keys {
-			want := newLease(key, queueTerm)
+			want := newLease(key, queueTestTTL)
 			want.Reader = true
 			first := mustAcquire(t, b, want)
 			want.Owner = "second"
@@ -605,7 +605,7 @@ func TestReadersWorkOnAClusterWithAnyKey(t *testing.T) {
 
 func TestPlainGrantsReadersExclusively(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
-		b, want := newQuietBackend(t, s.Client(), redis.Options{Plain: true}), newLease("k", queueTerm)
+		b, want := newQuietBackend(t, s.Client(), redis.Options{Plain: true}), newLease("k", queueTestTTL)
 		want.Reader = true
 		got, err := b.Acquire(t.Context(), want)
 		if err != nil || got.Shared || ownerOf(s.Look(), "k") != want.Owner {
@@ -635,7 +635,7 @@ func stormOfReaders(l *readerRig) {
 		}
 		all.Go(func() {
 			for round := range effort.Rounds(60) {
-				want, patience := l.reader(readTerm), time.Minute
+				want, patience := l.reader(readerTestTTL), time.Minute
 				if want.Reader = reader; l.kind == "tickets" {
 					want.Ticket = ticketAt(time.Now())
 				}
@@ -670,11 +670,11 @@ func stormOfReaders(l *readerRig) {
 }
 
 // A node that has lost a reader gets it back with the next renewal, although a writer waits there.
-func TestReaderIsRepairedPastAWriter(t *testing.T) {
+func TestRenewalRestoresReaderDespiteWaitingWriter(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		t, ctx, node := c.t, c.t.Context(), c.servers[0].Look()
 		read := func() backend.Lease {
-			want := newLease("k", queueTerm)
+			want := newLease("k", queueTestTTL)
 			want.Reader = true
 			return mustAcquire(t, c.clients[0], want)
 		}
@@ -690,7 +690,7 @@ func TestReaderIsRepairedPastAWriter(t *testing.T) {
 		defer writer.Wait()
 		defer cancel()
 		writer.Go(func() {
-			for want := newLease("k", queueTerm); waiting.Err() == nil; {
+			for want := newLease("k", queueTestTTL); waiting.Err() == nil; {
 				hint, _ := c.clients[1].Wait(waiting, want)
 				want.Ticket = hint.Ticket
 			}
@@ -707,12 +707,12 @@ func TestReaderIsRepairedPastAWriter(t *testing.T) {
 // readerHasOneVote checks that two nodes of a quorum that lead to one server don't both grant the
 // same reader.
 func readerHasOneVote(l *readerRig) {
-	onNode := l.reader(readTerm)
+	onNode := l.reader(readerTestTTL)
 	onNode.Owner += "/reader/0/3"
 	twins := quorum.Twins(onNode.Owner)
 	l.check(len(twins) == 2, "the test's owner has the twins %q", twins)
 	held := l.acquire(onNode)
-	twin := l.reader(readTerm)
+	twin := l.reader(readerTestTTL)
 	twin.Owner = twins[0]
 	l.wantRefused("the same reader through another node", twin)
 	twin.Owner, twin.Token = twins[1], held.Token

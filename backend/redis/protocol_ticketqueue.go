@@ -14,9 +14,9 @@ import (
 // A waiter that has died delays the others by as much.
 const turnLife = time.Second
 
-// firstWaiterLead is the time that the first waiter has to try for a free lock. After that the
+// firstWaiterHeadStart is the time that the first waiter has to try for a free lock. After that the
 // second waiter asks whose turn it is, since the first waiter may have died or stopped.
-const firstWaiterLead = 50 * time.Millisecond
+const firstWaiterHeadStart = 50 * time.Millisecond
 
 // ticketQueue keeps the waiters on each server of a quorum, ordered by tickets that the quorum
 // makes. A release notifies the first waiter, and the lock is reserved for it for a moment. Clients
@@ -47,7 +47,7 @@ func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *sec
 		if held.Token == 0 { // a failed attempt that has not waited
 			return q.releaseByScript(ctx, held, value, tombstone)
 		}
-		done, err := q.releaseUnawaited(ctx, held, value, tombstone)
+		done, err := q.releaseIfNoWaiters(ctx, held, value, tombstone)
 		if done || err != nil {
 			return reply{outcome: succeeded}, err
 		}
@@ -55,7 +55,7 @@ func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *sec
 	waiters, turn := q.ticketQueueKeys(held.Key)
 	keys := []string{held.Key, tombstonesKey(held.Key), waiters, turn, counterKey(held.Key)}
 	args := []any{tombstone.Milliseconds(), wakeChannel(held.Key), q.entry(held), q.turnLife.Milliseconds(), q.keepCounter.Milliseconds(), q.announceUpTo()}
-	if q.subscribers.countable() {
+	if q.subscribers.countableByScript() {
 		// This argument lets the script skip the message if no subscriber needs it.
 		args = append(args, 1)
 	}
@@ -164,7 +164,7 @@ func awaitTurn(ctx context.Context, w listener, r reply) (bool, error) {
 		case ask && !free:
 			return false, nil
 		case free && r.position == 1:
-			end = time.Now().Add(min(time.Until(end), firstWaiterLead))
+			end = time.Now().Add(min(time.Until(end), firstWaiterHeadStart))
 		}
 	}
 }

@@ -124,7 +124,7 @@ func TestTicketQueueSkipsDeadWaiters(t *testing.T) {
 // waits.
 func TestRenewalRepairsANodeDespiteAReservedTurn(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
-		held := mustAcquire(c.t, c.clients[0], newLease("k", queueTerm))
+		held := mustAcquire(c.t, c.clients[0], newLease("k", queueTestTTL))
 		lost, owner := c.servers[0].Client(), held.Owner+"/0" // the owner on the first node
 		eventually(c.t, "all have the key", func() bool { return ownerOf(lost, "k") == owner })
 		lost.Set(c.t.Context(), redis.TurnKey("k"), c.clients[1].Entry("500-you"), 0)
@@ -144,10 +144,10 @@ func TestRenewalRepairsANodeDespiteAReservedTurn(t *testing.T) {
 func TestAcquireWithAFloorEndsItsTurn(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		c.doOnAll("set", redis.TurnKey("k"), c.clients[1].Entry("500-me"))
-		mine := newLease("k", queueTerm)
+		mine := newLease("k", queueTestTTL)
 		mine.Ticket, mine.Token = "1 500-me", backend.Token(time.Now().UnixMicro())
 		c.release(c.clients[1], mustAcquire(c.t, c.clients[1], mine))
-		c.release(c.clients[2], mustAcquire(c.t, c.clients[2], newLease("k", queueTerm)))
+		c.release(c.clients[2], mustAcquire(c.t, c.clients[2], newLease("k", queueTestTTL)))
 		c.wantNothingLeft()
 	})
 }

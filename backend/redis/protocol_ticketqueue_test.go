@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-const queueTerm = 30 * time.Second
+const queueTestTTL = 30 * time.Second
 
 // queueRig holds the servers of a quorum and several clients, for tests of the ticket queue.
 type queueRig struct {
@@ -38,7 +38,7 @@ func withQueueRig(t *testing.T, test func(c *queueRig)) {
 		}
 		// Let each client learn the servers' clocks from a first reply.
 		for _, q := range c.clients {
-			c.release(q, mustAcquire(t, q, newLease("first", queueTerm)))
+			c.release(q, mustAcquire(t, q, newLease("first", queueTestTTL)))
 		}
 		test(c)
 	})
@@ -49,7 +49,7 @@ func withQueueRig(t *testing.T, test func(c *queueRig)) {
 func (c *queueRig) withLongTurns() *redis.Quorum {
 	q := newUndeclaredQuorum(c.t, redistest.Addrs(c.servers), &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 	q.SetTurnLife(time.Hour)
-	c.release(q, mustAcquire(c.t, q, newLease("long turns", queueTerm)))
+	c.release(q, mustAcquire(c.t, q, newLease("long turns", queueTestTTL)))
 	return q
 }
 
@@ -64,7 +64,7 @@ func (c *queueRig) release(q *redis.Quorum, l backend.Lease) {
 // free would give a waiter its turn at once, and the waiter would never join that node's queue.
 func (c *queueRig) holdEverywhere() backend.Lease {
 	c.t.Helper()
-	held := mustAcquire(c.t, c.clients[0], newLease("k", queueTerm))
+	held := mustAcquire(c.t, c.clients[0], newLease("k", queueTestTTL))
 	everywhere := func() bool {
 		return !slices.ContainsFunc(c.servers, func(s *redistest.Server) bool { return !strings.HasPrefix(ownerOf(s.Look(), "k"), held.Owner) })
 	}
@@ -101,7 +101,7 @@ type waiterResult struct {
 // acquireThroughQueue takes the key as package mutex does: after each refusal it uses a new owner
 // and keeps its ticket. When ctx ends it gives up its place.
 func acquireThroughQueue(ctx context.Context, q *redis.Quorum, key string) (backend.Lease, error) {
-	want := newLease(key, queueTerm)
+	want := newLease(key, queueTestTTL)
 	for {
 		hint, err := q.Wait(ctx, want)
 		if err != nil {
@@ -115,7 +115,7 @@ func acquireThroughQueue(ctx context.Context, q *redis.Quorum, key string) (back
 		if !errors.Is(err, backend.ErrHeld) {
 			return backend.Lease{}, errors.Join(err, q.Release(context.WithoutCancel(ctx), want))
 		}
-		next := newLease(key, queueTerm)
+		next := newLease(key, queueTestTTL)
 		next.Ticket = want.Ticket
 		want = next
 	}
@@ -222,7 +222,7 @@ func (c *queueRig) adminClients() (all []*goredis.Client) {
 // milliseconds may swap places.
 func TestQuorumServesInTheOrderOfTickets(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
-		last := mustAcquire(c.t, c.clients[0], newLease("k", queueTerm))
+		last := mustAcquire(c.t, c.clients[0], newLease("k", queueTestTTL))
 		c.release(c.clients[0], last)
 		holder, q := c.holdEverywhere(), c.clients[0]
 		got := make(chan waiterResult, 9)
@@ -341,7 +341,7 @@ func TestTicketsUseTheClocksOfTheNodes(t *testing.T) {
 		ctx, cancel := context.WithCancel(c.t.Context())
 		defer cancel()
 		began := time.Now()
-		want, waited := newLease("k", queueTerm), make(chan struct{})
+		want, waited := newLease("k", queueTestTTL), make(chan struct{})
 		go func() {
 			defer close(waited)
 			_, _ = c.clients[1].Wait(ctx, want)

@@ -26,7 +26,7 @@ func TestTurnThatIsGivenUpGoesToTheNextWaiter(t *testing.T) {
 		c.doOnAll("del", "k") // a release would give the turn to the waiter
 		c.release(c.clients[0], holder)
 		c.awaitExists("k", 0)
-		gone := newLease("k", queueTerm)
+		gone := newLease("k", queueTestTTL)
 		gone.Ticket = "1 500-me"
 		c.release(c.clients[2], gone)
 		if !c.servedWithin(got, wakeUpLimit) {
@@ -51,7 +51,7 @@ func TestTurnThatIsGivenUpGoesToTheNextWaiter(t *testing.T) {
 }
 
 // A waiter whose process is stopped delays the others by one turn, and only once.
-func TestStoppedHeadOfAQueueCostsATurn(t *testing.T) {
+func TestPausedFirstWaiterDelaysQueueByOneTurn(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		releaser := c.withLongTurns()
 		holder := c.holdEverywhere()
@@ -71,7 +71,7 @@ func TestStoppedHeadOfAQueueCostsATurn(t *testing.T) {
 		holder.Ticket = "1 1-holder"
 		c.release(releaser, holder)
 		eventually(c.t, "the lock is kept for the stopped one", func() bool { return c.reservedCount("k") == len(c.servers) })
-		if _, err := c.clients[2].Acquire(c.t.Context(), newLease("k", queueTerm)); !errors.Is(err, backend.ErrHeld) {
+		if _, err := c.clients[2].Acquire(c.t.Context(), newLease("k", queueTestTTL)); !errors.Is(err, backend.ErrHeld) {
 			c.t.Errorf("a newcomer: %v, want ErrHeld while the lock is kept", err)
 		}
 		if left := c.servers[0].Look().PTTL(c.t.Context(), redis.TurnKey("k")).Val(); left <= 0 || left > time.Hour {
@@ -116,7 +116,7 @@ func TestEarlierTicketGoesFirst(t *testing.T) {
 			} else {
 				c.doOnAll("zadd", redis.TicketQueueKey("k"), 1000, "1000-b")
 			}
-			l := newLease("k", queueTerm)
+			l := newLease("k", queueTestTTL)
 			l.Ticket = x.ticket
 			shown := c.clients[0].Entry(strings.TrimPrefix(x.ticket, "1 "))
 			if score, _, ok := strings.Cut(shown, "-"); ok {
@@ -163,7 +163,7 @@ func TestAnyPollReservesAFreeLockForTheFirstWaiter(t *testing.T) {
 				c.doOnAll("set", redis.TurnKey("k"), x.turn)
 			}
 			ctx, cancel := context.WithCancel(c.t.Context())
-			want := newLease("k", queueTerm)
+			want := newLease("k", queueTestTTL)
 			want.Ticket = "1 500-me"
 			told := make(chan error, 1)
 			go func() {
@@ -202,7 +202,7 @@ func TestAnyPollReservesAFreeLockForTheFirstWaiter(t *testing.T) {
 func TestUnguardedQuorumHasNoQueue(t *testing.T) {
 	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
 		q := newUndeclaredQuorum(t, redistest.Addrs(servers), &redis.Options{Unguarded: true})
-		holder := mustAcquire(t, q, newLease("k", queueTerm))
+		holder := mustAcquire(t, q, newLease("k", queueTestTTL))
 		got := make(chan waiterResult, 1)
 		go func() {
 			l, err := acquireThroughQueue(t.Context(), q, "k")
@@ -236,7 +236,7 @@ func TestReleaseNotifiesWaitersOutsideTheQueue(t *testing.T) {
 		eventually(c.t, "it listens", func() bool { return b.Listening("k") })
 		c.release(c.clients[0], holder)
 		wantWoken(c.t, c.servers[0], "release", woken)
-		next := mustAcquire(c.t, c.clients[1], newLease("k", queueTerm))
+		next := mustAcquire(c.t, c.clients[1], newLease("k", queueTestTTL))
 		if err := c.clients[0].Release(c.t.Context(), holder); !errors.Is(err, backend.ErrLost) {
 			c.t.Errorf("a Release of what is another's: %v, want ErrLost", err)
 		}
@@ -283,7 +283,7 @@ func TestReleaseWithoutATicketReservesTheLock(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		c.clients[0] = c.withLongTurns()
 		holder := c.holdEverywhere()
-		waiter := newLease("k", queueTerm)
+		waiter := newLease("k", queueTestTTL)
 		waiter.Ticket = "1 500-me"
 		ctx, cancel := context.WithCancel(c.t.Context())
 		defer cancel()
@@ -292,7 +292,7 @@ func TestReleaseWithoutATicketReservesTheLock(t *testing.T) {
 		entry := c.clients[1].Entry("500-me")
 		eventually(c.t, "it is in all queues", func() bool { _, queued := c.countTurnsAndEntries(entry, entry); return queued == len(c.servers) })
 		c.release(c.clients[0], holder)
-		if _, err := c.clients[0].Acquire(c.t.Context(), newLease("k", queueTerm)); !errors.Is(err, backend.ErrHeld) {
+		if _, err := c.clients[0].Acquire(c.t.Context(), newLease("k", queueTestTTL)); !errors.Is(err, backend.ErrHeld) {
 			c.t.Errorf("the holder's next attempt: %v, want ErrHeld", err)
 		}
 	})

@@ -30,7 +30,7 @@ func TestSecondWaiterTakesOverFromAStoppedOrDeadFirst(t *testing.T) {
 				process := func() *simNetwork { return &simNetwork{simServer: b, random: rand.New(rand.NewPCG(1, 2))} }
 				holder, next := newUnorderedBackend(t, process().client(t)), newBackend(t, process().client(t))
 				next.UseTicketQueue()
-				held := mustAcquire(t, holder, newLease("k", queueTerm))
+				held := mustAcquire(t, holder, newLease("k", queueTestTTL))
 
 				first := process().client(t)
 				if c.stopped { // the first waiter is subscribed, but does nothing
@@ -44,7 +44,7 @@ func TestSecondWaiterTakesOverFromAStoppedOrDeadFirst(t *testing.T) {
 
 				told := make(chan error, 1)
 				go func() {
-					want := newLease("k", queueTerm)
+					want := newLease("k", queueTestTTL)
 					want.Ticket = "2000-second"
 					_, err := next.Wait(t.Context(), want)
 					told <- err
@@ -78,7 +78,7 @@ func TestWaiterLearnsThatThoseAheadHaveGivenUp(t *testing.T) {
 		ended := make(chan error, 1)
 		var waiters []backend.Lease
 		for i, ctx := range []context.Context{patience, patience, patience, t.Context()} {
-			want := newLease("k", queueTerm)
+			want := newLease("k", queueTestTTL)
 			want.Ticket = fmt.Sprint(1000+i, "-waiter")
 			waiters = append(waiters, want)
 			go func() {
@@ -118,7 +118,7 @@ func TestWritersThatGiveUpDoNotMakeAllWaitersAsk(t *testing.T) {
 		wait := func(b *redis.Backend, came int, patience time.Duration) {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
-			want := newLease("k", queueTerm)
+			want := newLease("k", queueTestTTL)
 			want.Ticket = fmt.Sprint(came, "-waiter")
 			for ctx.Err() == nil {
 				_, _ = b.Wait(ctx, want)
@@ -127,7 +127,7 @@ func TestWritersThatGiveUpDoNotMakeAllWaitersAsk(t *testing.T) {
 		}
 		others, _ := process()
 		third, link := process()
-		reader := newLease("k", queueTerm)
+		reader := newLease("k", queueTestTTL)
 		reader.Reader = true
 		mustAcquire(t, others, reader)
 		var all sync.WaitGroup

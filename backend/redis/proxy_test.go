@@ -204,7 +204,7 @@ func (f *noHelloProxy) serve(c net.Conn) {
 	}
 }
 
-func TestProxyWithoutHelloIsNoOutage(t *testing.T) {
+func TestProxyRejectingHELLOIsNotReportedAsOutage(t *testing.T) {
 	for name, test := range map[string]struct {
 		front  *noHelloProxy
 		outage bool

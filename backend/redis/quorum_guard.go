@@ -63,9 +63,9 @@ func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *sec
 			s.guard.Changed(p)
 			continue
 		}
-		r.quarantined = s.guard.Answered(p, r.time, sent, time.Now())
-		if r.quarantined == nil && checkOnly {
-			r.quarantined = &quorum.UncountedError{Reason: quorum.Recovering}
+		r.quarantineErr = s.guard.Answered(p, r.time, sent, time.Now())
+		if r.quarantineErr == nil && checkOnly {
+			r.quarantineErr = &quorum.UncountedError{Reason: quorum.Recovering}
 		}
 		return r, nil
 	}
@@ -90,7 +90,7 @@ func (s scripted) runOnProcess(ctx context.Context, p *guard.Process, f replyFor
 		return reply{outcome: serverChanged}, nil
 	case err != nil:
 		text, _ := guardedScriptTexts("") // the script has the same line numbers for each process
-		return reply{}, explainDeniedInScript(err, text, s.plainHelps())
+		return reply{}, explainDeniedInScript(err, text, s.canSuggestPlain())
 	}
 	return f.parse(values)
 }

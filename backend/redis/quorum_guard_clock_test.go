@@ -66,9 +66,9 @@ func stepClockAhead(t *testing.T, s []*redistest.Server, set func(time.Duration)
 	mustDeclareNew(t, newQuorumClient(t, o, s...).Quorum)
 	holder, next := newQuorumClient(t, o, s[0], nil, s[2]), newQuorumClient(t, o, s...)
 	if !fresh {
-		next.cycleOnAll(t)
+		next.lockAndUnlockOnAll(t)
 	}
-	held := acquireShort(t, holder, "k", o.MaxTTL)
+	held := acquireShortLease(t, holder, "k", o.MaxTTL)
 	set(time.Hour)
 	next.routes[0].redirect("")
 	return &forgottenLock{held: held, rival: next}
@@ -107,7 +107,7 @@ func TestNodeIsQuarantinedWhenItsClockIsSetForwardAgain(t *testing.T) {
 			if at.IsZero() {
 				t.Fatal("it never counted again")
 			}
-			releaseShort(t, a.rival, got)
+			releaseShortLease(t, a.rival, got)
 			for _, word := range []string{"set aside", "clock is or was ahead", "in use again"} {
 				if !strings.Contains(log.String(), word) {
 					t.Errorf("the log does not say %q: %s", word, log.String())
@@ -128,11 +128,11 @@ func stepClockBackAndForth(t *testing.T, s []*redistest.Server, set func(time.Du
 	}
 	all := newQuorumClient(t, o, s...)
 	mustDeclareNew(t, all.Quorum)
-	all.cycleOnAll(t)
+	all.lockAndUnlockOnAll(t)
 	set(-time.Hour)
 	holder, next := newQuorumClient(t, o, s[0], nil, s[2]), newQuorumClient(t, o, nil, s[1], s[2])
-	next.cycleOnAll(t)
-	held := acquireShort(t, holder, "k", o.MaxTTL)
+	next.lockAndUnlockOnAll(t)
+	held := acquireShortLease(t, holder, "k", o.MaxTTL)
 	if _, err := next.Acquire(t.Context(), newLease("k", o.MaxTTL)); !errors.Is(err, backend.ErrHeld) && time.Now().Before(held.Until()) {
 		t.Errorf("set back: got %v, want a node that counts, and holds the lock", err)
 	}
@@ -143,13 +143,13 @@ func stepClockBackAndForth(t *testing.T, s []*redistest.Server, set func(time.Du
 // A node that restarts empty with its clock set back is quarantined once. Its quarantine does not
 // restart for everybody each time a client returns that last saw the node before the restart, with
 // the later clock.
-func TestClockSetBackByARestartIsWaitedForOnce(t *testing.T) {
+func TestRestartWithEarlierClockCausesOneQuarantine(t *testing.T) {
 	withMovableClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
 		o := redis.Options{MaxTTL: time.Second}
 		mustDeclareNew(t, newQuorumClient(t, o, s...).Quorum)
 		busy, idle := newQuorumClient(t, o, nil, s[1], s[2]), newQuorumClient(t, o, nil, s[1], s[2])
-		busy.cycleOnAll(t)
-		idle.cycleOnAll(t)
+		busy.lockAndUnlockOnAll(t)
+		idle.lockAndUnlockOnAll(t)
 		set(-time.Hour)
 		s[2].Restart()
 		back := time.Now()
@@ -157,10 +157,10 @@ func TestClockSetBackByARestartIsWaitedForOnce(t *testing.T) {
 		if at.IsZero() || at.Sub(back) < guard.Quarantine(o.MaxTTL) {
 			t.Fatalf("counted %v after it came back, want at least %v; %+v", at.Sub(back), guard.Quarantine(o.MaxTTL), told)
 		}
-		releaseShort(t, busy, held)
+		releaseShortLease(t, busy, held)
 		if _, at, _ := idle.retryAcquire(t, "k", o.MaxTTL, 100*time.Millisecond); !at.IsZero() {
 			t.Error("who did not see it come back let it count at once")
 		}
-		busy.cycleOnAll(t)
+		busy.lockAndUnlockOnAll(t)
 	})
 }

@@ -87,19 +87,19 @@ func staleBackupFault(t *testing.T, s []*redistest.Server) func() *redistest.Ser
 	}
 }
 
-// syncAtOnce are the arguments that make a server send its data to a replica without waiting for
+// noSyncDelayArgs are the arguments that make a server send its data to a replica without waiting for
 // more replicas.
-var syncAtOnce = []string{"--repl-diskless-sync-delay", "0"}
+var noSyncDelayArgs = []string{"--repl-diskless-sync-delay", "0"}
 
 func promotionFault(t *testing.T, s []*redistest.Server) func() *redistest.Server {
-	replica := redistest.Start(t, s[2].Flavour, 1, syncAtOnce...)[0]
+	replica := redistest.Start(t, s[2].Flavour, 1, noSyncDelayArgs...)[0]
 	makeReplicaOf(t, replica, s[2].Addr)
 	replica.Client().Do(t.Context(), "replicaof", "no", "one") // it lags from now on
 	return func() *redistest.Server { return replica }
 }
 
 func resyncFault(t *testing.T, s []*redistest.Server) func() *redistest.Server {
-	other := redistest.Start(t, s[2].Flavour, 1, syncAtOnce...)[0]
+	other := redistest.Start(t, s[2].Flavour, 1, noSyncDelayArgs...)[0]
 	return func() *redistest.Server {
 		makeReplicaOf(t, s[2], other.Addr)
 		s[2].Client().Do(t.Context(), "replicaof", "no", "one")
@@ -155,7 +155,7 @@ const (
 // setUpAndInject starts the servers and clients, takes the lock, and injects the fault.
 func (a dataLossFault) setUpAndInject(t *testing.T, f redistest.Flavour, o redis.Options) (s stateAfterFault) {
 	t.Helper()
-	servers := redistest.Start(t, f, 3, append(a.args, syncAtOnce...)...)
+	servers := redistest.Start(t, f, 3, append(a.args, noSyncDelayArgs...)...)
 	all := newQuorumClient(t, o, servers...)
 	mustDeclareNew(t, all.Quorum)
 	holder := all
@@ -163,9 +163,9 @@ func (a dataLossFault) setUpAndInject(t *testing.T, f redistest.Flavour, o redis
 		holder = newQuorumClient(t, o, servers[0], nil, servers[2])
 	}
 	s.rival, s.freshRival = newQuorumClient(t, o, servers...), newQuorumClient(t, o, servers...)
-	s.rival.cycleOnAll(t)
+	s.rival.lockAndUnlockOnAll(t)
 	inject := a.prepare(t, servers)
-	s.held = acquireShort(t, holder, "k", o.MaxTTL)
+	s.held = acquireShortLease(t, holder, "k", o.MaxTTL)
 	if a.heldOnAll {
 		awaitLockOnAll(s.held, servers) // if this fails, the caller tries a longer term
 	}

@@ -97,14 +97,14 @@ func newQuorumClient(t testing.TB, o redis.Options, servers ...*redistest.Server
 	return p
 }
 
-// cycleOnAll makes the client learn about all its servers, by holding a new key on each of them for
+// lockAndUnlockOnAll makes the client learn about all its servers, by holding a new key on each of them for
 // a moment.
-func (p *quorumClient) cycleOnAll(t *testing.T) {
+func (p *quorumClient) lockAndUnlockOnAll(t *testing.T) {
 	t.Helper()
 	eventually(t, "all servers grant a lock", func() bool {
-		held := acquireShort(t, p, rand.Text(), time.Second)
+		held := acquireShortLease(t, p, rand.Text(), time.Second)
 		granted := awaitLockOnAll(held, p.reachable)
-		releaseShort(t, p, held)
+		releaseShortLease(t, p, held)
 		// A server gets the release only after the client has read its grant.
 		for _, s := range p.reachable {
 			eventually(t, "the release arrives", func() bool { return lacksKey(held.Key)(s) })
@@ -113,15 +113,15 @@ func (p *quorumClient) cycleOnAll(t *testing.T) {
 	})
 }
 
-// cycleOnMajority holds a new key for a moment. The other servers may be asked after it has
+// lockAndUnlockOnMajority holds a new key for a moment. The other servers may be asked after it has
 // returned.
-func (p *quorumClient) cycleOnMajority(t *testing.T) {
+func (p *quorumClient) lockAndUnlockOnMajority(t *testing.T) {
 	t.Helper()
-	releaseShort(t, p, acquireShort(t, p, rand.Text(), time.Second))
+	releaseShortLease(t, p, acquireShortLease(t, p, rand.Text(), time.Second))
 }
 
-// acquireShort takes a free key for a short term. It retries only if a stall has used up the term.
-func acquireShort(t *testing.T, b backend.Backend, key string, ttl time.Duration) backend.Lease {
+// acquireShortLease takes a free key for a short term. It retries only if a stall has used up the term.
+func acquireShortLease(t *testing.T, b backend.Backend, key string, ttl time.Duration) backend.Lease {
 	t.Helper()
 	for n := 1; ; n++ {
 		want := newLease(key, ttl)
@@ -137,10 +137,10 @@ func acquireShort(t *testing.T, b backend.Backend, key string, ttl time.Duration
 	}
 }
 
-// releaseShort releases a lease with a short term. The release may fail only if a stall has used up
+// releaseShortLease releases a lease with a short term. The release may fail only if a stall has used up
 // the term: with ErrLost, or with an unknown outcome if the result depends on an unreachable
 // server.
-func releaseShort(t *testing.T, b backend.Backend, held backend.Lease) {
+func releaseShortLease(t *testing.T, b backend.Backend, held backend.Lease) {
 	t.Helper()
 	err := b.Release(t.Context(), held)
 	_, noMajority := errors.AsType[*backend.QuorumError](err)

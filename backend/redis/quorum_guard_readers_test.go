@@ -22,8 +22,8 @@ func newReaderLease(key string, ttl time.Duration) backend.Lease {
 
 var longTermOptions = redis.Options{MaxTTL: 5 * time.Minute}
 
-// renewUntilOn renews a lease until a server has its key.
-func renewUntilOn(t *testing.T, p *quorumClient, held backend.Lease, s *redistest.Server) {
+// renewUntilServerHasKey renews a lease until a server has its key.
+func renewUntilServerHasKey(t *testing.T, p *quorumClient, held backend.Lease, s *redistest.Server) {
 	t.Helper()
 	eventually(t, "the server has the key", func() bool {
 		held.Start = time.Now()
@@ -40,7 +40,7 @@ func TestReaderOutlivesARollingRestartWhileAWriterWaits(t *testing.T) {
 		mustDeclareNew(t, readers.Quorum)
 		held := mustAcquire(t, readers, longReaderLease("k"))
 		for _, x := range s {
-			renewUntilOn(t, readers, held, x)
+			renewUntilServerHasKey(t, readers, held, x)
 		}
 		writer := newLease("k", time.Minute)
 		if _, err := writers.Acquire(t.Context(), newLease("k", time.Minute)); !errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrSplit) {
@@ -64,7 +64,7 @@ func TestReaderOutlivesARollingRestartWhileAWriterWaits(t *testing.T) {
 		})
 		for _, x := range s {
 			x.Restart()
-			renewUntilOn(t, readers, held, x)
+			renewUntilServerHasKey(t, readers, held, x)
 		}
 		if seen, err := writers.Inspect(t.Context(), "k"); err != nil || seen.Readers == 0 {
 			t.Errorf("Inspect: got %+v, %v; want the reader", seen, err)
@@ -80,7 +80,7 @@ func TestReaderHasOneVoteOnAServerBehindTwoNodes(t *testing.T) {
 		mustDeclareNew(t, p.Quorum)
 		held := mustAcquire(t, p, longReaderLease("k"))
 		for _, x := range s {
-			renewUntilOn(t, p, held, x)
+			renewUntilServerHasKey(t, p, held, x)
 		}
 		p.routes[0].redirect(s[1].Addr) // the first node stays usable, and the second is the duplicate
 		for range 20 {                  // each of these tries to repair the first node
@@ -99,7 +99,7 @@ func TestInspectAndProbeDistrustARestartedServerAndWriteNothing(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		known := newQuorumClient(t, longTermOptions, s...)
 		mustDeclareNew(t, known.Quorum)
-		known.cycleOnAll(t)
+		known.lockAndUnlockOnAll(t)
 		mustAcquire(t, newQuorumClient(t, longTermOptions, s[0], s[1], nil), newLease("k", time.Minute))
 		s[0].Restart()
 		for name, p := range map[string]*quorumClient{"a process that knew the server": known, "a new one": newQuorumClient(t, longTermOptions, s...)} {

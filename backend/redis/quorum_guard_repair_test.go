@@ -25,7 +25,7 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 		mustDeclareNew(t, b.Quorum)
 		other := mustAcquire(t, b, newLease("another", time.Minute))
 		for _, x := range s {
-			renewUntilOn(t, b, other, x)
+			renewUntilServerHasKey(t, b, other, x)
 		}
 
 		a := newQuorumClient(t, longTermOptions, s[0], nil, s[2])
@@ -40,7 +40,7 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 		s[1].Look().Ping(ctx) // by now the server has sent its reply to B
 		s[1].Restart()
 		a.routes[1].redirect(s[1].Addr)
-		renewUntilOn(t, a, held, s[1])
+		renewUntilServerHasKey(t, a, held, s[1])
 
 		a.routes[0].redirect("")
 		held.Start = time.Now()
@@ -57,7 +57,7 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 }
 
 // A's token is ahead of the servers' clocks, and the only node that B shares with A forgets it.
-func TestFloorWinsNoTokenFromAQuarantine(t *testing.T) {
+func TestAcquireWithFloorGetsNoStaleTokenAfterQuarantine(t *testing.T) {
 	effort.Full(t, "an Acquire that is repeated for a whole quarantine")
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		o := redis.Options{MaxTTL: 4 * time.Second}
@@ -91,20 +91,20 @@ func TestLeaseWithoutATokenIsRepairedDuringAQuarantine(t *testing.T) {
 		held := mustAcquire(t, p, newLease("k", time.Minute))
 		held.Token = 0
 		for _, x := range s {
-			renewUntilOn(t, p, held, x)
+			renewUntilServerHasKey(t, p, held, x)
 		}
 		s[1].Restart()
-		renewUntilOn(t, p, held, s[1])
+		renewUntilServerHasKey(t, p, held, s[1])
 	})
 }
 
-// behindLastProxy returns a client that reaches the last of three servers through a proxy.
-func behindLastProxy(t *testing.T, s []*redistest.Server) (*quorumClient, *redistest.Proxy) {
+// newClientWithProxiedLastNode returns a client that reaches the last of three servers through a proxy.
+func newClientWithProxiedLastNode(t *testing.T, s []*redistest.Server) (*quorumClient, *redistest.Proxy) {
 	proxy := redistest.NewProxy(t, s[2].Addr)
 	p := newQuorumClient(t, longTermOptions, s...)
 	p.routes[2].redirect(proxy.Addr)
 	mustDeclareNew(t, p.Quorum)
-	p.cycleOnAll(t)
+	p.lockAndUnlockOnAll(t)
 	return p, proxy
 }
 
@@ -126,7 +126,7 @@ func wantLateCopyRefused(t *testing.T, p *quorumClient, s *redistest.Server, del
 
 func TestNodeThatRefusedAResentAcquireIsRepaired(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
-		p, proxy := behindLastProxy(t, s)
+		p, proxy := newClientWithProxiedLastNode(t, s)
 		s[2].Look().Set(t.Context(), "k", "rival", time.Hour)
 		want := newLease("k", time.Minute)
 		deliver := proxy.KeepBack(want.Owner)
@@ -137,7 +137,7 @@ func TestNodeThatRefusedAResentAcquireIsRepaired(t *testing.T) {
 			t.Fatal(err)
 		}
 		s[2].Look().Del(t.Context(), "k")
-		renewUntilOn(t, p, held, s[2])
+		renewUntilServerHasKey(t, p, held, s[2])
 
 		mustRelease(t, p, held)
 		wantLateCopyRefused(t, p, s[2], deliver)
@@ -146,7 +146,7 @@ func TestNodeThatRefusedAResentAcquireIsRepaired(t *testing.T) {
 
 func TestNodeThatRefusedAResentTransferIsRepaired(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
-		p, proxy := behindLastProxy(t, s)
+		p, proxy := newClientWithProxiedLastNode(t, s)
 		from := mustAcquire(t, newQuorumClient(t, longTermOptions, s[0], s[1], nil), newLease("k", time.Minute))
 		to := newLease("k", time.Minute)
 		lost := proxy.LoseRequest(1, to.Owner)
@@ -155,7 +155,7 @@ func TestNodeThatRefusedAResentTransferIsRepaired(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-lost
-		renewUntilOn(t, p, held, s[2])
+		renewUntilServerHasKey(t, p, held, s[2])
 	})
 }
 
@@ -164,7 +164,7 @@ func TestFailedAttemptIsReleasedOnANodeThatRefusedAResentAcquire(t *testing.T) {
 	for name, firstAnswers := range map[string]bool{"the others decide": true, "its refusal decides": false} {
 		t.Run(name, func(t *testing.T) {
 			onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
-				p, proxy := behindLastProxy(t, s)
+				p, proxy := newClientWithProxiedLastNode(t, s)
 				for _, x := range s {
 					x.Look().Set(t.Context(), "k", "rival", time.Minute)
 				}

@@ -96,8 +96,8 @@ func TestQuorumOfFiveExcludesAfterAMinorityOrMajorityRestarts(t *testing.T) {
 	withAndWithoutGuard(t, 5, func(t *testing.T, s []*redistest.Server, o redis.Options) *forgottenLock {
 		holder, next := newQuorumClient(t, o, s...), newQuorumClient(t, o, s...)
 		mustDeclareNew(t, holder.Quorum)
-		next.cycleOnAll(t)
-		held := acquireShort(t, holder, "k", o.MaxTTL)
+		next.lockAndUnlockOnAll(t)
+		held := acquireShortLease(t, holder, "k", o.MaxTTL)
 		if !awaitLockOnAll(held, s) {
 			return nil
 		}
@@ -113,7 +113,7 @@ func TestQuorumOfFiveExcludesAfterAMinorityOrMajorityRestarts(t *testing.T) {
 		case !errors.Is(err, backend.ErrHeld):
 			t.Errorf("two forgot: got %v, want that it is held", err)
 		}
-		next.cycleOnMajority(t)
+		next.lockAndUnlockOnMajority(t)
 		s[2].Restart()
 		return &forgottenLock{held, next, struck}
 	})
@@ -122,12 +122,12 @@ func TestQuorumOfFiveExcludesAfterAMinorityOrMajorityRestarts(t *testing.T) {
 // If a node restarts again during its quarantine, the quarantine begins anew. In the second restart
 // the node loses a lock that was restored and renewed there after the first. That lock is valid
 // beyond the end of the first quarantine, and only one other node has it.
-func TestRestartDuringRecoveryBeginsItAnew(t *testing.T) {
+func TestSecondRestartResetsTheQuarantine(t *testing.T) {
 	withAndWithoutGuard(t, 3, func(t *testing.T, s []*redistest.Server, o redis.Options) *forgottenLock {
 		holder, next := newQuorumClient(t, o, s...), newQuorumClient(t, o, nil, s[1], s[2])
 		mustDeclareNew(t, holder.Quorum)
-		next.cycleOnAll(t)
-		held := acquireShort(t, holder, "k", o.MaxTTL)
+		next.lockAndUnlockOnAll(t)
+		held := acquireShortLease(t, holder, "k", o.MaxTTL)
 		renewed := func() bool {
 			again := held
 			again.Start = time.Now()

@@ -26,12 +26,12 @@ func onThreeServers(t *testing.T, test func(t *testing.T, s []*redistest.Server)
 }
 
 // SCRIPT FLUSH causes no quarantine: the script is loaded again within the call.
-func TestScriptFlushIsNoRestart(t *testing.T) {
+func TestScriptFlushCausesNoQuarantine(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		all := newQuorumClient(t, redis.Options{MaxTTL: 2 * time.Second}, s...)
 		mustDeclareNew(t, all.Quorum)
 		for range 3 {
-			all.cycleOnAll(t)
+			all.lockAndUnlockOnAll(t)
 			for _, x := range s {
 				if err := x.Client().ScriptFlush(t.Context()).Err(); err != nil {
 					t.Fatal(err)
@@ -50,7 +50,7 @@ func TestDurableServersCountAfterARestart(t *testing.T) {
 		mustDeclareNew(t, wary.Quorum)
 		o.Durable = true
 		holder, next := newQuorumClient(t, o, s[0], nil, s[2]), newQuorumClient(t, o, s...)
-		next.cycleOnAll(t)
+		next.lockAndUnlockOnAll(t)
 		mustAcquire(t, holder, newLease("k", o.MaxTTL))
 		s[2].Restart()
 		next.routes[0].redirect("")
@@ -74,14 +74,14 @@ func TestDurableServersCountAfterARestart(t *testing.T) {
 }
 
 // A lock that a node has lost may have a longer term than this client's MaxTTL.
-func TestLargestMaxTTLOfAllClientsCounts(t *testing.T) {
+func TestQuarantineUsesLargestMaxTTLOfAllClients(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		short := newQuorumClient(t, redis.Options{MaxTTL: time.Second}, s...)
 		mustDeclareNew(t, short.Quorum)
-		short.cycleOnAll(t)
+		short.lockAndUnlockOnAll(t)
 		long := redis.Options{MaxTTL: 20 * time.Second}
-		newQuorumClient(t, long, s...).cycleOnAll(t)
-		short.cycleOnAll(t) // learns the larger MaxTTL
+		newQuorumClient(t, long, s...).lockAndUnlockOnAll(t)
+		short.lockAndUnlockOnAll(t) // learns the larger MaxTTL
 		short.routes[0].redirect("")
 		s[2].Restart()
 		_, _, told := short.retryAcquire(t, "k", time.Second, time.Second)
@@ -124,7 +124,7 @@ func TestQuarantineMissesAMaxTTLThatOnlyTheRestartedNodeKnew(t *testing.T) {
 		short, long := redis.Options{MaxTTL: time.Second}, redis.Options{MaxTTL: 20 * time.Second}
 		unaware, raised := newQuorumClient(t, short, nil, s[1], s[2]), newQuorumClient(t, long, nil, s[1], s[2])
 		mustDeclareNew(t, newQuorumClient(t, short, s...).Quorum)
-		unaware.cycleOnAll(t)
+		unaware.lockAndUnlockOnAll(t)
 		held := mustAcquire(t, newQuorumClient(t, long, s[0], nil, s[2]), newLease("k", long.MaxTTL))
 		s[2].Restart()
 		began := time.Now()
@@ -154,25 +154,25 @@ func TestNodeThatBecomesAReplicaIsSetAside(t *testing.T) {
 			t.Helper()
 			eventually(t, "the log says "+strings.Join(words, ", "), func() bool {
 				time.Sleep(50 * time.Millisecond) // a replica refuses slowly, since go-redis asks it again
-				all.cycleOnMajority(t)
+				all.lockAndUnlockOnMajority(t)
 				return slices.ContainsFunc(strings.Split(log.String(), "\n"), func(line string) bool {
 					return !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(line, w) })
 				})
 			})
 		}
-		all.cycleOnAll(t)
+		all.lockAndUnlockOnAll(t)
 		makeReplicaOf(t, s[2], s[1].Addr)
 		says("set aside", "node3")
 		s[2].Client().Do(t.Context(), "replicaof", "no", "one")
 		says("in use again", "node3")
-	}, syncAtOnce...)
+	}, noSyncDelayArgs...)
 }
 
 func TestAddressThatMovesToAnotherMemberGetsNoSecondVote(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		all := newQuorumClient(t, redis.Options{MaxTTL: time.Second}, s...)
 		mustDeclareNew(t, all.Quorum)
-		all.cycleOnAll(t)
+		all.lockAndUnlockOnAll(t)
 		all.routes[0].redirect("")
 		all.routes[2].redirect(s[1].Addr)
 		got, at, told := all.retryAcquire(t, "k", time.Second, 2*guard.Quarantine(time.Second))
@@ -218,7 +218,7 @@ func TestNewServersCountAfterDeclareNewOrAQuarantine(t *testing.T) {
 		if err := all.DeclareNew(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		all.cycleOnAll(t)
+		all.lockAndUnlockOnAll(t)
 		if err := all.DeclareNew(t.Context()); !errors.Is(err, redis.ErrNotNew) {
 			t.Errorf("the second time: got %v", err)
 		}
@@ -253,8 +253,8 @@ func TestNodeThatFollowedItsOwnReplicaIsQuarantined(t *testing.T) {
 		o := redis.Options{MaxTTL: 6 * time.Second}
 		mustDeclareNew(t, newQuorumClient(t, o, s...).Quorum)
 		holder, next := newQuorumClient(t, o, s[0], nil, s[2]), newQuorumClient(t, o, nil, s[1], s[2])
-		next.cycleOnAll(t)
-		replica := redistest.Start(t, s[2].Flavour, 1, syncAtOnce...)[0]
+		next.lockAndUnlockOnAll(t)
+		replica := redistest.Start(t, s[2].Flavour, 1, noSyncDelayArgs...)[0]
 		makeReplicaOf(t, replica, s[2].Addr)
 		replica.Client().Do(t.Context(), "replicaof", "no", "one") // it lags from now on
 		held := mustAcquire(t, holder, newLease("k", o.MaxTTL))
@@ -264,5 +264,5 @@ func TestNodeThatFollowedItsOwnReplicaIsQuarantined(t *testing.T) {
 		if !at.IsZero() || told.quarantined[quorum.Recovering] == 0 {
 			t.Errorf("let in %v before the end of the first hold, told %+v", held.Until().Sub(at), told)
 		}
-	}, syncAtOnce...)
+	}, noSyncDelayArgs...)
 }

@@ -29,7 +29,7 @@ func (b *Backend) Identity(ctx context.Context) (string, error) {
 		if err == nil {
 			return id, nil
 		}
-		if explained := explainMisfit(ctx, b.server.Client, err); explained != nil {
+		if explained := explainClientMismatch(ctx, b.server.Client, err); explained != nil {
 			return "", fmt.Errorf("identify %s: %w", b.Name(), classifyError(explained))
 		}
 	}
@@ -113,7 +113,7 @@ func (b *Backend) warnIfUnfit(ctx context.Context) {
 		}
 		closed := ctx.Err() != nil || errors.Is(err, goredis.ErrClosed)
 		if err != nil && !closed {
-			b.warn(ctx, cmp.Or(explainMisfit(ctx, b.server.Client, err), err))
+			b.warn(ctx, cmp.Or(explainClientMismatch(ctx, b.server.Client, err), err))
 		}
 	})
 }

@@ -128,7 +128,7 @@ func TestOpenOfSeveralURLsIsAQuorum(t *testing.T) {
 		for _, s := range servers {
 			urls = append(urls, "redis://"+s.Addr)
 		}
-		b, err := openPatiently(t, nil, urls...)
+		b, err := openForSlowMachine(t, nil, urls...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -151,25 +151,25 @@ func TestOpenOfSeveralURLsIsAQuorum(t *testing.T) {
 			}
 		}
 		var e *backend.InvalidError
-		if _, err := openPatiently(t, nil, urls[0], urls[1], urls[0]); !errors.As(err, &e) {
+		if _, err := openForSlowMachine(t, nil, urls[0], urls[1], urls[0]); !errors.As(err, &e) {
 			t.Errorf("one URL twice: got %v, want an InvalidError", err)
 		}
 	})
 }
 
-func TestOpenOfAQuorumNeedsServersThatKeepLocks(t *testing.T) {
+func TestOpenRejectsAnEvictingServerInAQuorum(t *testing.T) {
 	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
 		redistest.NeedsControl(t, servers[0].Flavour)
 		urls := []string{"redis://" + servers[0].Addr, "redis://" + servers[1].Addr, "redis://" + servers[2].Addr}
 		o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
 		servers[2].Kill()
-		if _, err := openPatiently(t, o, urls...); err != nil {
+		if _, err := openForSlowMachine(t, o, urls...); err != nil {
 			t.Errorf("one away: %v", err)
 		}
 		c := servers[1].Client()
 		c.ConfigSet(t.Context(), "maxmemory", "100mb")
 		c.ConfigSet(t.Context(), "maxmemory-policy", "allkeys-lru")
-		if _, err := openPatiently(t, o, urls...); err == nil || !strings.Contains(err.Error(), servers[1].Addr) || !strings.Contains(err.Error(), "allkeys-lru") {
+		if _, err := openForSlowMachine(t, o, urls...); err == nil || !strings.Contains(err.Error(), servers[1].Addr) || !strings.Contains(err.Error(), "allkeys-lru") {
 			t.Errorf("one that evicts: got %v", err)
 		}
 		q := newUndeclaredQuorum(t, redistest.Addrs(servers[:3]), o)
@@ -253,7 +253,7 @@ func TestSilentServerIsLoggedWithoutAnError(t *testing.T) {
 }
 
 // In a quorum, a primary behind sentinels is unordered, whoever made its client.
-func TestOnlySingleServersQueue(t *testing.T) {
+func TestQuorumNodeBehindSentinelsHasNoQueue(t *testing.T) {
 	t.Parallel()
 	single := goredis.NewClient(&goredis.Options{Addr: redistest.Unused(t)})
 	defer single.Close()
@@ -285,7 +285,7 @@ func behindProxies(t *testing.T, settings string, test func(t *testing.T, q back
 			p := redistest.NewProxy(t, s.Addr)
 			ps, urls = append(ps, p), append(urls, "redis://"+p.Addr+"?read_timeout=1m&dial_timeout=1m"+settings)
 		}
-		q, err := openPatiently(t, &redis.Options{Logger: slog.New(slog.DiscardHandler), Quorum: quorum.Options{NodeTimeout: longTimeout}}, urls...)
+		q, err := openForSlowMachine(t, &redis.Options{Logger: slog.New(slog.DiscardHandler), Quorum: quorum.Options{NodeTimeout: longTimeout}}, urls...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -335,7 +335,7 @@ func TestQuorumSurvivesClosedConnections(t *testing.T) {
 }
 
 // Release reports a lost lock, even if the connections were closed in the meantime.
-func TestQuorumReleaseTellsOfALoss(t *testing.T) {
+func TestQuorumReleaseReportsALostLock(t *testing.T) {
 	behindProxies(t, "", func(t *testing.T, q backend.Backend, ps []*redistest.Proxy, servers []*redistest.Server) {
 		held := mustAcquire(t, q, newLease("k", 20*time.Second))
 		if !awaitLockOnAll(held, servers) {

@@ -19,9 +19,9 @@ func TestRingAsOneNode(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		servers := redistest.Start(t, f, 2)
-		runSuiteInTurn(t, 1, f, func(t testing.TB) *redis.Backend { return backendOwning(t, ringOf(servers, time.Minute)) })
+		runSuiteOnSelectedFlavour(t, 1, f, func(t testing.TB) *redis.Backend { return newBackendOwningClient(t, ringOf(servers, time.Minute)) })
 		ring := ringOf(servers, time.Minute)
-		b, other := backendOwning(t, ring), backendOwning(t, ringOf(servers, time.Minute))
+		b, other := newBackendOwningClient(t, ring), newBackendOwningClient(t, ringOf(servers, time.Minute))
 		for _, s := range servers {
 			key := keyOnShard(t, ring, s)
 			wantReleaseWakes(t, b, other, key)
@@ -33,7 +33,7 @@ func TestRingAsOneNode(t *testing.T) {
 func TestRingThatIsDownGivesUnknownOutcomes(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		ring := ringOf([]*redistest.Server{s}, 10*time.Millisecond)
-		b := backendOwning(t, ring)
+		b := newBackendOwningClient(t, ring)
 		held := mustAcquire(t, b, newLease("k", time.Second))
 		s.Kill()
 		eventually(t, "the ring knows that it is down", func() bool { return ring.Len() == 0 })
@@ -54,7 +54,7 @@ func TestRingLosesOnlyTheLocksOfADeadServer(t *testing.T) {
 		redistest.NeedsControl(t, f)
 		servers, ctx := redistest.Start(t, f, 3), t.Context()
 		ring := ringOf(servers, 20*time.Millisecond)
-		b, other := backendOwning(t, ring), backendOwning(t, ringOf(servers, 20*time.Millisecond))
+		b, other := newBackendOwningClient(t, ring), newBackendOwningClient(t, ringOf(servers, 20*time.Millisecond))
 		key, elsewhere := keyOnShard(t, ring, servers[0]), keyOnShard(t, ring, servers[1])
 		loses := mustAcquire(t, b, newLease(key, 30*time.Second))
 		keeps := mustAcquire(t, b, newLease(elsewhere, 30*time.Second))

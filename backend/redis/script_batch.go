@@ -86,9 +86,9 @@ func (p *batchPart) decided() bool { return p.err != nil || p.reply.outcome != 0
 // mayShareScript reports whether a call should share a script with those of other goroutines.
 func (s *server) mayShareScript(ctx context.Context) bool { return s.unsharded && s.Busy(ctx) }
 
-// sendShared sends a part together with the parts of other goroutines, and sets its result. Call it
+// sendInSharedScript sends a part together with the parts of other goroutines, and sets its result. Call it
 // only if mayShareScript allows it.
-func (s *server) sendShared(ctx context.Context, p *batchPart) {
+func (s *server) sendInSharedScript(ctx context.Context, p *batchPart) {
 	for again := true; again; {
 		again = p.readResult(s.Share(ctx, &p.Part))
 	}
@@ -141,9 +141,9 @@ func (f replyForms) parseAnswer(answers []any, i, n int) (reply, error) {
 	return f.parse(values)
 }
 
-// acquirePart returns the part for an attempt, or nil if only acquire.lua can decide it. The
+// newAcquirePart returns the part for an attempt, or nil if only acquire.lua can decide it. The
 // attempt must have a Start.
-func (s scripted) acquirePart(want backend.Lease, value *secretArg) *batchPart {
+func (s scripted) newAcquirePart(want backend.Lease, value *secretArg) *batchPart {
 	if want.Token > 0 || want.Ticket != "" {
 		return nil
 	}
@@ -167,28 +167,28 @@ func (s scripted) acquirePart(want backend.Lease, value *secretArg) *batchPart {
 	return newBatchPart(b, value, keys, value, want.Start.UnixMicro())
 }
 
-// acquireReply returns the result of an attempt that a shared script has decided. sent is a time
+// batchedAcquireReply returns the result of an attempt that a shared script has decided. sent is a time
 // before the request left.
-func (s scripted) acquireReply(p *batchPart, want backend.Lease, sent time.Time) (reply, error) {
-	r := p.reply.withProposal(want)
+func (s scripted) batchedAcquireReply(p *batchPart, want backend.Lease, sent time.Time) (reply, error) {
+	r := p.reply.withProposedToken(want)
 	switch process := p.Batch.(scriptBatch).process; {
 	case process == nil:
 	case p.err != nil:
 		s.guard.Failed()
 	default:
-		r.quarantined = s.guard.Answered(process, r.time, sent, time.Now())
+		r.quarantineErr = s.guard.Answered(process, r.time, sent, time.Now())
 	}
 	return r, p.err
 }
 
-// releaseShared releases a lock that has no waiters, in one script with the locks of other
+// releaseInSharedScript releases a lock that has no waiters, in one script with the locks of other
 // goroutines. It reports whether it released the lock. Call it only if mayShareScript allows it.
-func (s *server) releaseShared(ctx context.Context, held backend.Lease, value *secretArg) (bool, error) {
+func (s *server) releaseInSharedScript(ctx context.Context, held backend.Lease, value *secretArg) (bool, error) {
 	keys := []string{held.Key}
 	if s.keepCounter > 0 {
 		keys = append(keys, counterKey(held.Key))
 	}
 	p := newBatchPart(scriptBatch{server: s, script: &releaseManyScript}, value, keys, value)
-	s.sendShared(ctx, p)
+	s.sendInSharedScript(ctx, p)
 	return p.reply.outcome == succeeded, p.err
 }

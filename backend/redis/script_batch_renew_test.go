@@ -31,12 +31,12 @@ func (m *scriptComparison) compareRenewals() error {
 	counters = append(counters, nil, setupCommand{"sadd", "b-counter", 1})
 	keys, owners, tokens := []string{"a", "b", "a-counter", "b-counter"}, []string{redis.Unawaited + "first", comparedOwner}, []int{1, token}
 	for _, term := range []int{comparedTerm, 7 * comparedTerm} {
-		many := evalArgs(m.renewMany, keys, term, comparedLife, owners[0], tokens[0], owners[1], tokens[1])
+		many := evalArgs(m.renewMany, keys, term, comparedCounterTTL, owners[0], tokens[0], owners[1], tokens[1])
 		for l, lock := range locks {
 			for c, counter := range counters {
 				data := []setupCommand{storedString("a", owners[0]), storedString("a-counter", 1), lock, counter}
 				if err := m.compare(data, many, l < 3 && c < 3, func(i int) []any {
-					return evalArgs(m.renew, []string{keys[i], keys[2+i]}, owners[i], term, tokens[i], comparedLife)
+					return evalArgs(m.renew, []string{keys[i], keys[2+i]}, owners[i], term, tokens[i], comparedCounterTTL)
 				}); err != nil {
 					return err
 				}
@@ -63,8 +63,8 @@ func renewTogether(t *testing.T, b *redis.Backend, blocker *pipelineBlocker, hel
 	return errs
 }
 
-// withBlocker returns a backend whose pipelines can be held back.
-func withBlocker(t *testing.T, addr string, edits ...func(*goredis.Options)) (*redis.Backend, *pipelineBlocker) {
+// newBlockableBackend returns a backend whose pipelines can be held back.
+func newBlockableBackend(t *testing.T, addr string, edits ...func(*goredis.Options)) (*redis.Backend, *pipelineBlocker) {
 	c, blocker := defaultClient(t, addr, edits...), new(pipelineBlocker)
 	c.AddHook(blocker)
 	return newQuietBackend(t, c, redis.Options{MaxTTL: time.Hour, Unsharded: true}), blocker
@@ -100,9 +100,9 @@ func wantRenewed(t *testing.T, admin *goredis.Client, l backend.Lease, err error
 	}
 }
 
-func TestRenewalsShareScripts(t *testing.T) {
+func TestConcurrentRenewalsAreBatched(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		b, blocker := withBlocker(t, s.Addr)
+		b, blocker := newBlockableBackend(t, s.Addr)
 		admin := s.Client()
 		held := agedLeases(t, b, admin, "k", 200)
 		loadScripts(t, admin)
@@ -116,9 +116,9 @@ func TestRenewalsShareScripts(t *testing.T) {
 	})
 }
 
-func TestSharedRenewalsHandleEachRareCase(t *testing.T) {
+func TestBatchedRenewalsHandleEdgeCases(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		b, blocker := withBlocker(t, s.Addr)
+		b, blocker := newBlockableBackend(t, s.Addr)
 		b.AlwaysShare()
 		admin, ctx := s.Client(), t.Context()
 		held := agedLeases(t, b, admin, "k", 8)
@@ -155,10 +155,10 @@ func TestSharedRenewalsHandleEachRareCase(t *testing.T) {
 	})
 }
 
-func TestSharedRenewalsWorkWithTheLeastRights(t *testing.T) {
+func TestBatchedRenewalsWorkWithMinimalPermissions(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		as := createUser(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
-		b, blocker := withBlocker(t, s.Addr, as)
+		b, blocker := newBlockableBackend(t, s.Addr, as)
 		b.AlwaysShare()
 		admin := s.Client()
 		held := agedLeases(t, b, admin, "app:", 6)
@@ -182,10 +182,10 @@ func TestSharedRenewalsWorkWithTheLeastRights(t *testing.T) {
 }
 
 // A lost reply is neither a renewal nor a loss, and the renewal can be repeated.
-func TestSharedRenewalsCanBeRepeatedAfterALostReply(t *testing.T) {
+func TestBatchedRenewalsCanBeRetriedAfterALostReply(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		for _, retries := range []int{-1, 1} {
-			b, blocker := withBlocker(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = retries })
+			b, blocker := newBlockableBackend(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = retries })
 			b.AlwaysShare()
 			warmUp(t, b)
 			held := agedLeases(t, b, direct, fmt.Sprint(retries, "-"), 3)

@@ -96,10 +96,10 @@ type scriptComparison struct {
 }
 
 const (
-	stoppedClock  = int64(1_800_000_000_000_000)
-	comparedOwner = redis.Unawaited + "me"
-	comparedTerm  = 3_600_000
-	comparedLife  = 10 * comparedTerm
+	stoppedClock       = int64(1_800_000_000_000_000)
+	comparedOwner      = redis.Unawaited + "me"
+	comparedTerm       = 3_600_000
+	comparedCounterTTL = 10 * comparedTerm
 )
 
 // newComparison loads the scripts. It gets the texts of the scripts for many locks from the
@@ -183,14 +183,14 @@ func (m *scriptComparison) compareAcquires(data []setupCommand, second string, c
 		keys = append(keys, "a-turn", second+"-turn", "marker")
 	}
 	owners, clocks := []string{redis.Unawaited + "first", comparedOwner}, []int64{stoppedClock, clock}
-	many := evalArgs(m.acquireMany, keys, comparedTerm, 100, comparedLife, marker, owners[0], clocks[0], owners[1], clocks[1])
+	many := evalArgs(m.acquireMany, keys, comparedTerm, 100, comparedCounterTTL, marker, owners[0], clocks[0], owners[1], clocks[1])
 	return m.compare(data, many, usual, func(i int) []any {
 		lock := keys[i]
 		own := []string{lock, lock + "-counter", lock + "-dead", lock + "-park"}
 		if marker != "" {
 			own = append(own, lock+"-queue", lock+"-turn", "marker")
 		}
-		return evalArgs(m.acquire, own, owners[i], comparedTerm, clocks[i], 0, 100, comparedLife, "", marker, "0")
+		return evalArgs(m.acquire, own, owners[i], comparedTerm, clocks[i], 0, 100, comparedCounterTTL, "", marker, "0")
 	})
 }
 

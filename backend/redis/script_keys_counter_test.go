@@ -53,7 +53,7 @@ func TestCounterLifeIsValidated(t *testing.T) {
 }
 
 // Each protocol has its own script for a release.
-func TestReleaseShortensTheCounter(t *testing.T) {
+func TestReleaseShortensCounterTTL(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, protocol := range []string{"handoff", "scripted", "tickets"} {
 			t.Run(protocol, func(t *testing.T) {
@@ -69,9 +69,9 @@ func TestReleaseShortensTheCounter(t *testing.T) {
 	})
 }
 
-func TestReleaseShortensTheCounterInACluster(t *testing.T) {
+func TestReleaseShortensCounterTTLInACluster(t *testing.T) {
 	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
-		client := goredis.NewClusterClient(patientClusterOptions(c.Owner("k").Addr))
+		client := goredis.NewClusterClient(longTimeoutClusterOptions(c.Owner("k").Addr))
 		t.Cleanup(func() { client.Close() })
 		checkCounterShortening(t, newQuietBackend(t, client, shortCounterOptions()), client, "k")
 	})
@@ -145,7 +145,7 @@ func TestCounterOutlivesTheTokenOfAnotherNode(t *testing.T) {
 }
 
 // Inspect and Revoke need the counter's full life to recognize the next holder's token.
-func TestPassedLockKeepsItsCounter(t *testing.T) {
+func TestHandoffDoesNotShortenCounterTTL(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b, c := newQuietBackend(t, defaultClient(t, s.Addr), shortCounterOptions()), s.Client()
 		held, passed := mustAcquire(t, b, newLease("k", time.Minute)), make(chan backend.Lease)
@@ -165,7 +165,7 @@ func TestPassedLockKeepsItsCounter(t *testing.T) {
 	})
 }
 
-func TestReleaseLeavesTheCounterByDefault(t *testing.T) {
+func TestReleaseKeepsCounterTTLByDefault(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, life := range []time.Duration{0, fullCounterTTL} {
 			b := newQuietBackend(t, defaultClient(t, s.Addr), redis.Options{CounterLife: life})
@@ -260,7 +260,7 @@ func TestManyNamesLeaveOneCounterEachForADay(t *testing.T) {
 }
 
 // Wait and Tokens also reload a script that the server has lost.
-func TestWaitAndDrawSurviveAScriptFlush(t *testing.T) {
+func TestWaitAndTokensSurviveAScriptFlush(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b, tokens := newBackend(t, s.Client()), newTokens(t, s.Client())

@@ -48,8 +48,8 @@ type modelledLock struct {
 }
 
 const (
-	modelClock = backend.Token(1_800_000_000_000_000)
-	modelReach = 10 * time.Microsecond
+	modelClock          = backend.Token(1_800_000_000_000_000)
+	modelMaxClockOffset = 10 * time.Microsecond
 )
 
 // statusOf maps the model's outcomes to the statuses that renew.lua and release.lua return.
@@ -60,7 +60,7 @@ func (m *modelledLock) step() (step, got, want string) {
 	owner := redis.Unawaited + string(rune('a'+m.random.IntN(3)))
 	term := redismodel.Term{TTL: time.Duration(1+m.random.IntN(3)) * time.Hour, CounterLife: 24 * time.Hour}
 	ttl, life := term.TTL.Milliseconds(), (term.TTL + term.CounterLife).Milliseconds()
-	token := []backend.Token{0, 0, m.nearClock()}[m.random.IntN(3)]
+	token := []backend.Token{0, 0, m.randomTokenNearClock()}[m.random.IntN(3)]
 	switch m.random.IntN(12) {
 	case 0:
 		m.model.Delete()
@@ -87,7 +87,7 @@ func (m *modelledLock) step() (step, got, want string) {
 		r := m.run(redis.Lua("release"), []string{"lock", "tombstones", "counter"}, owner, keep.Milliseconds(), "channel", 0)
 		return fmt.Sprint("release ", owner, keep), fmt.Sprint(r[0]), fmt.Sprint(statusOf[m.model.Release(owner)])
 	}
-	proposed := m.nearClock()
+	proposed := m.randomTokenNearClock()
 	got, want = m.acquire(owner, term, token, proposed)
 	return fmt.Sprint("acquire ", owner, term, token, proposed), got, want
 }
@@ -98,15 +98,15 @@ func (m *modelledLock) acquire(owner string, term redismodel.Term, floor, propos
 	var r []any
 	if floor == 0 && m.random.IntN(2) == 0 {
 		many := strings.Replace(redis.Lua("acquire_many"), "call('TIME')", "{1800000000, 0}", 1)
-		r = m.runMany(many, keys[:3], ttl, modelReach.Microseconds(), life, "", owner, int64(proposed))
+		r = m.runMany(many, keys[:3], ttl, modelMaxClockOffset.Microseconds(), life, "", owner, int64(proposed))
 	}
 	if r == nil {
-		r = m.run(script, keys, owner, ttl, int64(proposed), int64(floor), modelReach.Microseconds(), life)
+		r = m.run(script, keys, owner, ttl, int64(proposed), int64(floor), modelMaxClockOffset.Microseconds(), life)
 	}
 	if m.model.Refuses(owner, 0) {
 		return fmt.Sprint("granted: ", r[0].(int64) > 0), "granted: false"
 	}
-	token, first := m.model.Grant(owner, term, floor, redismodel.Clamp(proposed, modelClock, modelReach))
+	token, first := m.model.Grant(owner, term, floor, redismodel.Clamp(proposed, modelClock, modelMaxClockOffset))
 	switch r[0] {
 	case int64(2): // as proposed; this reply has no first token
 		return fmt.Sprint(proposed), fmt.Sprint(token)
@@ -116,8 +116,8 @@ func (m *modelledLock) acquire(owner string, term redismodel.Term, floor, propos
 	return fmt.Sprint(r), "a grant"
 }
 
-// nearClock is a token that is within reach of the server's clock half of the time.
-func (m *modelledLock) nearClock() backend.Token {
+// randomTokenNearClock is a token that is within reach of the server's clock half of the time.
+func (m *modelledLock) randomTokenNearClock() backend.Token {
 	return modelClock - 20 + backend.Token(m.random.IntN(41))
 }
 

@@ -178,7 +178,7 @@ func (c scriptSwapHook) change(args []any) {
 // client is a backend that sends the mutant.
 func (m mutant) client(t testing.TB, addr string) backend.Backend {
 	t.Helper()
-	return backendOwningWith(t, m.sender(t, addr), &redis.Options{Unordered: m.script == "release", Logger: slog.New(slog.DiscardHandler)})
+	return newBackendWithOptions(t, m.sender(t, addr), &redis.Options{Unordered: m.script == "release", Logger: slog.New(slog.DiscardHandler)})
 }
 
 // quorum returns a quorum of one node that sends the mutant. Its turns outlast the test.
@@ -206,7 +206,7 @@ func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
 			texts[goredis.NewScript(sound).Hash()] = strings.Replace(sound, file, mutated, 1)
 		}
 	}
-	c := goredis.NewClient(patientOptions(addr))
+	c := goredis.NewClient(longTimeoutOptions(addr))
 	c.AddHook(scriptSwapHook{texts: texts})
 	return c
 }

@@ -15,10 +15,10 @@ import (
 // differently as text and as numbers.
 func checkTurnOrder(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	t.Helper()
-	ctx, holder := t.Context(), mustAcquire(t, q, newLease("k", queueTerm))
+	ctx, holder := t.Context(), mustAcquire(t, q, newLease("k", queueTestTTL))
 	holder.Ticket = "1 1-holder" // act as a holder that has waited
 	enqueue := func(ctx context.Context, ticket string) (backend.Lease, <-chan error) {
-		want, told := newLease("k", queueTerm), make(chan error, 1)
+		want, told := newLease("k", queueTestTTL), make(chan error, 1)
 		want.Ticket = "1 " + ticket
 		go func() {
 			_, err := other.Wait(ctx, want)
@@ -51,10 +51,10 @@ func checkTurnOrder(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	second, toSecond := enqueue(ctx, "1000-b")
 	first, toFirst := enqueue(ctx, "900-a")
 	told("the second", toSecond, false)
-	if err := q.Release(ctx, newLease("k", queueTerm)); err != nil { // an owner that holds nothing
+	if err := q.Release(ctx, newLease("k", queueTestTTL)); err != nil { // an owner that holds nothing
 		t.Fatal(err)
 	}
-	stranger := newLease("k", queueTerm)
+	stranger := newLease("k", queueTestTTL)
 	stranger.Ticket = "1 2000-c"
 	if err := other.Release(ctx, stranger); err != nil || c.Exists(ctx, "k").Val() != 1 {
 		t.Fatalf("noticed: a stranger's release frees the lock (%v)", err)
@@ -77,7 +77,7 @@ func checkTurnOrder(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 		t.Fatalf("noticed: whose turn it is does not get the lock: %v", err)
 	}
 	_, toThird := enqueue(ctx, "1500-d")
-	third := newLease("k", queueTerm)
+	third := newLease("k", queueTestTTL)
 	third.Ticket = "1 1400-e"
 	c.ZAdd(ctx, redis.TicketQueueKey("k"), goredis.Z{Score: 1400, Member: q.Entry("1400-e")}) // a waiter that is about to give up
 	if err := q.Release(ctx, third); err != nil || c.ZScore(ctx, redis.TicketQueueKey("k"), q.Entry("1400-e")).Err() == nil {

@@ -50,7 +50,7 @@ type reply struct {
 	shared  bool  // readers hold the lock; after a grant, the caller is one of them
 	foreign bool  // the holder may use another library, whose release notifies nobody
 
-	quarantined error // a *quorum.UncountedError if the node is quarantined
+	quarantineErr error // a *quorum.UncountedError if the node is quarantined
 
 	// sentAgain is true if the client repeated a release. The reply then belongs to the last
 	// request.

@@ -25,7 +25,7 @@ func withSentinels(t *testing.T, test func(t *testing.T, s *redistest.Sentinels)
 // newSentinelBackend returns a backend whose failover client has go-redis's defaults, apart from
 // the read time-out.
 func newSentinelBackend(t testing.TB, s *redistest.Sentinels) *redis.Backend {
-	return backendOwning(t, goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: redistest.Watched, SentinelAddrs: redistest.Addrs(s.Sentinels), ReadTimeout: redistest.Patience}))
+	return newBackendOwningClient(t, goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: redistest.Watched, SentinelAddrs: redistest.Addrs(s.Sentinels), ReadTimeout: redistest.Patience}))
 }
 
 // sentinelURL lists a sentinel that is down before those of s.
@@ -35,7 +35,7 @@ func sentinelURL(t *testing.T, s *redistest.Sentinels, name string) string {
 
 func TestPrimaryBehindSentinelsAsOneNode(t *testing.T) {
 	withSentinels(t, func(t *testing.T, s *redistest.Sentinels) {
-		runSuiteInTurn(t, 2, s.Primary.Flavour, func(t testing.TB) *redis.Backend { return newSentinelBackend(t, s) })
+		runSuiteOnSelectedFlavour(t, 2, s.Primary.Flavour, func(t testing.TB) *redis.Backend { return newSentinelBackend(t, s) })
 		t.Run("Open", func(t *testing.T) { opensSentinels(t, s) })
 		t.Run("Wakes", func(t *testing.T) { wantNoHandoff(t, s.Primary, newSentinelBackend(t, s)) })
 		t.Run("Queue", hintedRigOnSentinels(s).run)
@@ -55,7 +55,7 @@ func TestSentinelFailoverKeepsOnlyReplicatedLocks(t *testing.T) {
 func opensSentinels(t *testing.T, s *redistest.Sentinels) {
 	u := sentinelURL(t, s, redistest.Watched+"/0")
 	first, _, _ := strings.Cut(strings.TrimPrefix(u, "redis+sentinel://"), ",")
-	b, err := openPatiently(t, nil, u)
+	b, err := openForSlowMachine(t, nil, u)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func opensSentinels(t *testing.T, s *redistest.Sentinels) {
 		t.Errorf("got the name %q", name)
 	}
 	mustRelease(t, b, mustAcquire(t, b, newLease("opened", 20*time.Second)))
-	if _, err := openPatiently(t, nil, sentinelURL(t, s, "another")); err == nil || !strings.Contains(err.Error(), "know no primary") {
+	if _, err := openForSlowMachine(t, nil, sentinelURL(t, s, "another")); err == nil || !strings.Contains(err.Error(), "know no primary") {
 		t.Errorf("another name: got %v", err)
 	}
 	for _, w := range s.Sentinels {
@@ -75,12 +75,12 @@ func opensSentinels(t *testing.T, s *redistest.Sentinels) {
 		t.Fatal(err)
 	}
 	u = strings.Replace(sentinelURL(t, s, redistest.Watched), "://", "://app:p%40ss@", 1)
-	if _, err := openPatiently(t, nil, u+"?sentinel_username=guest&sentinel_password=hush"); err != nil {
+	if _, err := openForSlowMachine(t, nil, u+"?sentinel_username=guest&sentinel_password=hush"); err != nil {
 		t.Errorf("both with passwords: %v", err)
 	}
 	wrong := strings.Replace(u, "p%40ss", "sesame", 1)
 	for _, u := range []string{u + "?sentinel_username=guest&sentinel_password=sesame", wrong} {
-		if _, err := openPatiently(t, nil, u); err == nil || !strings.Contains(err.Error(), "WRONGPASS") || strings.Contains(err.Error(), "sesame") {
+		if _, err := openForSlowMachine(t, nil, u); err == nil || !strings.Contains(err.Error(), "WRONGPASS") || strings.Contains(err.Error(), "sesame") {
 			t.Errorf("a wrong password: got %v, want WRONGPASS and no password", err)
 		}
 	}

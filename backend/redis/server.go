@@ -41,7 +41,7 @@ func newServer(c *client.Client, o Options) *server {
 	s.subscribers.client = c
 	s.subscribers.main = wake.New(wake.Config{
 		Redis: c.Redis, Name: c.Name, Log: o.Logger, Go: c.Go, ClosedConns: c.ClosedConns, Inbox: inboxPrefix + crand.Text(),
-		SpareBeats: spareBeats,
+		SpareBeats: idleHeartbeats,
 	})
 	s.replicas = o.Replicas
 	if o.Quarantine {
@@ -76,7 +76,7 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 		values, err = s.sendScript(ctx, "eval", script.text, keys, owner, args, replicas)
 	}
 	if err != nil {
-		return reply{}, explainDeniedInScript(err, script.text, s.plainHelps())
+		return reply{}, explainDeniedInScript(err, script.text, s.canSuggestPlain())
 	}
 	return script.forms.parse(values)
 }
@@ -96,7 +96,7 @@ func (s *server) runDetached(ctx context.Context, script script, key string, arg
 	case cmd := <-answer:
 		values, err := valuesOf(cmd)
 		if err != nil {
-			return reply{}, explainDeniedInScript(err, script.text, s.plainHelps())
+			return reply{}, explainDeniedInScript(err, script.text, s.canSuggestPlain())
 		}
 		return script.forms.parse(values)
 	}

@@ -167,7 +167,7 @@ func usesTicketQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Optio
 }
 
 func tryOpen(t *testing.T, s []*redistest.Server, _ func(*goredis.Options)) error {
-	b, err := openPatiently(t, nil, "redis://app:p%40ss@"+s[0].Addr)
+	b, err := openForSlowMachine(t, nil, "redis://app:p%40ss@"+s[0].Addr)
 	if err == nil {
 		mustClose(t, b)
 	}
@@ -175,7 +175,7 @@ func tryOpen(t *testing.T, s []*redistest.Server, _ func(*goredis.Options)) erro
 }
 
 func tryOpenDatabase(t *testing.T, s []*redistest.Server, _ func(*goredis.Options)) error {
-	b, err := openPatiently(t, nil, "redis://app:p%40ss@"+s[0].Addr+"/1")
+	b, err := openForSlowMachine(t, nil, "redis://app:p%40ss@"+s[0].Addr+"/1")
 	if err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func checkNativeRelease(t *testing.T, s []*redistest.Server, as func(*goredis.Op
 func checkNothingWatched(t *testing.T, s *redistest.Server, as func(*goredis.Options)) error {
 	o := optionsOf(s, as)
 	o.PoolSize = 1
-	b, admin, ctx := backendOwningWith(t, goredis.NewClient(o), &redis.Options{Plain: true, Logger: slog.New(slog.DiscardHandler)}), s.Client(), t.Context()
+	b, admin, ctx := newBackendWithOptions(t, goredis.NewClient(o), &redis.Options{Plain: true, Logger: slog.New(slog.DiscardHandler)}), s.Client(), t.Context()
 	held, err := b.Acquire(ctx, newLease("mine", 20*time.Second))
 	if err != nil {
 		return err
@@ -252,7 +252,7 @@ func checkWakeUps(t *testing.T, s []*redistest.Server, as func(*goredis.Options)
 		return blind() || b.Listening("k") && b.Listening("other")
 	})
 	admin := s[0].Client()
-	awaitMarkRemoved(t, admin, "k")
+	awaitWaiterRegistered(t, admin, "k")
 	mustRelease(t, b, held)
 	if err := <-woken; err != nil {
 		t.Errorf("wait: %v", err)

@@ -45,7 +45,7 @@ func documentedRights(t *testing.T, use string) []string {
 	return strings.Fields(strings.ReplaceAll(rights, `\|`, "|"))
 }
 
-func TestDocumentedRightsForLocksServeTheDefaults(t *testing.T) {
+func TestDocumentedRightsSufficeForDefaultOptions(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		as := createUser(t, []*redistest.Server{s}, append(documentedRights(t, "locks"), "~*")...)
 		if err := errors.Join(exerciseLock(t, backendAsUser(t, s, nil, as))...); err != nil {
@@ -86,12 +86,12 @@ func quorumOpener(o redis.Options) func(testing.TB, []*redistest.Server, func(*g
 }
 
 func backendAsUser(t testing.TB, s *redistest.Server, o *redis.Options, as func(*goredis.Options)) *redis.Backend {
-	client := patientOptions(s.Addr)
+	client := longTimeoutOptions(s.Addr)
 	as(client)
 	if o == nil {
 		o = &redis.Options{Logger: slog.New(slog.DiscardHandler)}
 	}
-	return backendOwningWith(t, goredis.NewClient(client), o)
+	return newBackendWithOptions(t, goredis.NewClient(client), o)
 }
 
 // createUser creates a user with exactly these rights on all servers. It returns an option that
@@ -120,7 +120,7 @@ func TestLeastRightsAreEnough(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for i, name := range []string{"handoff", "plain", "guarded quorum", "scripts"} {
-			if i == 0 || isFlavoursTurn(f, i) {
+			if i == 0 || isSelectedFlavour(f, i) {
 				t.Run(name, func(t *testing.T) { usageModes[name].checkRightsSuffice(t, f) })
 			}
 		}
@@ -131,14 +131,14 @@ func (m usageMode) checkRightsSuffice(t *testing.T, f redistest.Flavour) {
 	redistest.NeedsReal(t, f)
 	servers := redistest.Start(t, f, m.nodes)
 	as := createUser(t, servers, slices.Concat(m.rights, queueRights, wakeRights, []string{"+scan", "~*", "&distmutex:1:wake*"})...)
-	if err := declareAll(t, m.open(t, servers, as)); err != nil {
+	if err := declareNewIfQuorum(t, m.open(t, servers, as)); err != nil {
 		t.Fatal(err)
 	}
 	runSuiteWithBackends(t, f, m.plain, func(t testing.TB) backend.Backend { return m.open(t, servers, as) })
 }
 
-// declareAll calls DeclareNew if b is a quorum.
-func declareAll(t testing.TB, b redis.Closer) error {
+// declareNewIfQuorum calls DeclareNew if b is a quorum.
+func declareNewIfQuorum(t testing.TB, b redis.Closer) error {
 	t.Helper()
 	if q, ok := b.(*redis.Quorum); ok {
 		return q.DeclareNew(t.Context())
@@ -151,7 +151,7 @@ func declareAll(t testing.TB, b redis.Closer) error {
 func exerciseLock(t *testing.T, b redis.Closer) []error {
 	t.Helper()
 	ctx := t.Context()
-	errs := []error{declareAll(t, b)}
+	errs := []error{declareNewIfQuorum(t, b)}
 	want, other := newLease("k", 10*time.Second), newLease("k", 10*time.Second)
 	held, err := b.Acquire(ctx, want)
 	errs = append(errs, err)
@@ -183,7 +183,7 @@ func isPermissionError(err error) bool {
 }
 
 // The patterns restrict a user to the locks that begin with app:, and to their side keys.
-func TestPatternsKeepAUserToItsLocks(t *testing.T) {
+func TestACLPatternsRestrictAUserToItsOwnLocks(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
@@ -209,7 +209,7 @@ func TestPatternsKeepAUserToItsLocks(t *testing.T) {
 }
 
 func optionsOf(s *redistest.Server, as func(*goredis.Options)) *goredis.Options {
-	o := patientOptions(s.Addr)
+	o := longTimeoutOptions(s.Addr)
 	as(o)
 	return o
 }
@@ -220,7 +220,7 @@ func TestDocumentedRightsSufficeOnACluster(t *testing.T) {
 		with := func(more ...string) *redis.Backend {
 			as := createUser(t, c.Masters, slices.Concat(scriptRights, []string{"~*"}, more)...)
 			o := optionsOf(c.Masters[0], as)
-			return backendOwning(t, goredis.NewClusterClient(&goredis.ClusterOptions{
+			return newBackendOwningClient(t, goredis.NewClusterClient(&goredis.ClusterOptions{
 				Addrs: redistest.Addrs(c.Masters), Username: o.Username, Password: o.Password, MaintNotificationsConfig: o.MaintNotificationsConfig,
 			}))
 		}
@@ -247,10 +247,10 @@ func TestDocumentedRightsSufficeOnACluster(t *testing.T) {
 	})
 }
 
-func TestOpenedClusterDoesNotSendCommand(t *testing.T) {
+func TestOpenedClusterNeverSendsCOMMAND(t *testing.T) {
 	onCluster(t, 1, 0, func(t *testing.T, c *redistest.Cluster) {
 		createUser(t, c.Masters, slices.Concat(scriptRights, []string{"~*", "+info", "+cluster|slots"})...)
-		b, err := openPatiently(t, nil, "redis+cluster://app:p%40ss@"+c.Masters[0].Addr+"?read_timeout=1m")
+		b, err := openForSlowMachine(t, nil, "redis+cluster://app:p%40ss@"+c.Masters[0].Addr+"?read_timeout=1m")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -267,7 +267,7 @@ func TestDocumentedRightsSufficeOnSentinels(t *testing.T) {
 	withSentinels(t, func(t *testing.T, s *redistest.Sentinels) {
 		with := func(changes ...string) (redis.Closer, error) {
 			createUser(t, s.Sentinels, slices.Concat([]string{"resetchannels"}, documentedRights(t, "sentinels"), changes)...)
-			return openPatiently(t, nil, sentinelURL(t, s, redistest.Watched)+"?sentinel_username=app&sentinel_password=p%40ss")
+			return openForSlowMachine(t, nil, sentinelURL(t, s, redistest.Watched)+"?sentinel_username=app&sentinel_password=p%40ss")
 		}
 		b, err := with()
 		if err != nil {

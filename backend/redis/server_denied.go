@@ -57,8 +57,8 @@ func isDeniedInScript(err error) bool {
 	return byRights || deniedToAllPattern.MatchString(text)
 }
 
-// plainHelps reports whether this backend could avoid a denial by switching to Options.Plain.
-func (s *server) plainHelps() bool { return s.hasScripts && s.quarantine == nil }
+// canSuggestPlain reports whether this backend could avoid a denial by switching to Options.Plain.
+func (s *server) canSuggestPlain() bool { return s.hasScripts && s.quarantine == nil }
 
 // explainDenied adds the remedies to an error by which the server denies a key, all scripts, or a
 // command outside of scripts.
@@ -68,13 +68,13 @@ func (s *server) explainDenied(err error) error {
 	case deniedKeyPattern.MatchString(text) && !s.hasScripts:
 		return fmt.Errorf("the user may not use the lock's key: allow that key, or %s: %w", prefixRemedy, err)
 	case deniedKeyPattern.MatchString(text):
-		return explainDeniedKeys(err, s.plainHelps())
+		return explainDeniedKeys(err, s.canSuggestPlain())
 	case deniedScriptsPattern.MatchString(text):
 		var remedies []string
 		if strings.HasPrefix(text, "NOPERM") {
 			remedies = append(remedies, "allow "+scriptedRights)
 		}
-		if s.plainHelps() {
+		if s.canSuggestPlain() {
 			remedies = append(remedies, plainRemedy)
 		}
 		return fmt.Errorf("the server does not run scripts: %s: %w", joinRemedies(remedies), err)
@@ -99,13 +99,13 @@ func explainDeniedCommand(err error) error {
 
 // explainDeniedKeys adds the remedies to an error by which the server denies a lock's key or a side
 // key. The server does not say which key it denies.
-func explainDeniedKeys(err error, plainHelps bool) error {
+func explainDeniedKeys(err error, suggestPlain bool) error {
 	// Leave other errors alone, and also an error that names the key pattern already.
 	if !deniedKeyPattern.MatchString(replyText(err)) || strings.Contains(err.Error(), "~distmutex:1:") {
 		return err
 	}
 	remedies := []string{"allow ~distmutex:1:* (doc/security.md has a narrower pattern)", prefixRemedy}
-	if plainHelps {
+	if suggestPlain {
 		remedies = append(remedies, plainRemedy)
 	}
 	return fmt.Errorf("the user may not use the lock's key or its side keys, which begin with \"distmutex:1:\": %s: %w", joinRemedies(remedies), err)
@@ -113,7 +113,7 @@ func explainDeniedKeys(err error, plainHelps bool) error {
 
 // explainDeniedInScript adds the command and the remedies to the error of a script that may not
 // call one of its commands.
-func explainDeniedInScript(err error, script string, plainHelps bool) error {
+func explainDeniedInScript(err error, script string, suggestPlain bool) error {
 	if !isDeniedInScript(err) {
 		return err
 	}
@@ -129,7 +129,7 @@ func explainDeniedInScript(err error, script string, plainHelps bool) error {
 		remedies = append(remedies, "allow "+rights)
 	}
 	plainNeedsIt := slices.ContainsFunc(commands, func(c string) bool { return slices.Contains(plainCommands, c) })
-	if plainHelps && !plainNeedsIt {
+	if suggestPlain && !plainNeedsIt {
 		remedies = append(remedies, plainRemedy)
 	}
 	return fmt.Errorf("the server does not let scripts call %s: %s: %w", name, joinRemedies(remedies), err)

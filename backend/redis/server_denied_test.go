@@ -129,7 +129,7 @@ func TestAdvisedRightsSuffice(t *testing.T) {
 	})
 }
 
-func TestOpenNamesTheRightToInfo(t *testing.T) {
+func TestOpenReportsMissingINFOPermission(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		url := "redis://app:p%40ss@" + s.Addr
 		o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}

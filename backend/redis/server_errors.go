@@ -48,8 +48,8 @@ func (b *Backend) wrapError(ctx context.Context, op, key string, err error) *bac
 	return failed
 }
 
-// explainMisfit adds the result of Client.Misfit to err. It returns nil if there is nothing to add.
-func explainMisfit(ctx context.Context, c *client.Client, err error) error {
+// explainClientMismatch adds the result of Client.Misfit to err. It returns nil if there is nothing to add.
+func explainClientMismatch(ctx context.Context, c *client.Client, err error) error {
 	misfit := c.Misfit(ctx, err)
 	if misfit == nil {
 		return nil

@@ -332,7 +332,7 @@ func TestLossSaysWhetherTheKeyIsGoneOrTakenOver(t *testing.T) {
 
 // An error that is likely to be temporary wraps ErrUnavailable, and says whether the request was
 // sent.
-func TestServerThatIsAwayIsUnavailable(t *testing.T) {
+func TestDeadServerIsReportedAsUnavailable(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
 		held := mustAcquire(t, b, newLease("k", 20*time.Second))
@@ -355,10 +355,10 @@ func TestServerThatIsAwayIsUnavailable(t *testing.T) {
 
 // With the URL of one server of a cluster, the locks in that server's slots work. The errors for
 // all other locks name the right kind of URL.
-func TestURLOfOneServerLeadsToACluster(t *testing.T) {
+func TestSingleServerURLOfClusterNodeSuggestsClusterURL(t *testing.T) {
 	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
 		var log logBuffer
-		b, err := openPatiently(t, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, "redis://"+c.Owner("a").Addr)
+		b, err := openForSlowMachine(t, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, "redis://"+c.Owner("a").Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -384,7 +384,7 @@ func TestKeyWithoutAnExpiryIsReported(t *testing.T) {
 		for name, o := range map[string]redis.Options{"handoff": {}, "unordered": {Unordered: true}, "plain": {Plain: true}} {
 			var log logBuffer
 			o.Logger = slog.New(slog.NewTextHandler(&log, nil))
-			b := backendOwningWith(t, s.Client(), &o)
+			b := newBackendWithOptions(t, s.Client(), &o)
 			for range 3 {
 				if _, err := b.Acquire(t.Context(), newLease("k", time.Second)); !errors.Is(err, backend.ErrHeld) || !strings.Contains(err.Error(), "no expiry") {
 					t.Errorf("%s: got %v, want ErrHeld that says why", name, err)
@@ -405,7 +405,7 @@ func TestKeyWithoutAnExpiryIsReported(t *testing.T) {
 
 // Identity, which a quorum calls on its nodes, also reports an unreachable server as
 // ErrUnavailable.
-func TestIdentityOfAServerThatIsAwayIsUnavailable(t *testing.T) {
+func TestIdentityReportsDeadServerAsUnavailable(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
 		s.Kill()
@@ -433,7 +433,7 @@ func TestFirstWarningNamesTheMissingPassword(t *testing.T) {
 		}
 		for range 5 { // the check is not always behind the acquire
 			var log logBuffer
-			b := backendOwningWith(t, defaultClient(t, s.Addr), &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			b := newBackendWithOptions(t, defaultClient(t, s.Addr), &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 			_, err := b.Acquire(t.Context(), newLease("k", time.Second))
 			wantCause(t, "acquire", err, "wants a password")
 			eventually(t, "a warning is logged", func() bool { return log.String() != "" })

@@ -174,7 +174,7 @@ func TestClientLeavesADemotedPrimaryThatKeptItsConnections(t *testing.T) {
 }
 
 // An old connection leads to a replica that lags. It lacks a held lock, or has one that is free.
-func TestReplicaThatLagsDecidesNothing(t *testing.T) {
+func TestRepliesOfALaggingReplicaAreIgnored(t *testing.T) {
 	onRealServer(t, func(t *testing.T, old *redistest.Server) {
 		next, ctx := redistest.Start(t, old.Flavour, 1)[0], t.Context()
 		direct := newBackend(t, defaultClient(t, next.Addr))
@@ -264,7 +264,7 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 }
 
 // Valkey answers a write with MISCONF, and not with READONLY, if both apply.
-func TestReplicaWhoseSaveHasFailedDecidesNothing(t *testing.T) {
+func TestReplicaIsDetectedDespiteFailedSave(t *testing.T) {
 	onRealServer(t, func(t *testing.T, old *redistest.Server) {
 		next := redistest.Start(t, old.Flavour, 1)[0]
 		held := mustAcquire(t, newBackend(t, defaultClient(t, next.Addr)), newLease("k", 30*time.Second))

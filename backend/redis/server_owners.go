@@ -36,9 +36,9 @@ type ownerState struct {
 	expiry *time.Timer
 }
 
-// lateWindow returns for how long a lease may still appear on the server: the time for which a
+// lateGrantWindow returns for how long a lease may still appear on the server: the time for which a
 // request may be delayed, plus the term that the request would start.
-func (o *ownerTracker) lateWindow(l backend.Lease) time.Duration { return l.TTL + o.maxTTL }
+func (o *ownerTracker) lateGrantWindow(l backend.Lease) time.Duration { return l.TTL + o.maxTTL }
 
 // do runs an owner's call after its abandoned requests have ended. It sends nothing if ctx has
 // ended, or if a release got no reply, since the owner has then given up the key.
@@ -113,7 +113,7 @@ func (o *ownerTracker) update(l backend.Lease, change func(*ownerState)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	id := ownerIDOf(l)
-	life := o.lateWindow(l)
+	life := o.lateGrantWindow(l)
 	s := o.states[id]
 	if s != nil {
 		s.expiry.Reset(life)

@@ -122,7 +122,7 @@ func recordAllScenarios(t *testing.T, seen *logBuffer, servers []*redistest.Serv
 		for _, s := range servers {
 			clients = append(clients, client(s, password))
 		}
-		recordVerbErrors(t, seen, backendOwningWith(t, clients[0], o), clients[0])
+		recordVerbErrors(t, seen, newBackendWithOptions(t, clients[0], o), clients[0])
 		q, err := redis.NewQuorum(clients, o)
 		if err != nil {
 			t.Fatal(err)
@@ -138,7 +138,7 @@ func recordAllScenarios(t *testing.T, seen *logBuffer, servers []*redistest.Serv
 			}
 		}
 	}
-	b := backendOwningWith(t, client(servers[0], secretPassword), o)
+	b := newBackendWithOptions(t, client(servers[0], secretPassword), o)
 	servers[0].Freeze()
 	recordVerbErrors(t, seen, b, nil)
 	servers[0].Kill()

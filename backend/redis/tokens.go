@@ -72,7 +72,7 @@ func (t *Tokens) Next(ctx context.Context, key string, floor backend.Token) (bac
 // explain adds advice to the error of a draw, if the cause is known.
 func (t *Tokens) explain(ctx context.Context, err error) error {
 	if !t.drawn.Load() {
-		if explained := explainMisfit(ctx, t.sender, err); explained != nil {
+		if explained := explainClientMismatch(ctx, t.sender, err); explained != nil {
 			return explained
 		}
 	}

@@ -275,7 +275,7 @@ func TestConformanceFencedByAnotherServer(t *testing.T) {
 	servers := redistest.Start(t, f, 2)
 	fence := fencing.Middleware(newTokens(t, servers[1].Client()))
 	open := func(t testing.TB) backend.Backend {
-		return fence(backendOwning(t, goredis.NewClient(patientOptions(servers[0].Addr))))
+		return fence(newBackendOwningClient(t, goredis.NewClient(longTimeoutOptions(servers[0].Addr))))
 	}
 	conformance.Run(t, relaxForMiniredis(conformance.Harness{
 		New:  open,

@@ -39,13 +39,13 @@ func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *
 		failed := b.wrapError(ctx, "acquire", want.Key, err)
 		if b.server.RefusesHello(ctx, err) {
 			failed.Err = fmt.Errorf("%w: %w", client.ErrNoHello, err)
-		} else if explained := explainMisfit(ctx, b.server.Client, err); explained != nil {
+		} else if explained := explainClientMismatch(ctx, b.server.Client, err); explained != nil {
 			failed.Err = classifyError(explained)
 		}
 		failed.Unsent = value.unsent(err)
 		return backend.Lease{}, b.explainQuarantine(failed)
-	case r.quarantined != nil:
-		return backend.Lease{}, b.wrapError(ctx, "acquire", want.Key, r.quarantined)
+	case r.quarantineErr != nil:
+		return backend.Lease{}, b.wrapError(ctx, "acquire", want.Key, r.quarantineErr)
 	case r.outcome == succeeded && r.token < want.Token && !r.shared:
 		return backend.Lease{}, b.wrapError(ctx, "acquire", want.Key, fmt.Errorf("%w: a token below the floor", errUnexpectedReply))
 	case r.outcome == succeeded:
@@ -71,11 +71,11 @@ func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret
 func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *secretArg, entry string) (r reply, err error) {
 	want = want.Started()
 	if s.mayShareScript(ctx) {
-		if p := s.acquirePart(want, value); p != nil {
+		if p := s.newAcquirePart(want, value); p != nil {
 			sent := time.Now()
-			s.sendShared(ctx, p)
+			s.sendInSharedScript(ctx, p)
 			if p.decided() {
-				return s.acquireReply(p, want, sent)
+				return s.batchedAcquireReply(p, want, sent)
 			}
 		}
 	}
@@ -100,7 +100,7 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 	if r.outcome == grantedAsProposed && !s.acceptsProposal(want, r.time) {
 		return reply{}, fmt.Errorf("%w: a number that is not the time of a grant", errUnexpectedReply)
 	}
-	return r.withProposal(want), err
+	return r.withProposedToken(want), err
 }
 
 // clockReach returns how far a proposed token may be from the server's clock.
@@ -113,9 +113,9 @@ func (s *server) acceptsProposal(want backend.Lease, serverTime time.Time) bool 
 	return serverTime.Sub(proposed).Abs() <= s.clockReach()
 }
 
-// withProposal turns the outcome grantedAsProposed into an ordinary grant, with the token that the
+// withProposedToken turns the outcome grantedAsProposed into an ordinary grant, with the token that the
 // client proposed.
-func (r reply) withProposal(want backend.Lease) reply {
+func (r reply) withProposedToken(want backend.Lease) reply {
 	if r.outcome == grantedAsProposed {
 		r.outcome = succeeded
 		r.token = backend.Token(want.Start.UnixMicro())

@@ -93,7 +93,7 @@ func wantTermRestarts(t *testing.T, c *goredis.Client, again func()) {
 	}
 }
 
-func TestRepeatedAcquireIsOneAcquire(t *testing.T) {
+func TestRepeatedAcquireIsIdempotent(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		b := newBackend(t, c)

@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-func TestRaiseMovesTheTokenAndIsNotClamped(t *testing.T) {
+func TestFloorRaisesTheTokenWithoutClamping(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
 		want := newLease("k", 5*time.Second)

@@ -68,8 +68,8 @@ func scriptsRun(t *testing.T, c *goredis.Client) int {
 	return ran["eval"] + ran["evalsha"]
 }
 
-// withAndWithoutSharing runs a test of batches with each value of Options.Unsharded.
-func withAndWithoutSharing(t *testing.T, test func(t *testing.T, o redis.Options)) {
+// withAndWithoutUnsharded runs a test of batches with each value of Options.Unsharded.
+func withAndWithoutUnsharded(t *testing.T, test func(t *testing.T, o redis.Options)) {
 	for name, unsharded := range map[string]bool{"single scripts": false, "shared scripts": true} {
 		t.Run(name, func(t *testing.T) { test(t, redis.Options{Unsharded: unsharded}) })
 	}
@@ -193,7 +193,7 @@ func TestBatchIsSplitIntoBoundedScripts(t *testing.T) {
 }
 
 func TestBadKeysOfABatchDoNotFailTheOthers(t *testing.T) {
-	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
+	withAndWithoutUnsharded(t, func(t *testing.T, o redis.Options) {
 		onEachServer(t, func(t *testing.T, s *redistest.Server) {
 			b, admin, ctx := newQuietBackend(t, s.Client(), o), s.Client(), t.Context()
 			wants := newLeases("k", 10)
@@ -264,7 +264,7 @@ func (d *keyDenyingHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) g
 }
 
 func TestKeyThatAHookDeniesDoesNotFailTheOthers(t *testing.T) {
-	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
+	withAndWithoutUnsharded(t, func(t *testing.T, o redis.Options) {
 		onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 			c, wants := s.Client(), newLeases("k", 3)
 			c.AddHook(&keyDenyingHook{key: wants[1].Key})
@@ -349,7 +349,7 @@ func TestClusterGetsAScriptForEachSlot(t *testing.T) {
 	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
 		mustAcquireBatch(t, newClusterBackend(t, c), newLeases("single", 50))
 		o := &redis.Options{Unsharded: true, Logger: slog.New(slog.DiscardHandler)}
-		b, ctx := backendOwningWith(t, goredis.NewClusterClient(patientClusterOptions(redistest.Addrs(c.Masters)...)), o), t.Context()
+		b, ctx := newBackendWithOptions(t, goredis.NewClusterClient(longTimeoutClusterOptions(redistest.Addrs(c.Masters)...)), o), t.Context()
 		mustAcquireBatch(t, b, newLeases("spread", 50)) // each server has to load the script
 		var wants []backend.Lease
 		for _, master := range c.Masters {
@@ -371,7 +371,7 @@ func TestClusterGetsAScriptForEachSlot(t *testing.T) {
 
 func TestRingsAndPlainModeHaveNoBatches(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
-		for name, b := range map[string]*redis.Backend{"ring": backendOwning(t, ringOf([]*redistest.Server{s}, time.Minute)), "plain": newPlain(t, s.Client())} {
+		for name, b := range map[string]*redis.Backend{"ring": newBackendOwningClient(t, ringOf([]*redistest.Server{s}, time.Minute)), "plain": newPlain(t, s.Client())} {
 			_, acquired := b.AcquireBatch(t.Context(), newLeases("k", 2))
 			_, probed := b.Probe(t.Context(), []string{"k0"})
 			if backend.Resolve(b).CanBatch() || !errors.Is(acquired, errors.ErrUnsupported) || !errors.Is(probed, errors.ErrUnsupported) {
@@ -386,7 +386,7 @@ func TestRingsAndPlainModeHaveNoBatches(t *testing.T) {
 
 // The request of a batch may still arrive after a lost reply, so each release leaves a tombstone.
 func TestReleaseLeavesATombstoneAfterALostBatchReply(t *testing.T) {
-	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
+	withAndWithoutUnsharded(t, func(t *testing.T, o redis.Options) {
 		behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 			for _, retries := range []int{-1, 1} {
 				b := newQuietBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = retries }), o)
@@ -415,7 +415,7 @@ func TestReleaseLeavesATombstoneAfterALostBatchReply(t *testing.T) {
 
 // A release waits for the abandoned batch of its owner, and so undoes its grant.
 func TestCancelledBatchIsUndoneByItsReleases(t *testing.T) {
-	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
+	withAndWithoutUnsharded(t, func(t *testing.T, o redis.Options) {
 		onRealServer(t, func(t *testing.T, s *redistest.Server) {
 			b := newQuietBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.ReadTimeout = time.Minute }), o)
 			mustRelease(t, b, mustAcquireBatch(t, b, newLeases("first", 1))[0]) // opens a connection
@@ -447,13 +447,13 @@ func TestCancelledBatchIsUndoneByItsReleases(t *testing.T) {
 	})
 }
 
-func TestGuardChecksABatch(t *testing.T) {
+func TestBatchIsRefusedAfterServerLosesData(t *testing.T) {
 	for name, lose := range map[string]func(*redistest.Server){
 		"wipe":    (*redistest.Server).Wipe,
 		"restart": func(s *redistest.Server) { s.Restart() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
+			withAndWithoutUnsharded(t, func(t *testing.T, o redis.Options) {
 				onRealServer(t, func(t *testing.T, s *redistest.Server) {
 					o.Logger = slog.New(slog.DiscardHandler)
 					q, admin := newUndeclaredQuorum(t, []string{s.Addr}, &o), s.Client()
@@ -507,7 +507,7 @@ func (s *pipelineBlocker) ProcessPipelineHook(next goredis.ProcessPipelineHook) 
 	}
 }
 
-func TestGoroutinesShareScripts(t *testing.T) {
+func TestConcurrentCallsAreBatched(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, admin, blocker := defaultClient(t, s.Addr), s.Client(), new(pipelineBlocker)
 		c.AddHook(blocker)
@@ -557,7 +557,7 @@ func TestConformanceOfSharedScripts(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	h := durableFaultHarness(t, mutantFlavour(), func(t testing.TB, addr string) backend.Backend {
-		b := backendOwningWith(t, goredis.NewClient(patientOptions(addr)), &redis.Options{Logger: slog.New(slog.DiscardHandler)})
+		b := newBackendWithOptions(t, goredis.NewClient(longTimeoutOptions(addr)), &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 		b.AlwaysShare()
 		return b
 	})

@@ -18,7 +18,7 @@ import (
 
 // checkList checks List in a database that takes several calls of SCAN.
 func checkList(t *testing.T, c goredis.UniversalClient) {
-	b, ctx := backendOwningWith(t, c, &redis.Options{MaxTTL: time.Hour}), t.Context()
+	b, ctx := newBackendWithOptions(t, c, &redis.Options{MaxTTL: time.Hour}), t.Context()
 	_, err := c.Pipelined(ctx, func(p goredis.Pipeliner) error {
 		for i := range 3000 {
 			p.Set(ctx, fmt.Sprint("a/data ", i), "", 0)
@@ -67,7 +67,7 @@ func checkList(t *testing.T, c goredis.UniversalClient) {
 
 func TestListFindsLocksOnAServer(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		checkList(t, goredis.NewClient(patientOptions(s.Addr)))
+		checkList(t, goredis.NewClient(longTimeoutOptions(s.Addr)))
 		wantCommandCounts(t, s.Client(), map[string]int{"keys": 0})
 		if _, err := newQuietBackend(t, s.Client(), redis.Options{Plain: true}).List(t.Context(), ""); !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("Plain: %v, want errors.ErrUnsupported", err)
@@ -78,7 +78,7 @@ func TestListFindsLocksOnAServer(t *testing.T) {
 func TestListFindsLocksOnACluster(t *testing.T) {
 	effort.Full(t, "clusters, rings and quorums of Redis")
 	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
-		checkList(t, goredis.NewClusterClient(patientClusterOptions(redistest.Addrs(c.Masters)...)))
+		checkList(t, goredis.NewClusterClient(longTimeoutClusterOptions(redistest.Addrs(c.Masters)...)))
 		b := newClusterBackend(t, c)
 		c.Masters[1].Kill()
 		if all, err := b.List(t.Context(), ""); !errors.Is(err, backend.ErrUnavailable) {

@@ -100,8 +100,8 @@ func TestParkSurvivesItsOwnersCallsOnAServer(t *testing.T) {
 
 func TestParkSurvivesItsOwnersCallsOnACluster(t *testing.T) {
 	onCluster(t, 2, 0, func(t *testing.T, c *redistest.Cluster) {
-		client := goredis.NewClusterClient(patientClusterOptions(redistest.Addrs(c.Masters)...))
-		b := backendOwning(t, client)
+		client := goredis.NewClusterClient(longTimeoutClusterOptions(redistest.Addrs(c.Masters)...))
+		b := newBackendOwningClient(t, client)
 		for _, key := range []string{"job", "{tenant}job", "a}b"} {
 			parkSurvivesItsOwnersCalls(t, b, client, key)
 		}

@@ -74,7 +74,7 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	// grant, or if a request got no reply.
 	var tombstone time.Duration
 	if held.Token == 0 || owners.state(held).strayAcquire {
-		tombstone = owners.lateWindow(held)
+		tombstone = owners.lateGrantWindow(held)
 	}
 	if held.Token != 0 {
 		b.server.DialSoon()
@@ -105,26 +105,26 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 
 // release wakes all waiters. A single server uses handoff.release instead: see protocol.go.
 func (s scripted) release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error) {
-	done, err := s.releaseUnawaited(ctx, held, value, tombstone)
+	done, err := s.releaseIfNoWaiters(ctx, held, value, tombstone)
 	if done || err != nil {
 		return reply{outcome: succeeded}, err
 	}
 	return s.releaseByScript(ctx, held, value, tombstone)
 }
 
-// releaseUnawaited tries to release a lock without waiters more cheaply than by a script of its
+// releaseIfNoWaiters tries to release a lock without waiters more cheaply than by a script of its
 // own: by a native command, or in one script with the locks of other goroutines. Neither way can
 // leave a tombstone, and a native command can't shorten the life of the token counter. It reports
 // whether it released the lock; otherwise it has changed nothing.
-func (s scripted) releaseUnawaited(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (bool, error) {
+func (s scripted) releaseIfNoWaiters(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (bool, error) {
 	switch {
 	case tombstone > 0:
 		return false, nil
 	// Somebody probably waits, so the cheap request would fail and only delay that waiter.
-	case s.contended.wasAwaited(held.Key):
+	case s.contended.hadRecentWaiter(held.Key):
 		return false, nil
 	case s.mayShareScript(ctx) && (s.keepCounter > 0 || !s.hasNativeDelete(held.Key)):
-		return s.releaseShared(ctx, held, value)
+		return s.releaseInSharedScript(ctx, held, value)
 	case s.keepCounter > 0:
 		return false, nil
 	}

@@ -64,7 +64,7 @@ func TestReleaseOfAContendedKeyIsOneScript(t *testing.T) {
 
 // A waiter removes the mark and changes nothing else: the term stays, and all of the owner's calls
 // still work. The owner's release then notifies the waiter.
-func TestWaiterTakesTheMarkOff(t *testing.T) {
+func TestWaiterRemovesTheUnawaitedPrefix(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		for name, open := range map[string]func(*testing.T, goredis.UniversalClient) *redis.Backend{"ordered": newBackend, "unordered": newUnorderedBackend} {
 			t.Run(name, func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestNewcomersDoNotKeepTheQueueWaiting(t *testing.T) {
 			}
 			select {
 			case got := <-second:
-				releaseShort(t, waiter, got.mustGrant(t, want))
+				releaseShortLease(t, waiter, got.mustGrant(t, want))
 				return
 			default:
 			}
@@ -174,7 +174,7 @@ func TestHoldGoesOnAfterARefusedRelease(t *testing.T) {
 			t.Errorf("renew: %v", err)
 		}
 		mustRelease(t, b, held)
-		releaseShort(t, other, (<-waits).mustGrant(t, want))
+		releaseShortLease(t, other, (<-waits).mustGrant(t, want))
 	})
 }
 
@@ -239,7 +239,7 @@ func TestReleaseRemovesTheEntryOfACancelledWait(t *testing.T) {
 }
 
 // An owner that begins with the mark would be mistaken for another owner without it.
-func TestOwnerWithTheMarkIsRefused(t *testing.T) {
+func TestOwnerWithReservedPrefixIsRejected(t *testing.T) {
 	b := newBackend(t, goredis.NewClient(&goredis.Options{}))
 	want := newLease("k", time.Second)
 	want.Owner = redis.Unawaited + want.Owner

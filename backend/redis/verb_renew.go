@@ -51,7 +51,7 @@ func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) 
 	run := func(keys ...string) (reply, error) {
 		return s.runScript(ctx, renewScript, keys, s.value(held), held.TTL.Milliseconds(), int64(held.Token), (held.TTL + heldCounterMargin).Milliseconds())
 	}
-	r, err := s.renewShared(ctx, held)
+	r, err := s.renewInSharedScript(ctx, held)
 	if r.outcome == 0 && err == nil {
 		r, err = run(held.Key, counterKey(held.Key))
 	}
@@ -70,16 +70,16 @@ func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) 
 	return r, err
 }
 
-// renewShared renews a lease in one script with the leases of other goroutines. It returns a zero
+// renewInSharedScript renews a lease in one script with the leases of other goroutines. It returns a zero
 // reply and no error if mayShareScript does not allow that, or if only renew.lua can decide.
-func (s scripted) renewShared(ctx context.Context, held backend.Lease) (reply, error) {
+func (s scripted) renewInSharedScript(ctx context.Context, held backend.Lease) (reply, error) {
 	if !s.mayShareScript(ctx) {
 		return reply{}, nil
 	}
 	b := scriptBatch{server: s.server, script: &renewManyScript, ttl: held.TTL}
 	value := s.value(held)
 	p := newBatchPart(b, value, []string{held.Key, counterKey(held.Key)}, value, int64(held.Token))
-	s.sendShared(ctx, p)
+	s.sendInSharedScript(ctx, p)
 	return p.reply, p.err
 }
 

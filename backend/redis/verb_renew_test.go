@@ -95,7 +95,7 @@ func TestLateRenewalDoesNotShortenALongerTerm(t *testing.T) {
 func TestFirstRenewalTakesOneRequest(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		p, admin := redistest.NewProxy(t, s.Addr), s.Client()
-		b, err := openPatiently(t, nil, "redis://"+p.Addr+"?read_timeout=1m&dial_timeout=1m")
+		b, err := openForSlowMachine(t, nil, "redis://"+p.Addr+"?read_timeout=1m&dial_timeout=1m")
 		if err != nil {
 			t.Fatal(err)
 		}

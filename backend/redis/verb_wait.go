@@ -85,7 +85,7 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 	if err != nil {
 		return seen, err
 	}
-	w, err := s.listenOutside(ctx, subscriber, want.Key)
+	w, err := s.listenOutsideQueue(ctx, subscriber, want.Key)
 	if err != nil {
 		return seen, err
 	}
@@ -102,7 +102,7 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 		}
 		last = r
 		seen.Key = want.Key
-		told, err := w.Wait(ctx, min(w.delayOutside(r), 2*pollInterval-time.Since(began)))
+		told, err := w.Wait(ctx, min(w.delayOutsideQueue(r), 2*pollInterval-time.Since(began)))
 		if err != nil {
 			return seen, r.explainNoExpiry(ctx, err)
 		}

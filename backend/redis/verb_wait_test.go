@@ -32,9 +32,9 @@ func startWait(t *testing.T, b *redis.Backend, ctx context.Context, key string) 
 	return done
 }
 
-// awaitMarkRemoved waits until a waiter has removed the mark from a held lock. A waiter subscribes
+// awaitWaiterRegistered waits until a waiter has removed the mark from a held lock. A waiter subscribes
 // before that, and a release in between publishes nothing: the waiter finds the key free by itself.
-func awaitMarkRemoved(t *testing.T, c *goredis.Client, key string) {
+func awaitWaiterRegistered(t *testing.T, c *goredis.Client, key string) {
 	t.Helper()
 	eventually(t, "the server knows of a waiter", func() bool {
 		value, err := c.Get(t.Context(), key).Result()
@@ -72,7 +72,7 @@ func TestReleaseWakesWaitersOfOtherClients(t *testing.T) {
 				all = append(all, startWait(t, b, t.Context(), key))
 			}
 			eventually(t, "the subscription is confirmed", func() bool { return b.Listening(key) })
-			awaitMarkRemoved(t, s.Look(), key)
+			awaitWaiterRegistered(t, s.Look(), key)
 			mustRelease(t, holder, held)
 			for _, done := range all {
 				wantWoken(t, s, key, done)
@@ -82,7 +82,7 @@ func TestReleaseWakesWaitersOfOtherClients(t *testing.T) {
 }
 
 // The first waiter's subscription races with the release. The waiter must never miss the release.
-func TestReleaseBesideTheSubscriptionIsNotMissed(t *testing.T) {
+func TestReleaseRacingWithSubscribeIsNotMissed(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		holder, b := newUnorderedBackend(t, s.Client()), newUnorderedBackend(t, s.Client())
 		for i := range 50 {
@@ -147,8 +147,8 @@ func TestReleaseAfterWaitIsNil(t *testing.T) {
 	})
 }
 
-// eachWayToWait runs test in a bubble for each protocol that has scripts.
-func eachWayToWait(t *testing.T, test func(t *testing.T, b *redis.Backend, other *goredis.Client)) {
+// forEachWaitProtocol runs test in a bubble for each protocol that has scripts.
+func forEachWaitProtocol(t *testing.T, test func(t *testing.T, b *redis.Backend, other *goredis.Client)) {
 	for _, way := range []string{"handoff", "tickets", "unordered"} {
 		t.Run(way, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -194,7 +194,7 @@ func delayAfterDelete(t *testing.T, b *redis.Backend, other *goredis.Client) tim
 }
 
 func TestWaiterSoonNoticesTheReleaseOfAnotherLibrary(t *testing.T) {
-	eachWayToWait(t, func(t *testing.T, b *redis.Backend, other *goredis.Client) {
+	forEachWaitProtocol(t, func(t *testing.T, b *redis.Backend, other *goredis.Client) {
 		// The first round finds no counter. Each later round finds the counter of the round before.
 		for _, expiry := range []time.Duration{8 * time.Second, 8 * time.Second, time.Hour, 0} {
 			other.Set(t.Context(), "k", "foreign", expiry)
@@ -206,7 +206,7 @@ func TestWaiterSoonNoticesTheReleaseOfAnotherLibrary(t *testing.T) {
 }
 
 func TestWaiterSeldomPollsBehindOurOwnHolder(t *testing.T) {
-	eachWayToWait(t, func(t *testing.T, b *redis.Backend, other *goredis.Client) {
+	forEachWaitProtocol(t, func(t *testing.T, b *redis.Backend, other *goredis.Client) {
 		first := mustAcquire(t, b, newLease("k", 10*time.Second))
 		time.AfterFunc(100*time.Millisecond, func() { _ = b.Release(t.Context(), first) })
 		second, err := awaitLock(t.Context(), b)
@@ -243,8 +243,8 @@ func TestWaitThatEndsSaysWhetherTheKeyWasHeld(t *testing.T) {
 // On a quorum too, a Wait whose context ends reports that another owner was seen holding the key.
 func TestWaitOnAQuorumSaysWhetherTheKeyWasHeld(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
-		mustAcquire(c.t, c.clients[0], newLease("k", queueTerm))
-		wantWaitReportsHeld(c.t, "quorum", c.clients[1], newLease("k", queueTerm))
+		mustAcquire(c.t, c.clients[0], newLease("k", queueTestTTL))
+		wantWaitReportsHeld(c.t, "quorum", c.clients[1], newLease("k", queueTestTTL))
 	})
 }
 

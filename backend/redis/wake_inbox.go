@@ -109,17 +109,17 @@ func (s *server) listenInQueue(ctx context.Context, at *wake.Subscriber, key, ad
 	return l, err
 }
 
-// listenOutside subscribes a waiter that joins no queue to the releases of a key, and to the
+// listenOutsideQueue subscribes a waiter that joins no queue to the releases of a key, and to the
 // channels in more.
-func (s *server) listenOutside(ctx context.Context, at *wake.Subscriber, key string, more ...string) (listener, error) {
+func (s *server) listenOutsideQueue(ctx context.Context, at *wake.Subscriber, key string, more ...string) (listener, error) {
 	l := listener{publishDenied: s.hasScripts && !s.chooseInbox(ctx, key), began: time.Now()}
 	var err error
 	l.Waiter, err = at.Listen(ctx, "", append(more, wakeChannel(key))...)
 	return l, err
 }
 
-// delayOutside returns the pause of a waiter that is in no queue, after the reply r.
-func (l listener) delayOutside(r reply) time.Duration {
+// delayOutsideQueue returns the pause of a waiter that is in no queue, after the reply r.
+func (l listener) delayOutsideQueue(r reply) time.Duration {
 	if l.publishDenied || !l.Live() {
 		r.position = -1 // poll often, since no notifications arrive
 	}
@@ -131,7 +131,7 @@ func (l listener) delayOutside(r reply) time.Duration {
 // If no message announces a turn, the lock stands idle until the first waiter polls. So the waiters
 // at the front poll faster, unless they have waited so long that the idle time hardly counts.
 func (l listener) delayInQueue(r reply) time.Duration {
-	usual := l.delayOutside(r)
+	usual := l.delayOutsideQueue(r)
 	if !l.publishDenied || r.position < 0 {
 		return usual
 	}

@@ -218,7 +218,7 @@ func TestReaderStaysBehindAWriterWhereListenersAreUnknown(t *testing.T) {
 				as := createUser(t, []*redistest.Server{s}, rights...)
 				l := newReaderRig(t, s, "tickets", func() *goredis.Client { return defaultClient(t, s.Addr, as) })
 				queue := redis.TicketQueueKey(l.key)
-				first, last := l.reader(readTerm), l.reader(readTerm)
+				first, last := l.reader(readerTestTTL), l.reader(readerTestTTL)
 				first.Ticket, last.Ticket = "1-first", "3-last"
 				l.admin.ZAdd(t.Context(), queue, goredis.Z{Score: 2, Member: "2-writer inbox2"}, goredis.Z{Score: 3, Member: "3-last reader inbox3"})
 				l.acquire(first)
@@ -254,7 +254,7 @@ func TestHolderThatMayNotPublishStarvesNoWaiter(t *testing.T) {
 }
 
 // Where a script may publish within its slot, waiters don't have to poll.
-func TestInboxOfALockGetsTheGrant(t *testing.T) {
+func TestWaiterIsNotifiedOnPerLockChannel(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		ctx, admin := t.Context(), s.Client()
 		as := createUser(t, []*redistest.Server{s}, perLockPublishRights...)
@@ -286,7 +286,7 @@ func TestInboxOfALockGetsTheGrant(t *testing.T) {
 
 // Waiters of earlier releases poll outside the queue with such rights, and would starve beside a
 // queue.
-func TestUserWithoutTheInboxOfTheProcessPolls(t *testing.T) {
+func TestWaiterPollsIfProcessChannelIsForbidden(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logBuffer
 		as := createUser(t, []*redistest.Server{s}, "~*", "+@all", "&distmutex:1:wake*{job*")
@@ -317,7 +317,7 @@ func TestUnorderedWaiterPollsWherePublishIsRefused(t *testing.T) {
 	})
 }
 
-func TestInboxThatWorksIsTestedOnce(t *testing.T) {
+func TestPublishPermissionIsProbedOnce(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, defaultClient(t, s.Addr))
 		for i := range 5 {

@@ -5,10 +5,10 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
-// spareBeats is the number of heartbeats, a minute in all, for which a subscriber keeps its
+// idleHeartbeats is the number of heartbeats, a minute in all, for which a subscriber keeps its
 // connection after the last wait. Even a busy program may go for some seconds without a wait, and
 // would otherwise reconnect each time.
-const spareBeats = 20
+const idleHeartbeats = 20
 
 // subscribers receive the notifications for a client. Each primary gets a subscriber when somebody
 // waits for one of its keys.
@@ -25,9 +25,9 @@ func (s *subscribers) forKey(key string) (*wake.Subscriber, error) {
 	return s.client.Subscriber(key, s.main)
 }
 
-// countable reports whether a script can count all subscribers of a key's channel. It can't on a
+// countableByScript reports whether a script can count all subscribers of a key's channel. It can't on a
 // cluster, where a client may subscribe at any node, and a single address may lead to a cluster.
-func (s *subscribers) countable() bool {
+func (s *subscribers) countableByScript() bool {
 	return s.client.Below == client.Sentinels || s.client.Below == client.Ring
 }
 

@@ -49,7 +49,7 @@ func TestCloseEndsWaits(t *testing.T) {
 func TestClosingAnIdleClientLogsNothing(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logBuffer
-		c, holder := goredis.NewClient(patientOptions(s.Addr)), newUnorderedBackend(t, s.Client())
+		c, holder := goredis.NewClient(longTimeoutOptions(s.Addr)), newUnorderedBackend(t, s.Client())
 		b, err := redis.New(c, &redis.Options{Unordered: true, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		if err != nil {
 			t.Fatal(err)
@@ -285,7 +285,7 @@ func TestSubscriptionEndsWhenNobodyWaits(t *testing.T) {
 // The subscription is renewed after the client has discarded a connection. A waiter without a
 // subscription would hear nothing and be skipped, so the old one stays until the new connection is
 // established.
-func TestSubscriptionStaysWhileAnotherIsMade(t *testing.T) {
+func TestOldSubscriptionStaysOpenDuringReconnect(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var dials, deaf atomic.Int64
 		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) {
@@ -320,6 +320,6 @@ func TestSubscriptionStaysWhileAnotherIsMade(t *testing.T) {
 			t.Errorf("nobody listened at %d of %d dials", deaf.Load(), dials.Load())
 		}
 		mustRelease(t, b, held)
-		releaseShort(t, b, (<-got).mustGrant(t, want))
+		releaseShortLease(t, b, (<-got).mustGrant(t, want))
 	})
 }

@@ -24,12 +24,12 @@ const (
 	// silenceLimit is the time after which a request without a reply makes connections suspect.
 	silenceLimit = 500 * time.Millisecond
 
-	// finishWithin is how long a request may run, counted from its start, if its caller has
+	// abandonedRequestTimeout is how long a request may run, counted from its start, if its caller has
 	// cancelled the call. Cancelling the request itself would cost an HTTP/1 connection.
 	//
 	// A deadline ends the request at once. Deadlines pass when the store is overloaded, and the
 	// requests that nobody awaits would then make the next callers miss their deadlines too.
-	finishWithin = time.Second
+	abandonedRequestTimeout = time.Second
 )
 
 // connectionGuard controls how the backend uses the program's connection pool, whose settings it
@@ -55,13 +55,13 @@ type connectionGuard struct {
 	silentConn net.Conn
 }
 
-// watchedClient sends requests through the program's HTTP client, and avoids suspect connections.
-type watchedClient struct {
+// guardedHTTPClient sends requests through the program's HTTP client, and avoids suspect connections.
+type guardedHTTPClient struct {
 	awss3.HTTPClient
 	*connectionGuard
 }
 
-func (c watchedClient) Do(req *http.Request) (*http.Response, error) {
+func (c guardedHTTPClient) Do(req *http.Request) (*http.Response, error) {
 	ctx := req.Context()
 	var conn net.Conn // c.mu guards it
 	req = req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
@@ -73,7 +73,7 @@ func (c watchedClient) Do(req *http.Request) (*http.Response, error) {
 			got.Conn.Close()
 		}
 	}}))
-	if err := makeRepeatable(req); err != nil {
+	if err := makeBodyReplayable(req); err != nil {
 		return nil, err
 	}
 	slot, err := c.inFlight.Enter(ctx, limit.ClassOf(ctx))
@@ -89,7 +89,7 @@ func (c watchedClient) Do(req *http.Request) (*http.Response, error) {
 	case err == nil:
 		c.lastReply = now
 		if resp.Body != nil {
-			resp.Body = watchedBody{resp.Body}
+			resp.Body = errorMarkingBody{resp.Body}
 		}
 	case conn != nil && now.Sub(sent) >= silenceLimit:
 		c.suspectBefore = now
@@ -110,7 +110,7 @@ type httpResult struct {
 
 // send sends req, and returns at the latest when its context ends, which every request's context
 // eventually does. The request may keep running after that, and leaves the slot when it ends.
-func (c watchedClient) send(req *http.Request, slot limit.Slot) (*http.Response, error) {
+func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot) (*http.Response, error) {
 	ctx := req.Context()
 	if err := ctx.Err(); err != nil {
 		slot.Leave()
@@ -133,7 +133,7 @@ func (c watchedClient) send(req *http.Request, slot limit.Slot) (*http.Response,
 		return o.resp, o.err
 	case <-ctx.Done():
 	}
-	if rest := finishWithin - time.Since(began); rest > 0 && ctx.Err() == context.Canceled {
+	if rest := abandonedRequestTimeout - time.Since(began); rest > 0 && ctx.Err() == context.Canceled {
 		time.AfterFunc(rest, cancel)
 	} else {
 		cancel()
@@ -150,9 +150,9 @@ func (c watchedClient) send(req *http.Request, slot limit.Slot) (*http.Response,
 	return nil, ctx.Err()
 }
 
-// makeRepeatable lets net/http send req on another connection. The SDK gives it a body that can be
+// makeBodyReplayable lets net/http send req on another connection. The SDK gives it a body that can be
 // read only once.
-func makeRepeatable(req *http.Request) error {
+func makeBodyReplayable(req *http.Request) error {
 	if req.Body == nil || req.Body == http.NoBody {
 		return nil
 	}
@@ -163,11 +163,11 @@ func makeRepeatable(req *http.Request) error {
 	return err
 }
 
-// watchedBody marks the errors of reading a reply as backend.ErrUnavailable. The SDK would report
+// errorMarkingBody marks the errors of reading a reply as backend.ErrUnavailable. The SDK would report
 // them like a complete reply that it can't parse, which is a permanent error.
-type watchedBody struct{ io.ReadCloser }
+type errorMarkingBody struct{ io.ReadCloser }
 
-func (b watchedBody) Read(p []byte) (int, error) {
+func (b errorMarkingBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err != io.EOF {
 		err = backend.Unavailable(err)

@@ -89,7 +89,7 @@ func isTemporary(err error) bool {
 	if _, ok := errors.AsType[*smithyhttp.RequestSendError](err); ok {
 		return !isRefusedHandshake(err)
 	}
-	if errors.Is(err, backend.ErrUnavailable) { // a watchedBody has marked the error
+	if errors.Is(err, backend.ErrUnavailable) { // a errorMarkingBody has marked the error
 		return true
 	}
 	r := replyOf(err)
@@ -122,21 +122,21 @@ func isRefusedHandshake(err error) bool {
 	return untrusted || notTLS || alert || errors.Is(err, http.ErrSchemeMismatch)
 }
 
-// markError marks an error of the SDK as ErrUnavailable, ErrFull or ErrUnsafe where that applies,
+// classifyError marks an error of the SDK as ErrUnavailable, ErrFull or ErrUnsafe where that applies,
 // or adds advice on how to fix its cause.
-func (s *store) markError(err error) error {
+func (s *store) classifyError(err error) error {
 	switch r := replyOf(err); {
 	case isTemporary(err):
 		return backend.Unavailable(err)
 	case r.code == "ExpiredToken", r.code == "TokenRefreshRequired",
-		r.code == "InvalidAccessKeyId" && r.hadSessionToken && s.everAccepted.Load(): // MinIO's answer to an expired session
+		r.code == "InvalidAccessKeyId" && r.hadSessionToken && s.credentialsHaveWorked.Load(): // MinIO's answer to an expired session
 		// Invalidate the cached credentials. The cache goes by this machine's clock, which may be
 		// behind the server's.
 		if cache, ok := s.client.Options().Credentials.(interface{ Invalidate() }); ok {
 			cache.Invalidate()
 		}
 		return backend.Unavailable(err)
-	case s.everAccepted.Load() && strings.Contains(err.Error(), "get identity: "): // the SDK has no type for this error
+	case s.credentialsHaveWorked.Load() && strings.Contains(err.Error(), "get identity: "): // the SDK has no type for this error
 		// The source of the credentials has worked before, so it is not misconfigured.
 		return backend.Unavailable(err)
 	case !r.fromS3:

@@ -23,8 +23,8 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// wantOnlyMark checks that err has the mark want, which may be nil, and no other.
-func wantOnlyMark(t *testing.T, err, want error) {
+// wantOnlySentinel checks that err has the mark want, which may be nil, and no other.
+func wantOnlySentinel(t *testing.T, err, want error) {
 	t.Helper()
 	if err == nil {
 		t.Fatal("got no error")
@@ -36,7 +36,7 @@ func wantOnlyMark(t *testing.T, err, want error) {
 	}
 }
 
-func TestRepliesAreClassed(t *testing.T) {
+func TestErrorRepliesAreClassified(t *testing.T) {
 	for _, c := range []struct {
 		method string
 		status int
@@ -80,7 +80,7 @@ func TestRepliesAreClassed(t *testing.T) {
 				}
 				began := time.Now()
 				err := tryAcquire(t, b, "k", "a")
-				wantOnlyMark(t, err, c.mark)
+				wantOnlySentinel(t, err, c.mark)
 				if cause, ok := errors.AsType[smithy.APIError](err); !ok || cause.ErrorCode() != c.code {
 					t.Errorf("%v lacks the SDK's error", err)
 				}
@@ -95,7 +95,7 @@ func TestRepliesAreClassed(t *testing.T) {
 	}
 }
 
-func TestFailuresOfTheConnectionAreClassed(t *testing.T) {
+func TestConnectionErrorsAreClassified(t *testing.T) {
 	for cause, mark := range map[error]error{
 		errors.New("http: server closed idle connection"):                 backend.ErrUnavailable,
 		&tls.CertificateVerificationError{Err: errors.New("expired")}:     nil,
@@ -106,7 +106,7 @@ func TestFailuresOfTheConnectionAreClassed(t *testing.T) {
 			f := newFakeBucket()
 			f.hook = func(*http.Request, func() *http.Response) (*http.Response, error) { return nil, cause }
 			err := tryAcquire(t, newBackend(t, f.client(), nil), "k", "a")
-			wantOnlyMark(t, err, mark)
+			wantOnlySentinel(t, err, mark)
 			wantErrorIs(t, err, cause)
 		})
 	}
@@ -121,24 +121,24 @@ func TestBrokenBodyIsUnavailable(t *testing.T) {
 		f.editReplies("GET", func(r *http.Response) {
 			r.Body = io.NopCloser(io.MultiReader(io.LimitReader(r.Body, 10), iotest.ErrReader(errors.New("stream error"))))
 		})
-		wantOnlyMark(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
-		wantOnlyMark(t, tryAcquire(t, b, "without an object", "a"), backend.ErrUnavailable)
+		wantOnlySentinel(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
+		wantOnlySentinel(t, tryAcquire(t, b, "without an object", "a"), backend.ErrUnavailable)
 		_, err := b.List(t.Context(), "")
-		wantOnlyMark(t, err, backend.ErrUnavailable)
+		wantOnlySentinel(t, err, backend.ErrUnavailable)
 
 		// A complete reply that is not XML comes from a wrong endpoint, and waiting would not help.
 		f.editReplies("GET", func(r *http.Response) { r.Body = io.NopCloser(strings.NewReader("<html><p>Not found</html>")) })
-		wantOnlyMark(t, tryAcquire(t, b, "without an object", "a"), nil)
+		wantOnlySentinel(t, tryAcquire(t, b, "without an object", "a"), nil)
 	})
 }
 
-func TestMissingCredentialsAreNoOutage(t *testing.T) {
+func TestMissingCredentialsAreAPermanentError(t *testing.T) {
 	none := errors.New("no credentials")
 	client := newFakeBucket().client(func(o *awss3.Options) {
 		o.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) { return aws.Credentials{}, none })
 	})
 	err := tryAcquire(t, newBackend(t, client, nil), "k", "a")
-	wantOnlyMark(t, err, nil)
+	wantOnlySentinel(t, err, nil)
 	wantErrorIs(t, err, none)
 }
 
@@ -156,7 +156,7 @@ func TestTimeoutLimitsEachRequestOfList(t *testing.T) {
 			}
 			began := time.Now()
 			_, err := b.List(t.Context(), "")
-			wantOnlyMark(t, err, backend.ErrUnavailable)
+			wantOnlySentinel(t, err, backend.ErrUnavailable)
 			if took := time.Since(began); took != time.Second {
 				t.Errorf("List took %v, want the Timeout", took)
 			}
@@ -187,7 +187,7 @@ func TestUnsafeServersAreRefusedWithTheReason(t *testing.T) {
 		f.mustOpen(t, nil)
 		c.spoil(f)
 		err := tryAcquire(t, newBackend(t, f.client(), nil), "k", "a")
-		wantOnlyMark(t, err, cas.ErrUnsafe)
+		wantOnlySentinel(t, err, cas.ErrUnsafe)
 		if !strings.Contains(err.Error(), c.reason) || len(f.objects) != 1 {
 			t.Errorf("got %v and %d objects, want the reason %q and only the probe's object", err, len(f.objects), c.reason)
 		}
@@ -196,7 +196,7 @@ func TestUnsafeServersAreRefusedWithTheReason(t *testing.T) {
 
 // Each request of a new backend's first lock fails twice. A 409 leaves the object unchanged, which
 // must not make the self-test distrust the bucket. The client's own retries are off.
-func TestRepeatedRequestsChangeNothing(t *testing.T) {
+func TestRetriedWritesAreIdempotent(t *testing.T) {
 	for name, fail := range map[string]func(serve func() *http.Response) (*http.Response, error){
 		"409": func(func() *http.Response) (*http.Response, error) {
 			return errorResponse(409, "ConditionalRequestConflict"), nil
@@ -250,9 +250,9 @@ func TestFailureOfCredentialsThatHaveWorkedIsAnOutage(t *testing.T) {
 		held := mustAcquire(t, b, "k", "a")
 
 		f.editReplies("GET", func(r *http.Response) { *r = *errorResponse(http.StatusBadRequest, "ExpiredToken") })
-		wantOnlyMark(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
+		wantOnlySentinel(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
 		f.hook, fetchErr = nil, errors.New("no credentials")
-		wantOnlyMark(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
+		wantOnlySentinel(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
 		fetchErr = nil
 		wantErrorIs(t, b.Renew(t.Context(), held), nil)
 		if fetches != 3 {
@@ -262,7 +262,7 @@ func TestFailureOfCredentialsThatHaveWorkedIsAnOutage(t *testing.T) {
 }
 
 // MinIO forgets temporary credentials when they expire, and then calls their key unknown.
-func TestForgottenTemporaryKeyIsAnOutage(t *testing.T) {
+func TestExpiredTemporaryCredentialsCountAsAnOutage(t *testing.T) {
 	for token, want := range map[string]error{"session": backend.ErrUnavailable, "": nil} {
 		fetches, f := 0, newFakeBucket()
 		b := newBackend(t, f.client(func(o *awss3.Options) {
@@ -277,12 +277,12 @@ func TestForgottenTemporaryKeyIsAnOutage(t *testing.T) {
 			return refusal, nil
 		}
 		f.hook = forget
-		wantOnlyMark(t, tryAcquire(t, b, "k", "a"), nil) // the key has never worked
+		wantOnlySentinel(t, tryAcquire(t, b, "k", "a"), nil) // the key has never worked
 
 		f.hook = nil
 		held := mustAcquire(t, b, "k", "b")
 		f.hook = forget
-		wantOnlyMark(t, b.Renew(t.Context(), held), want)
+		wantOnlySentinel(t, b.Renew(t.Context(), held), want)
 		f.hook = nil
 		wantErrorIs(t, b.Renew(t.Context(), held), nil)
 		if (fetches > 1) != (want != nil) {
@@ -307,7 +307,7 @@ func TestServerThatIgnoresETagsWithoutQuotesIsRefused(t *testing.T) {
 	}
 }
 
-func TestRegionIsAdvisedOnlyIfTheServerNamesIt(t *testing.T) {
+func TestErrorSuggestsAWrongRegionOnlyIfTheServerDoes(t *testing.T) {
 	for message, want := range map[string]bool{"the region is wrong": true, "the access key is empty": false} {
 		f := newFakeBucket()
 		f.hook = func(*http.Request, func() *http.Response) (*http.Response, error) {
@@ -344,7 +344,7 @@ func contextEndingWith(ctx context.Context, err error, d time.Duration) (context
 	return ctx, cancel
 }
 
-func TestRequestOutlastsOnlyACancelledCall(t *testing.T) {
+func TestRequestContinuesAfterCancelButNotAfterDeadline(t *testing.T) {
 	const patience = 10 * time.Millisecond
 	for name, c := range map[string]struct {
 		answerAfter, endsAfter time.Duration

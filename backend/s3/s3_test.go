@@ -138,7 +138,7 @@ func TestListSkipsAnObjectThatHasJustExpired(t *testing.T) {
 }
 
 // A process that tries only once has only the Date header to tell that a term is over.
-func TestDeadHoldersLockIsFreeLateButNeverEarly(t *testing.T) {
+func TestLockOfADeadHolderExpiresLateButNeverEarly(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		skew, ahead time.Duration // ahead is added to the clock of the later replies
@@ -171,7 +171,7 @@ func TestDeadHoldersLockIsFreeLateButNeverEarly(t *testing.T) {
 	}
 }
 
-func TestWithoutDateEachClientCountsTheTerm(t *testing.T) {
+func TestLeaseExpiresByTheLocalClockWithoutADateHeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBucket()
 		f.editReplies("GET", func(r *http.Response) { r.Header.Del("Date") })

@@ -42,10 +42,10 @@ type store struct {
 	encryption types.ServerSideEncryption
 	kmsKeyID   *string
 
-	conns          connectionGuard
-	etagForm       atomic.Int32
-	everAccepted   atomic.Bool // the server has accepted the credentials once
-	warnedOfExpiry atomic.Bool // a lifecycle rule has been reported
+	conns                 connectionGuard
+	etagForm              atomic.Int32
+	credentialsHaveWorked atomic.Bool // the server has accepted the credentials once
+	warnedOfExpiry        atomic.Bool // a lifecycle rule has been reported
 }
 
 var (
@@ -61,7 +61,7 @@ var (
 // configure changes the client's options for one request.
 func (s *store) configure(o *awss3.Options) {
 	o.Retryer = s.retryer
-	o.HTTPClient = watchedClient{o.HTTPClient, &s.conns}
+	o.HTTPClient = guardedHTTPClient{o.HTTPClient, &s.conns}
 	// Some servers refuse the SDK's optional checksums, and it logs each reply that has none.
 	o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 	o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
@@ -87,9 +87,9 @@ func (s *store) read(ctx context.Context, name string) (cas.Entry, map[string]st
 	out, err := s.client.GetObject(ctx, &awss3.GetObjectInput{Bucket: &s.bucket, Key: &name}, s.configure)
 	r := replyOf(err)
 	if err != nil && !r.isMissingObject() {
-		return cas.Entry{}, nil, s.markError(err)
+		return cas.Entry{}, nil, s.classifyError(err)
 	}
-	s.everAccepted.Store(true)
+	s.credentialsHaveWorked.Store(true)
 	if err != nil {
 		e, err := s.entryWithClock(r.header)
 		return e, nil, err
@@ -150,7 +150,7 @@ func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.
 		page, err := pages.NextPage(limited, s.configure)
 		cancel()
 		if err != nil {
-			return s.markError(err)
+			return s.classifyError(err)
 		}
 		var names []string
 		for _, o := range page.Contents {

@@ -26,14 +26,14 @@ import (
 
 // The forms in which a server can want an ETag in If-Match.
 const (
-	etagFormUnknown int32 = iota // no write with If-Match has succeeded yet
-	etagFormQuoted               // the ETag as the server has sent it
-	etagFormBare                 // the ETag without its quotes, as some versions of Ceph demand
+	etagFormUnknown  int32 = iota // no write with If-Match has succeeded yet
+	etagFormQuoted                // the ETag as the server has sent it
+	etagFormUnquoted              // the ETag without its quotes, as some versions of Ceph demand
 )
 
 func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
 	form := s.etagForm.Load()
-	if form == etagFormBare {
+	if form == etagFormUnquoted {
 		version = strings.Trim(version, `"`)
 	}
 	next, err := s.put(ctx, key, version, data)
@@ -42,14 +42,14 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	case err == nil:
 		s.etagForm.Store(etagFormQuoted)
 	case errors.Is(err, cas.ErrConflict) && strings.HasPrefix(version, `"`):
-		return s.swapBare(ctx, key, version, data, err)
+		return s.swapWithUnquotedETag(ctx, key, version, data, err)
 	}
 	return next, err
 }
 
-// swapBare repeats a refused write without the ETag's quotes, if the object still has that ETag.
+// swapWithUnquotedETag repeats a refused write without the ETag's quotes, if the object still has that ETag.
 // Otherwise it returns the refusal.
-func (s *store) swapBare(ctx context.Context, key, version string, data []byte, refusal error) (string, error) {
+func (s *store) swapWithUnquotedETag(ctx context.Context, key, version string, data []byte, refusal error) (string, error) {
 	if e, err := s.Get(ctx, key); err != nil {
 		return "", err
 	} else if e.Version != version {
@@ -64,7 +64,7 @@ func (s *store) swapBare(ctx context.Context, key, version string, data []byte, 
 	}
 	next, err := s.put(ctx, key, strings.Trim(version, `"`), data)
 	if err == nil {
-		s.etagForm.Store(etagFormBare)
+		s.etagForm.Store(etagFormUnquoted)
 	}
 	return next, err
 }
@@ -97,12 +97,12 @@ func (s *store) put(ctx context.Context, key, etag string, data []byte) (string,
 		if r := replyOf(err); r.status == http.StatusPreconditionFailed || etag != "" && r.isMissingObject() {
 			return "", conflictError(sends.Load())
 		}
-		return "", s.markError(err)
+		return "", s.classifyError(err)
 	}
 	if aws.ToString(out.ETag) == "" {
 		return "", errNoETag
 	}
-	s.checkExpiry(key, out)
+	s.warnOfShortLifecycleRule(key, out)
 	return *out.ETag, nil
 }
 
@@ -117,9 +117,9 @@ func conflictError(sends int32) error {
 
 var expiryDatePattern = regexp.MustCompile(`expiry-date="([^"]+)"`)
 
-// checkExpiry reports a lifecycle rule that would end a long park. The reply to a PUT says when the
+// warnOfShortLifecycleRule reports a lifecycle rule that would end a long park. The reply to a PUT says when the
 // object expires, so this needs no request and no right.
-func (s *store) checkExpiry(key string, out *awss3.PutObjectOutput) {
+func (s *store) warnOfShortLifecycleRule(key string, out *awss3.PutObjectOutput) {
 	m := expiryDatePattern.FindStringSubmatch(aws.ToString(out.Expiration))
 	if m == nil || s.report == nil {
 		return

@@ -11,7 +11,7 @@ import (
 )
 
 // Another owner has the key between a release and its reply, or before the release arrives.
-func TestReleaseThatTheSDKRepeatsIsNoLoss(t *testing.T) {
+func TestReleaseRetriedByTheSDKReportsNoLostLock(t *testing.T) {
 	for _, repeated := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeBucket()

@@ -76,17 +76,17 @@ func (p *pool) withTag(send func(statementTag) (unanswered bool)) {
 	}
 	t := p.tags.take()
 	if send(t) {
-		p.endAbandoned(t)
+		p.killAbandoned(t)
 	} else {
 		p.tags.giveBack(t)
 	}
 }
 
-// endAbandoned kills the statement with the tag as soon as that is safe, and waits until the server
+// killAbandoned kills the statement with the tag as soon as that is safe, and waits until the server
 // no longer lists it. It also waits for a free connection. But it gives up if the server does not
 // answer or refuses, so that such a server can't block the pool. If the pool is closed, it does not
 // wait.
-func (p *pool) endAbandoned(t statementTag) {
+func (p *pool) killAbandoned(t statementTag) {
 	reported := false
 	for pause := firstKillPause; ; pause = min(2*pause, longestKillPause) {
 		mayRun, err := p.killIfRunning(t)
@@ -124,7 +124,7 @@ func (p *pool) killIfRunning(t statementTag) (mayRun bool, err error) {
 		}
 		_, err = conn.ExecContext(ctx, fmt.Sprintf("KILL QUERY %d", found.id))
 		const noSuchThread = 1094
-		if number, _ := mysqlNumber(err); number == noSuchThread {
+		if number, _ := mysqlErrorNumber(err); number == noSuchThread {
 			return nil
 		}
 		return err
@@ -145,6 +145,6 @@ func (p *pool) isExhausted(err error) bool {
 	if marked, ok := err.(interface{ Unwrap() []error }); ok { // lend marks a failed login as an outage
 		return slices.ContainsFunc(marked.Unwrap(), p.isExhausted)
 	}
-	number, _ := mysqlNumber(err)
+	number, _ := mysqlErrorNumber(err)
 	return number == tooManyConnections || number == tooManyUserConnections || number == userLimitReached
 }

@@ -18,8 +18,8 @@ type processList struct{ oneRow }
 
 func (*processList) Columns() []string { return []string{"Id", "User", "State", "Info"} }
 
-// nextStatement returns the row of the process list for the pool's next statement.
-func (r *storeFixture) nextStatement(state string) oneRow {
+// processRowForNextStatement returns the row of the process list for the pool's next statement.
+func (r *storeFixture) processRowForNextStatement(state string) oneRow {
 	t := r.pool.tags.take()
 	r.pool.tags.giveBack(t)
 	return oneRow{int64(7), "app", state, t.apply("UPDATE locks SET version = 1")}
@@ -38,7 +38,7 @@ func (r *storeFixture) abandonStatement() {
 	r.wantErrorIs(r.get(time.Second), context.DeadlineExceeded)
 }
 
-func TestAbandonedStatementCountsUntilItEnds(t *testing.T) {
+func TestAbandonedStatementKeepsItsPoolSlotUntilItEnds(t *testing.T) {
 	for name, c := range map[string]struct {
 		state   string
 		killErr error
@@ -59,7 +59,7 @@ func TestAbandonedStatementCountsUntilItEnds(t *testing.T) {
 					}
 					return nil
 				}
-				r.server.setProcessList(r.nextStatement(c.state))
+				r.server.setProcessList(r.processRowForNextStatement(c.state))
 				r.abandonStatement()
 				r.wantErrorIs(r.get(time.Minute), context.DeadlineExceeded)
 				r.server.setProcessList(nil)
@@ -87,7 +87,7 @@ func TestSilentServerDoesNotKeepThePoolBlocked(t *testing.T) {
 
 func TestCloseKillsAnAbandonedStatement(t *testing.T) {
 	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
-		r.server.setProcessList(r.nextStatement("updating"))
+		r.server.setProcessList(r.processRowForNextStatement("updating"))
 		r.abandonStatement()
 		r.wantErrorIs(r.Close(t.Context()), nil)
 		if !slices.ContainsFunc(r.server.writes, isKill) {
@@ -111,7 +111,7 @@ func TestTagIsUsedAgainUnlessItsStatementWasAbandoned(t *testing.T) {
 
 func TestKillWaitsForAConnectionOfABusyPool(t *testing.T) {
 	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
-		r.server.setProcessList(r.nextStatement("updating"))
+		r.server.setProcessList(r.processRowForNextStatement("updating"))
 		const busyFor = time.Minute
 		time.AfterFunc(time.Millisecond, func() { // the program queues behind the statement
 			conn, err := r.pool.db.Conn(t.Context())
@@ -130,7 +130,7 @@ func TestKillWaitsForAConnectionOfABusyPool(t *testing.T) {
 
 func TestKillWaitsForAConnectionOfAFullServer(t *testing.T) {
 	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
-		r.server.setProcessList(r.nextStatement("updating"))
+		r.server.setProcessList(r.processRowForNextStatement("updating"))
 		r.server.loginErr = mysqlReply{1040}
 		r.abandonStatement()
 		time.Sleep(time.Minute)

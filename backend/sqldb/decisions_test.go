@@ -30,19 +30,19 @@ func TestRenderBindsArgumentsForEachRoute(t *testing.T) {
 	}
 }
 
-func TestConnOfFindsAWrappedConnection(t *testing.T) {
+func TestUnwrapDriverConnFindsAWrappedConnection(t *testing.T) {
 	type loop struct{ driver.Conn }
 	type hidden interface{ driver.Conn }
 	inner, here := new(fakeConn), reflect.TypeFor[fakeConn]().PkgPath()
 	for _, raw := range []any{inner, struct{ driver.Conn }{inner}, &struct{ hidden }{struct{ *fakeConn }{inner}}} {
-		if got := connOf(raw, here); !got.IsValid() || got.Interface() != inner {
+		if got := unwrapDriverConn(raw, here); !got.IsValid() || got.Interface() != inner {
 			t.Errorf("%T: got %v", raw, got)
 		}
 	}
 	endless := new(loop)
 	endless.Conn = endless
 	for _, raw := range []any{nil, (*loop)(nil), loop{}, endless} {
-		if connOf(raw, pgxPackage).IsValid() || execMode(raw) != nil {
+		if unwrapDriverConn(raw, pgxPackage).IsValid() || pgxExecMode(raw) != nil {
 			t.Errorf("%T counts as pgx", raw)
 		}
 	}

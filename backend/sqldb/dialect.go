@@ -33,9 +33,9 @@ type dialectSpec struct {
 	// autocommitSQL yields 1 if the connection commits each statement.
 	autocommitSQL string
 
-	// lazyCommitSQL yields true if a commit does not wait for the disk, and a statement can make it
+	// asyncCommitSQL yields true if a commit does not wait for the disk, and a statement can make it
 	// wait.
-	lazyCommitSQL string
+	asyncCommitSQL string
 
 	// hexNameSQL yields the column l.name in hex, since pgx can't read every bytea_output.
 	hexNameSQL string
@@ -43,9 +43,9 @@ type dialectSpec struct {
 	// readOnlySQL is the variable that primaryCheck needs, or 0.
 	readOnlySQL string
 
-	// ifAbsent is the clause that makes the INSERT of a duplicate change no row. If it is empty,
+	// ifAbsentClause is the clause that makes the INSERT of a duplicate change no row. If it is empty,
 	// such an INSERT fails.
-	ifAbsent string
+	ifAbsentClause string
 
 	classify func(error) errorClass
 
@@ -59,8 +59,8 @@ var dialects = map[Dialect]dialectSpec{
 		columns: "(name bytea PRIMARY KEY, version text NOT NULL, record text NOT NULL)",
 		// Before version 14, extract returns a float, which can be a µs off.
 		clockSQL: "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint - 1", tick: 3 * time.Microsecond,
-		lazyCommitSQL: "CASE current_setting('synchronous_commit') WHEN 'off' THEN has_function_privilege('set_config(text,text,boolean)', 'EXECUTE') ELSE false END",
-		autocommitSQL: "1", hexNameSQL: "encode(l.name, 'hex')", readOnlySQL: "0", ifAbsent: " ON CONFLICT DO NOTHING",
+		asyncCommitSQL: "CASE current_setting('synchronous_commit') WHEN 'off' THEN has_function_privilege('set_config(text,text,boolean)', 'EXECUTE') ELSE false END",
+		autocommitSQL:  "1", hexNameSQL: "encode(l.name, 'hex')", readOnlySQL: "0", ifAbsentClause: " ON CONFLICT DO NOTHING",
 		classify: classifyPostgreSQL, remedy: remedyPostgreSQL,
 	},
 	// INSERT IGNORE would hide other errors, and with the flag clientFoundRows, ON DUPLICATE KEY
@@ -69,14 +69,14 @@ var dialects = map[Dialect]dialectSpec{
 		name: "MySQL", quote: "`",
 		columns:  "(name varbinary(1024) PRIMARY KEY, version varbinary(32) NOT NULL, record blob NOT NULL) ENGINE=InnoDB ROW_FORMAT=DYNAMIC",
 		clockSQL: "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))", tick: time.Microsecond,
-		autocommitSQL: "@@autocommit", lazyCommitSQL: "0", hexNameSQL: "hex(l.name)", readOnlySQL: "@@global.read_only",
+		autocommitSQL: "@@autocommit", asyncCommitSQL: "0", hexNameSQL: "hex(l.name)", readOnlySQL: "@@global.read_only",
 		classify: classifyMySQL, remedy: remedyMySQL,
 	},
 	SQLite: {
 		name: "SQLite", quote: `"`,
 		columns:  "(name blob PRIMARY KEY, version text NOT NULL, record text NOT NULL) WITHOUT ROWID",
 		clockSQL: "CAST(round((julianday('now') - 2440587.5) * 86400000) AS integer) * 1000", tick: time.Millisecond,
-		autocommitSQL: "1", lazyCommitSQL: "0", hexNameSQL: "hex(l.name)", readOnlySQL: "0", ifAbsent: " ON CONFLICT DO NOTHING",
+		autocommitSQL: "1", asyncCommitSQL: "0", hexNameSQL: "hex(l.name)", readOnlySQL: "0", ifAbsentClause: " ON CONFLICT DO NOTHING",
 		classify: classifySQLite, remedy: remedySQLite,
 	},
 }

@@ -19,10 +19,10 @@ const (
 // maxWrappers limits the search for a connection, since a wrapper may refer to itself.
 const maxWrappers = 8
 
-// connOf finds the driver connection whose package path begins with path. That is raw itself, or a
-// connection that raw wraps, as tracing wrappers do. If there is none, connOf returns the zero
+// unwrapDriverConn finds the driver connection whose package path begins with path. That is raw itself, or a
+// connection that raw wraps, as tracing wrappers do. If there is none, unwrapDriverConn returns the zero
 // Value.
-func connOf(raw any, path string) reflect.Value {
+func unwrapDriverConn(raw any, path string) reflect.Value {
 	return findConn(reflect.ValueOf(raw), path, maxWrappers)
 }
 
@@ -48,10 +48,10 @@ func findConn(v reflect.Value, path string, depth int) reflect.Value {
 	return reflect.Value{}
 }
 
-// execMode returns pgx.QueryExecModeExec if raw is a connection of pgx 5, and such an argument
+// pgxExecMode returns pgx.QueryExecModeExec if raw is a connection of pgx 5, and such an argument
 // would reach pgx unchanged. Otherwise it returns nil.
-func execMode(raw any) any {
-	mode := fieldByName(callMethods(connOf(raw, pgxPackage), "Conn", "Config"), "DefaultQueryExecMode")
+func pgxExecMode(raw any) any {
+	mode := fieldByName(callMethods(unwrapDriverConn(raw, pgxPackage), "Conn", "Config"), "DefaultQueryExecMode")
 	wrapper, ok := raw.(interface {
 		driver.NamedValueChecker
 		driver.ExecerContext
@@ -70,10 +70,10 @@ func execMode(raw any) any {
 	return arg.Value
 }
 
-// greetingPID returns the process ID that PostgreSQL, or a pooler, has named at the login.
-func greetingPID(raw any) (int64, bool) {
-	pq := connOf(raw, pqPackage)
-	for _, v := range []reflect.Value{callMethods(connOf(raw, pgxPackage), "Conn", "PgConn", "PID"), fieldByName(pq, "pid"), fieldByName(pq, "processID")} {
+// loginPID returns the process ID that PostgreSQL, or a pooler, has named at the login.
+func loginPID(raw any) (int64, bool) {
+	pq := unwrapDriverConn(raw, pqPackage)
+	for _, v := range []reflect.Value{callMethods(unwrapDriverConn(raw, pgxPackage), "Conn", "PgConn", "PID"), fieldByName(pq, "pid"), fieldByName(pq, "processID")} {
 		if pid, ok := asInt64(v); ok {
 			return pid, true
 		}
@@ -86,7 +86,7 @@ func discardConn(conn *sql.Conn) {
 	_ = conn.Raw(func(raw any) error {
 		// With stdlib.OpenDBFromPool the connection would go back to a pgx pool, which drops it
 		// only if it is closed.
-		if inner := callMethods(connOf(raw, pgxPackage), "Conn"); inner.IsValid() {
+		if inner := callMethods(unwrapDriverConn(raw, pgxPackage), "Conn"); inner.IsValid() {
 			if c, ok := inner.Interface().(interface{ Close(context.Context) error }); ok {
 				ctx, cancel := context.WithTimeout(context.Background(), pingTimeout)
 				defer cancel()
@@ -109,7 +109,7 @@ func closeWhenCancelled(ctx context.Context, conn *sql.Conn) (intact func() bool
 	_ = conn.Raw(func(raw any) error {
 		// lib/pq's Close may run concurrently with a statement, since it writes to no buffer of the
 		// connection.
-		if inner := connOf(raw, pqPackage); inner.IsValid() {
+		if inner := unwrapDriverConn(raw, pqPackage); inner.IsValid() {
 			returned := make(chan struct{})
 			stop := context.AfterFunc(ctx, func() {
 				select {

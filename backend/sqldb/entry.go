@@ -46,12 +46,12 @@ func (s entryStore) SwapEntry(ctx context.Context, key string, old cas.Entry, pa
 	}
 	text += " FROM (SELECT " + now + " AS micros) c WHERE c.micros BETWEEN ? AND ?"
 	args = append(args, old.Earliest.UnixMicro(), old.Latest.Add(-db.tick).UnixMicro())
-	returning := s.returning("record")
+	returning := s.returningClause("record")
 	if s.dialect == PostgreSQL && !strings.Contains(returning, commitDurablySQL) {
-		text += " AND NOT " + db.lazyCommitSQL
+		text += " AND NOT " + db.asyncCommitSQL
 	}
 	if old.Version == "" {
-		text += db.ifAbsent
+		text += db.ifAbsentClause
 	} else {
 		text += " AND name = ? AND version = ? AND record = ?"
 		args = append(args, []byte(key), old.Version, string(old.Data))

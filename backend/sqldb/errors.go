@@ -22,9 +22,9 @@ const (
 	classUnknown      errorClass = iota // not a reply of the database; package cas marks network errors
 	classRefused                        // the error lasts until somebody fixes its cause
 	classUnavailable                    // the error is temporary
-	classDemoted                        // the server takes no writes, and a new connection may lead to one that does
+	classReadOnly                       // the server takes no writes, and a new connection may lead to one that does
 	classFull                           // out of disk or memory
-	classCollision                      // the statement had no effect, as after a deadlock, so it can be repeated
+	classTxnConflict                    // the statement had no effect, as after a deadlock, so it can be repeated
 	classDuplicate                      // the row exists
 	classMissingTable                   // the table does not exist
 	classUnprepared                     // a pooler has lost the driver's prepared statement
@@ -35,9 +35,9 @@ func (d Dialect) classify(err error) errorClass {
 	case errors.Is(err, backend.ErrUnavailable):
 		return classUnavailable
 	case errors.Is(err, errReadOnly):
-		return classDemoted
-	case errors.Is(err, errReplaced):
-		return classCollision
+		return classReadOnly
+	case errors.Is(err, errFileReplaced):
+		return classTxnConflict
 	case c == classUnknown && (isBrokenConnection(err) || containsAny(err, noPrimaryPhrases...)):
 		return classUnavailable
 	default:
@@ -45,12 +45,12 @@ func (d Dialect) classify(err error) errorClass {
 	}
 }
 
-// mark turns err into the error that callers of the backend check for, such as ErrUnavailable.
-func (c errorClass) mark(err error) error {
+// wrap turns err into the error that callers of the backend check for, such as ErrUnavailable.
+func (c errorClass) wrap(err error) error {
 	switch c {
 	case classRefused:
 		return refusalError{err}
-	case classUnavailable, classDemoted, classCollision:
+	case classUnavailable, classReadOnly, classTxnConflict:
 		return backend.Unavailable(err)
 	case classFull:
 		return fmt.Errorf("%w: %w", backend.ErrFull, refusalError{err})
@@ -126,7 +126,7 @@ func classifyPostgreSQL(err error) errorClass {
 	}
 	switch state := reply.SQLState(); state {
 	case "40001", "40P01": // serialization_failure, deadlock_detected
-		return classCollision
+		return classTxnConflict
 	case "42P01":
 		return classMissingTable
 	case "42P05", "26000": // duplicate_prepared_statement, invalid_sql_statement_name
@@ -138,7 +138,7 @@ func classifyPostgreSQL(err error) errorClass {
 		"57P01", "57P02", "57P03", "57P05": // the server stops or starts, or has ended the session
 		return classUnavailable
 	case "25006": // read_only_sql_transaction
-		return classDemoted
+		return classReadOnly
 	case "XX000": // internal_error, which the proxies of Supabase and Neon use for their own errors
 		if containsAny(reply, "max client", "couldn't connect to compute node") {
 			return classUnavailable
@@ -164,19 +164,19 @@ const (
 	userLimitReached       = 1226
 )
 
-// mysqlNumber returns the number of an error that MySQL has sent.
-func mysqlNumber(err error) (int64, bool) {
+// mysqlErrorNumber returns the number of an error that MySQL has sent.
+func mysqlErrorNumber(err error) (int64, bool) {
 	return findErrorCode(err, func(v reflect.Value) reflect.Value { return fieldByName(v, "Number") })
 }
 
 func classifyMySQL(err error) errorClass {
-	number, ok := mysqlNumber(err)
+	number, ok := mysqlErrorNumber(err)
 	if !ok {
 		return classUnknown
 	}
 	switch number {
 	case 1213, 1020, 3101: // a deadlock, or a conflict under snapshot isolation or group replication
-		return classCollision
+		return classTxnConflict
 	case 1062:
 		return classDuplicate
 	case 1146:
@@ -191,7 +191,7 @@ func classifyMySQL(err error) errorClass {
 		return classUnavailable
 	case 1290, 1792, 1836, 1036, 1874, // the server, the transaction or InnoDB is read-only
 		1047, 3100: // the node is cut off from its cluster
-		return classDemoted
+		return classReadOnly
 	case 1105: // "unknown error"; Vitess puts its own code into the message
 		if containsAny(err, "code = unavailable", "primary is not serving", "no healthy tablet") {
 			return classUnavailable
@@ -213,7 +213,7 @@ func classifySQLite(err error) errorClass {
 	// The low byte of an extended result code is the primary one.
 	switch result & 0xff {
 	case 5, 6, 15: // BUSY, LOCKED, PROTOCOL
-		return classCollision
+		return classTxnConflict
 	case 7, 13: // NOMEM, FULL
 		return classFull
 	case 9: // INTERRUPT

@@ -15,8 +15,8 @@ const (
 	renameTableAdvice = "the table lacks the columns of a table of locks, so choose another name for that"
 )
 
-// advise adds a remedy to err, whose class is c, if it knows one.
-func (d Dialect) advise(c errorClass, err error) error {
+// addAdvice adds a remedy to err, whose class is c, if it knows one.
+func (d Dialect) addAdvice(c errorClass, err error) error {
 	var advice string
 	switch c {
 	case classRefused:
@@ -70,7 +70,7 @@ func remedyPostgreSQL(err error) string {
 }
 
 func remedyMySQL(err error) string {
-	switch number, _ := mysqlNumber(err); number {
+	switch number, _ := mysqlErrorNumber(err); number {
 	case 1142: // a command is denied for a table
 		return grantRightsAdvice
 	case 1054: // unknown column

@@ -9,8 +9,8 @@ import (
 )
 
 var (
-	errInMemory = errors.New("the database is in memory, where each connection may see another one; use a file, or package memory")
-	errReplaced = errors.New("the file of the database was deleted or replaced")
+	errInMemory     = errors.New("the database is in memory, where each connection may see another one; use a file, or package memory")
+	errFileReplaced = errors.New("the file of the database was deleted or replaced")
 )
 
 // sqliteFile is the database file that one generation of connections has opened.
@@ -43,7 +43,7 @@ func (p *pool) withFileCheck(ctx context.Context, conn *sql.Conn, generation int
 	err := work(conn)
 	if now, _ := p.currentGeneration(); now != generation || f.isReplaced() {
 		p.retire(generation, 0)
-		return errReplaced
+		return errFileReplaced
 	}
 	return err
 }

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// cancelAfter is how long a statement may keep running after its caller has given up.
+	// abandonedStatementTimeout is how long a statement may keep running after its caller has given up.
 	// Cancelling a statement costs the connection, and the cancel request can crash old versions of
 	// PgBouncer.
-	cancelAfter = time.Second
+	abandonedStatementTimeout = time.Second
 
 	// A statement that times out sooner than silenceLimit says nothing about its connection.
 	silenceLimit = 250 * time.Millisecond
@@ -52,10 +52,10 @@ type pool struct {
 	running       inflight.Counter
 	report        func(op string, err error)
 
-	mu         sync.Mutex
-	generation int
-	refreshed  time.Time     // when the generation began
-	drained    chan struct{} // closed when no idle connection of an earlier generation is left
+	mu          sync.Mutex
+	generation  int
+	refreshedAt time.Time     // when the generation began
+	drained     chan struct{} // closed when no idle connection of an earlier generation is left
 }
 
 func newPool(db *sql.DB, d Dialect, report func(op string, err error)) *pool {
@@ -122,7 +122,7 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 			abandon()
 		}
 	}
-	time.AfterFunc(cancelAfter, func() {
+	time.AfterFunc(abandonedStatementTimeout, func() {
 		if own.Err() == nil {
 			p.refresh(generation)
 			abandon()
@@ -176,7 +176,7 @@ func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) er
 		p.everConnected.Store(true)
 		intact := closeWhenCancelled(ctx, conn)
 		err = p.withFileCheck(ctx, conn, generation, work)
-		if err != nil && p.dialect.classify(err) == classDemoted {
+		if err != nil && p.dialect.classify(err) == classReadOnly {
 			p.refresh(generation)
 		}
 		// An open transaction would keep its rows locked.
@@ -202,13 +202,13 @@ func (p *pool) refresh(generation int) bool {
 func (p *pool) retire(generation int, age time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if generation != p.generation || time.Since(p.refreshed) < age {
+	if generation != p.generation || time.Since(p.refreshedAt) < age {
 		return generation != p.generation
 	}
 	drained := make(chan struct{})
 	if p.start(func() { p.drain(drained) }) {
 		p.generation = generation + 1
-		p.refreshed = time.Now()
+		p.refreshedAt = time.Now()
 		p.drained = drained
 	}
 	return generation != p.generation
@@ -218,7 +218,7 @@ func (p *pool) retire(generation int, age time.Duration) bool {
 func (p *pool) drain(drained chan<- struct{}) {
 	resume := sync.OnceFunc(func() { close(drained) })
 	defer resume()
-	defer time.AfterFunc(cancelAfter, resume).Stop() // in case a driver ignores its context
+	defer time.AfterFunc(abandonedStatementTimeout, resume).Stop() // in case a driver ignores its context
 	var wg sync.WaitGroup
 	for range p.db.Stats().Idle {
 		wg.Go(func() {

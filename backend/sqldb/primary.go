@@ -37,28 +37,28 @@ func (c *primaryCheck) observe(value string) bool {
 	return true
 }
 
-// guard calls write, which uses conn. It fails if write has changed rows of a read-only server, or
+// checkedWrite calls write, which uses conn. It fails if write has changed rows of a read-only server, or
 // has not committed them.
 //
 // Exclusion rests on the check after the write: if the server is still writable then, the write
 // came before any switchover. The check before the write only keeps stray writes off a replica.
-func (c *primaryCheck) guard(ctx context.Context, conn *sql.Conn, write func() (int64, error)) (int64, error) {
+func (c *primaryCheck) checkedWrite(ctx context.Context, conn *sql.Conn, write func() (int64, error)) (int64, error) {
 	if c == nil {
 		return write()
 	}
 	if at := c.writableAt.Load(); at == nil || time.Since(*at) > writableCheckMaxAge {
-		if err := c.ask(ctx, conn); err != nil {
+		if err := c.verifyWritable(ctx, conn); err != nil {
 			return 0, err
 		}
 	}
 	rows, err := write()
 	if err == nil && rows > 0 {
-		err = c.ask(ctx, conn)
+		err = c.verifyWritable(ctx, conn)
 	}
 	return rows, err
 }
 
-func (c *primaryCheck) ask(ctx context.Context, conn *sql.Conn) error {
+func (c *primaryCheck) verifyWritable(ctx context.Context, conn *sql.Conn) error {
 	var value string
 	var commits bool
 	if err := conn.QueryRowContext(ctx, "SELECT "+dialects[MySQL].readOnlySQL+", "+dialects[MySQL].autocommitSQL).Scan(&value, &commits); err != nil {

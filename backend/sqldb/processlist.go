@@ -8,8 +8,8 @@ import (
 	"unicode"
 )
 
-// shortListLimit is the number of characters that SHOW PROCESSLIST shows of a statement.
-const shortListLimit = 100
+// processListTextLimit is the number of characters that SHOW PROCESSLIST shows of a statement.
+const processListTextLimit = 100
 
 // mysqlThread is a row of MySQL's process list.
 type mysqlThread struct {
@@ -38,9 +38,9 @@ func (t *mysqlThread) isSafeToKill() bool {
 // findThread returns the thread that runs the statement with the tag, or nil. The list in
 // information_schema would not do: MySQL fails to read it while a statement has binary data.
 func findThread(ctx context.Context, conn *sql.Conn, t statementTag) (*mysqlThread, error) {
-	isTagged := func(row mysqlThread) bool { return t.isOn(row.statement.String) }
+	isTagged := func(row mysqlThread) bool { return t.isAppliedTo(row.statement.String) }
 	threads, err := listThreads(ctx, conn, "SHOW PROCESSLIST")
-	if !slices.ContainsFunc(threads, isTagged) && slices.ContainsFunc(threads, mayHideTag) {
+	if !slices.ContainsFunc(threads, isTagged) && slices.ContainsFunc(threads, tagMayBeTruncated) {
 		// The full list can be large, since it has the program's own statements too.
 		threads, err = listThreads(ctx, conn, "SHOW FULL PROCESSLIST")
 	}
@@ -86,10 +86,10 @@ func listThreads(ctx context.Context, conn *sql.Conn, show string) (threads []my
 	return threads, rows.Err()
 }
 
-// isOn reports whether the tag was applied to the statement. A driver may have put its own comments
+// isAppliedTo reports whether the tag was applied to the statement. A driver may have put its own comments
 // before or behind the verb. A tag further back does not count, since a monitor's statement may
 // quote ours.
-func (t statementTag) isOn(text string) bool {
+func (t statementTag) isAppliedTo(text string) bool {
 	_, rest := cutVerb(text)
 	for isComment := true; isComment; rest, isComment = cutComment(rest) {
 		if strings.HasPrefix(rest, string(t)) {
@@ -99,13 +99,13 @@ func (t statementTag) isOn(text string) bool {
 	return false
 }
 
-// mayHideTag reports whether the short process list has cut a statement off within its verb and
+// tagMayBeTruncated reports whether the short process list has cut a statement off within its verb and
 // leading comments, where the tag would be.
-func mayHideTag(row mysqlThread) bool {
+func tagMayBeTruncated(row mysqlThread) bool {
 	_, rest := cutVerb(row.statement.String)
 	rest = skipComments(rest)
 	endsInComments := rest == "" || rest == "/" || rest == "-"
-	return endsInComments && len(row.statement.String) >= shortListLimit
+	return endsInComments && len(row.statement.String) >= processListTextLimit
 }
 
 // cutVerb returns the first word of a statement that is not in a comment, and the text behind it.

@@ -27,20 +27,20 @@ func TestTagIsFoundAmongADriversComments(t *testing.T) {
 		"INSERT INTO log VALUES ('" + ours + "')": false,
 		"UPDATE /* distmutex OTHER */ locks":      false,
 	} {
-		if got := ourTag.isOn(text); got != want {
+		if got := ourTag.isAppliedTo(text); got != want {
 			t.Errorf("%q: got %v, want %v", text, got, want)
 		}
 	}
 }
 
 func TestFullProcessListIsNeededOnlyIfTheShortListMayHideTheTag(t *testing.T) {
-	for n := range 2 * shortListLimit {
-		full := "/*" + strings.Repeat("x", n) + "*/ " + ourTag.apply("UPDATE locks SET version = 1"+strings.Repeat(" ", shortListLimit))
-		if short := full[:shortListLimit]; !ourTag.isOn(short) && !mayHideTag(threadRunning("", short)) {
+	for n := range 2 * processListTextLimit {
+		full := "/*" + strings.Repeat("x", n) + "*/ " + ourTag.apply("UPDATE locks SET version = 1"+strings.Repeat(" ", processListTextLimit))
+		if short := full[:processListTextLimit]; !ourTag.isAppliedTo(short) && !tagMayBeTruncated(threadRunning("", short)) {
 			t.Errorf("the statement %q is missed", short)
 		}
 	}
-	if foreign := "/* app */ INSERT INTO photos VALUES ('" + strings.Repeat("x", shortListLimit); mayHideTag(threadRunning("", foreign[:shortListLimit])) {
+	if foreign := "/* app */ INSERT INTO photos VALUES ('" + strings.Repeat("x", processListTextLimit); tagMayBeTruncated(threadRunning("", foreign[:processListTextLimit])) {
 		t.Error("a statement of the program calls for the full list")
 	}
 }

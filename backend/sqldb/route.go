@@ -50,11 +50,11 @@ func detectRoute(ctx context.Context, conn *sql.Conn) (*route, error) {
 	var greeted int64
 	var known bool
 	err := conn.Raw(func(raw any) error {
-		if mode := execMode(raw); mode != nil {
+		if mode := pgxExecMode(raw); mode != nil {
 			r.binding = bindNumbered
 			r.options = []any{mode}
 		}
-		greeted, known = greetingPID(raw)
+		greeted, known = loginPID(raw)
 		return nil
 	})
 	if err != nil || !known {

@@ -55,7 +55,7 @@ func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err e
 		}
 		where += " AND " + mayBeOwnedSQL
 	}
-	rows, err := query(ctx, s, s.readNamed, fmt.Sprintf("SELECT %s, %s, l.version, %s FROM {table} l WHERE %s ORDER BY l.name LIMIT %d",
+	rows, err := query(ctx, s, s.scanNamedEntry, fmt.Sprintf("SELECT %s, %s, l.version, %s FROM {table} l WHERE %s ORDER BY l.name LIMIT %d",
 		db.clockSQL, db.hexNameSQL, recordColumn, where, pageSize), []byte(start), []byte(end))
 	if err != nil {
 		return cas.Page{}, err
@@ -94,7 +94,7 @@ type namedEntry struct {
 	cas.Entry
 }
 
-func (s *store) readNamed(rows *sql.Rows) (namedEntry, error) {
+func (s *store) scanNamedEntry(rows *sql.Rows) (namedEntry, error) {
 	var now int64
 	var key hexName
 	var version string

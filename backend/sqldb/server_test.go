@@ -223,7 +223,7 @@ func TestTimeoutEndsAllSilentConnections(t *testing.T) {
 	})
 }
 
-func TestSilentStatementsMakeRoomAtOnce(t *testing.T) {
+func TestTimedOutStatementsFreeTheirPoolSlotsAtOnce(t *testing.T) {
 	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 		r.pool.db.SetMaxOpenConns(idleConns)
 		r.server.setBehavior(connBehavior{delay: noAnswerDelay})
@@ -237,7 +237,7 @@ func TestSilentStatementsMakeRoomAtOnce(t *testing.T) {
 	})
 }
 
-func TestImpatientCallerCostsNoConnection(t *testing.T) {
+func TestConnectionStaysOpenIfTheCallerGivesUpEarly(t *testing.T) {
 	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 		r.server.setBehavior(connBehavior{delay: 900 * time.Millisecond})
 		r.wantErrorIs(r.get(silenceLimit-1), context.DeadlineExceeded)
@@ -250,7 +250,7 @@ func TestImpatientCallerCostsNoConnection(t *testing.T) {
 
 		r.server.setBehavior(connBehavior{delay: noAnswerDelay})
 		r.wantErrorIs(r.get(time.Millisecond), context.DeadlineExceeded)
-		time.Sleep(cancelAfter)
+		time.Sleep(abandonedStatementTimeout)
 		r.wantConns(idleConns, 0)
 	})
 }
@@ -265,7 +265,7 @@ func TestSQLiteKeepsItsConnections(t *testing.T) {
 	})
 }
 
-func TestBrokenConnectionsAreNoError(t *testing.T) {
+func TestStatementIsRetriedAfterABrokenConnection(t *testing.T) {
 	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 		r.server.setBehavior(connBehavior{broken: true})
 		r.wantErrorIs(r.swap(), nil)
@@ -291,7 +291,7 @@ func TestBusyConnectionOfAFormerPrimaryIsNotUsedAgain(t *testing.T) {
 	})
 }
 
-func TestReadLeavesAFormerPrimary(t *testing.T) {
+func TestReadReconnectsIfTheServerHasBecomeReadOnly(t *testing.T) {
 	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
 		r.server.setBehavior(connBehavior{readOnly: true})
 		if e, err := r.Get(t.Context(), "k"); err != nil || e.Version != "primary" {
@@ -332,7 +332,7 @@ func TestWriteFailsAfterASwitchover(t *testing.T) {
 	}
 }
 
-func TestWriteWithoutAReadChecksItsServer(t *testing.T) {
+func TestWriteItselfChecksReadOnlyAndAutocommit(t *testing.T) {
 	for b, want := range map[connBehavior]error{{readOnly: true}: errReadOnly, {noAutocommit: true}: errNoAutocommit} {
 		runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
 			r.wantErrorIs(r.get(time.Second), nil)
@@ -366,7 +366,7 @@ type postgresReply string
 func (r postgresReply) Error() string    { return string(r) }
 func (r postgresReply) SQLState() string { return string(r) }
 
-func TestRefusedLoginIsAnOutageOnceOneHasWorked(t *testing.T) {
+func TestRejectedLoginIsAnOutageAfterASuccessfulLogin(t *testing.T) {
 	for _, cause := range []error{postgresReply("28P01"), errors.New("the source of tokens answered 503")} {
 		runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 			r.pool.db.SetMaxIdleConns(0)
@@ -406,7 +406,7 @@ func TestConnectionsDoNotGrowWithCalls(t *testing.T) {
 	}
 }
 
-func TestQueueCostsNoConnection(t *testing.T) {
+func TestTimeoutWaitingForThePoolClosesNoConnection(t *testing.T) {
 	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 		r.pool.db.SetMaxOpenConns(idleConns)
 		r.server.setBehavior(connBehavior{delay: silenceLimit / 2})
@@ -449,7 +449,7 @@ func TestCloseWaitsForStatementsAndRefusesNewOnes(t *testing.T) {
 	})
 }
 
-func TestFailingNotificationsFailNoWrite(t *testing.T) {
+func TestWriteSucceedsIfNotifyFails(t *testing.T) {
 	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 		const queueFull, denied = postgresReply("54000"), postgresReply("42501")
 		var notifications int

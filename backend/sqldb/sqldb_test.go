@@ -117,7 +117,7 @@ func (pgxError) SafeToRetry() bool       { return true }
 func (codeMethodError) Error() string    { return "sqlite" }
 func (c codeMethodError) Code() uint8    { return uint8(c) }
 
-func TestErrorsAreClassedByTheirCodes(t *testing.T) {
+func TestErrorsAreClassifiedByTheirCodes(t *testing.T) {
 	cause := errors.New("cause")
 	for _, test := range []struct {
 		dialect  sqldb.Dialect
@@ -175,7 +175,7 @@ func TestErrorsAreClassedByTheirCodes(t *testing.T) {
 	}
 }
 
-func TestTimeoutKeepsTheErrorOfACollision(t *testing.T) {
+func TestTimeoutDuringRetriesReturnsTheDriverError(t *testing.T) {
 	// The time-out comes either during a pause or during a statement.
 	for _, hangs := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

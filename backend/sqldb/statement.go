@@ -78,7 +78,7 @@ func (s *store) execOn(ctx context.Context, table, text string, args []any) (exe
 	broken := false
 	return runStatement(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route, t statementTag) (execResult, error) {
 		text, args := r.render(t.apply(text), table, args)
-		rows, err := s.primary.guard(ctx, conn, func() (int64, error) {
+		rows, err := s.primary.checkedWrite(ctx, conn, func() (int64, error) {
 			result, err := conn.ExecContext(ctx, text, args...)
 			if err != nil {
 				return 0, err
@@ -133,8 +133,8 @@ func runStatement[T any](ctx context.Context, s *store, statement func(context.C
 		if collided != nil && errors.Is(err, ctx.Err()) { // the collisions have used up the time
 			return result, backend.Unavailable(collided)
 		}
-		if c := s.dialect.classify(err); c != classCollision {
-			return result, c.mark(s.dialect.advise(c, err))
+		if c := s.dialect.classify(err); c != classTxnConflict {
+			return result, c.wrap(s.dialect.addAdvice(c, err))
 		}
 		collided = err
 		if !sleep.For(ctx, rand.N(200*time.Microsecond<<min(attempt, 6))) {

@@ -23,9 +23,9 @@ type store struct {
 	noCreate bool
 	report   func(op string, err error)
 
-	route        atomic.Pointer[route]     // nil before the first connection
-	lazyCommits  atomic.Bool               // a read has met a connection with synchronous_commit = off
-	notifyFailed atomic.Pointer[time.Time] // the last failure of pg_notify
+	route          atomic.Pointer[route]     // nil before the first connection
+	sawAsyncCommit atomic.Bool               // a read has met a connection with synchronous_commit = off
+	notifyFailedAt atomic.Pointer[time.Time] // the last failure of pg_notify
 }
 
 var (
@@ -79,12 +79,12 @@ func (s *store) read(ctx context.Context, key string) (readResult, error) {
 		case version.Valid && version.String == "":
 			return readResult{}, errNoVersion
 		case lazy:
-			s.lazyCommits.Store(true)
+			s.sawAsyncCommit.Store(true)
 		}
 		return readResult{s.entry(now, version.String, record), s.primary.observe(readOnly)}, nil
 	}
 	db := dialects[s.dialect]
-	server := "SELECT " + db.clockSQL + ", " + db.autocommitSQL + ", " + db.lazyCommitSQL + ", " + db.readOnlySQL
+	server := "SELECT " + db.clockSQL + ", " + db.autocommitSQL + ", " + db.asyncCommitSQL + ", " + db.readOnlySQL
 	// The join returns the clock even if there is no row.
 	all, err := query(ctx, s, scan, server+", l.version, "+recordColumn+" FROM (SELECT 1 AS one) one LEFT JOIN {table} l ON l.name = ?", []byte(key))
 	if s.notCreatedYet(err) {
@@ -125,7 +125,7 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 
 // insert creates a row, and the table if that is missing.
 func (s *store) insert(ctx context.Context, args ...any) error {
-	text := "INSERT INTO {table} (record, version, name) VALUES (?, ?, ?)" + dialects[s.dialect].ifAbsent + s.returning()
+	text := "INSERT INTO {table} (record, version, name) VALUES (?, ?, ?)" + dialects[s.dialect].ifAbsentClause + s.returningClause()
 	err := s.changeRow(ctx, text, args...)
 	if !s.notCreatedYet(err) {
 		return err
@@ -147,20 +147,20 @@ const updateRowSQL = "UPDATE {table} SET record = ?, version = ? WHERE name = ? 
 // update changes a row, and notifies the waiter whose turn it is then, if any. A notification makes
 // commits wait for each other, so none is sent without a waiter.
 func (s *store) update(ctx context.Context, waiter string, args ...any) error {
-	failed := s.notifyFailed.Load()
+	failed := s.notifyFailedAt.Load()
 	paused := failed != nil && time.Since(*failed) < notifyPause
 	if waiter == "" || paused {
-		return s.changeRow(ctx, updateRowSQL+s.returning(), args...)
+		return s.changeRow(ctx, updateRowSQL+s.returningClause(), args...)
 	}
-	notifyErr := s.changeRow(ctx, updateRowSQL+s.returning("pg_notify('"+notifyChannel+"', ?)"), append(args, waiter)...)
+	notifyErr := s.changeRow(ctx, updateRowSQL+s.returningClause("pg_notify('"+notifyChannel+"', ?)"), append(args, waiter)...)
 	if _, refused := errors.AsType[refusalError](notifyErr); !refused {
 		return notifyErr
 	}
 	// The function may be missing or forbidden, or its queue full. The waiter finds its turn by
 	// reading.
-	err := s.changeRow(ctx, updateRowSQL+s.returning(), args...)
+	err := s.changeRow(ctx, updateRowSQL+s.returningClause(), args...)
 	if err == nil {
-		s.notifyFailed.Store(new(time.Now()))
+		s.notifyFailedAt.Store(new(time.Now()))
 		s.report("notify", fmt.Errorf("pg_notify fails, so waiters poll: %w", notifyErr))
 	}
 	return err
@@ -168,11 +168,11 @@ func (s *store) update(ctx context.Context, waiter string, args ...any) error {
 
 const commitDurablySQL = "set_config('synchronous_commit', 'on', true)"
 
-// returning returns the RETURNING clause of a write for the given columns or function calls, or ""
+// returningClause returns the RETURNING clause of a write for the given columns or function calls, or ""
 // if there are none. Without synchronous_commit a crash of PostgreSQL would lose a lock that was
 // granted, so the clause turns that setting on for the write's own transaction.
-func (s *store) returning(calls ...string) string {
-	if s.lazyCommits.Load() {
+func (s *store) returningClause(calls ...string) string {
+	if s.sawAsyncCommit.Load() {
 		calls = append(calls, commitDurablySQL)
 	}
 	if len(calls) == 0 {

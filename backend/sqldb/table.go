@@ -66,7 +66,7 @@ func withTableName[T any](ctx context.Context, s *store, send func(table string)
 		return none, err
 	}
 	if !exists {
-		return none, classMissingTable.mark(fmt.Errorf("no schema of the search path has %s", t.name))
+		return none, classMissingTable.wrap(fmt.Errorf("no schema of the search path has %s", t.name))
 	}
 	return send(t.inSchema(schema))
 }

@@ -62,7 +62,7 @@ func TestAcquireAndRelease(t *testing.T) {
 	startRelease(t, flags, credential).wantExit(76, "the lock has ended already")
 }
 
-func TestAcquireKeepsNoLockThatNobodyCouldRelease(t *testing.T) {
+func TestAcquireFailsRatherThanLeaveAnUnreleasableLock(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	startCommand(t, "acquire", []string{"--backend", "file://" + t.TempDir()}, "--for", "5s", "a").wantExit(64, "ends with its process")
@@ -102,7 +102,7 @@ func TestAcquiredLockIsParkedAndCanBeRevoked(t *testing.T) {
 	}
 }
 
-func TestLeftoversAreShownAndRevoked(t *testing.T) {
+func TestLockLeftOnOneNodeIsShownAndCanBeRevoked(t *testing.T) {
 	skipIfShort(t)
 	if ranInSubprocess(t) {
 		return

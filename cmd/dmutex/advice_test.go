@@ -32,7 +32,7 @@ const (
 	promoteToPrimary = "REPLICAOF NO ONE"
 )
 
-var adviceOnOneServer = map[string]adviceCase{
+var singleServerAdviceCases = map[string]adviceCase{
 	"a term beyond --max-hold": {wrongScript: "dmutex run --max-hold 20 --ttl 30 a -- job", pattern: `--max-hold (\S+) .* make (\S+) shorter`,
 		fixedScript: "dmutex run --max-hold $1 $2 $1 a -- job"},
 	"a short --max-hold": {wrongScript: "dmutex run --max-hold 0.9 a -- job", pattern: `--max-hold (\S+) .* or a (\S+) that is as short`,
@@ -78,8 +78,8 @@ var adviceOnOneServer = map[string]adviceCase{
 		fixedScript: "dmutex doctor $1 mine"},
 }
 
-// adviceOnDeployments uses the servers that TestAdviceOnDeploymentsWorks starts.
-var adviceOnDeployments = map[string]adviceCase{
+// deploymentAdviceCases uses the servers that TestAdviceOnDeploymentsWorks starts.
+var deploymentAdviceCases = map[string]adviceCase{
 	"a node of a cluster": {wrongScript: "dmutex run --patience 0 --backend redis://$NODE elsewhere -- job", pattern: `begin its URL with (\S+://)`,
 		fixedScript: "dmutex run --backend $1$$NODE elsewhere -- job"},
 	"replicas on a cluster": {wrongScript: `dmutex run --backend "redis+cluster://$NODE?replicas=1" a -- job`, pattern: `use the (\w+) alone`,
@@ -96,13 +96,13 @@ var adviceOnDeployments = map[string]adviceCase{
 		fixedScript: `umask 077; echo "backend = rediss://$$SECURE" >new; echo "$1 = $$CA" >>new; dmutex run $2 new f -- job`},
 }
 
-func TestAdviceOnOneServerWorks(t *testing.T) {
+func TestFollowingAdviceFixesSingleServerErrors(t *testing.T) {
 	skipIfShort(t)
 	if ranInSubprocess(t) {
 		return
 	}
 	redistest.NeedsControl(t, redistest.Flavours()[0])
-	followAllAdvice(t, adviceOnOneServer)
+	runAdviceCases(t, singleServerAdviceCases)
 }
 
 func TestAdviceOnDeploymentsWorks(t *testing.T) {
@@ -120,12 +120,12 @@ func TestAdviceOnDeploymentsWorks(t *testing.T) {
 	group := redistest.StartSentinels(t, f, 3, 1)
 	ca := redistest.NewCA(t)
 	_, port := redistest.StartTLS(t, f, ca)
-	followAllAdvice(t, adviceOnDeployments,
+	runAdviceCases(t, deploymentAdviceCases,
 		"NODE="+node.Addr, "SENTINEL="+group.Sentinels[0].Addr, "PRIMARY="+group.Primary.Addr, "SECURE=127.0.0.1:"+port, "CA="+ca.File)
 }
 
 // One server is down, so a lock that is still parked on a second server prevents a majority.
-func TestAdviceOnALeftoverWorks(t *testing.T) {
+func TestAdviceToRevokeALeftoverLockWorks(t *testing.T) {
 	skipIfShort(t)
 	if ranInSubprocess(t) {
 		return
@@ -141,7 +141,7 @@ func TestAdviceOnALeftoverWorks(t *testing.T) {
 	adviceCase{wrongScript: "dmutex run -n --patience 0 a -- job", pattern: `run (dmutex revoke .*) NAME`, fixedScript: "$1 a 2>/dev/null || test $$? = 69; dmutex run a -- job"}.follow(o, servers[0])
 }
 
-func followAllAdvice(t *testing.T, table map[string]adviceCase, env ...string) {
+func runAdviceCases(t *testing.T, table map[string]adviceCase, env ...string) {
 	for name, a := range table {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

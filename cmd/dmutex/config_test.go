@@ -64,7 +64,7 @@ func TestEnvironmentSaysWhereTheLocksAre(t *testing.T) {
 	startWithEnv(t, []string{"PATH=/bin", "DMUTEX_BACKEND= "}, "run", "a", "--", "true").wantExit(64, "DMUTEX_BACKEND: it is blank")
 }
 
-func TestMisspeltSettingsAreNamed(t *testing.T) {
+func TestMisspeltSettingsAreReported(t *testing.T) {
 	t.Parallel()
 	url := "file://" + t.TempDir()
 	for _, name := range []string{"DMUTEX_MOVETO", "dmutex_move_to"} {

@@ -12,9 +12,9 @@ import (
 	"testing"
 )
 
-// scatteredJob returns a job that has a child in another process group, and an orphan in another
+// jobWithDetachedChildren returns a job that has a child in another process group, and an orphan in another
 // session. await returns their PIDs.
-func scatteredJob(t *testing.T) (argv []string, await func() []string) {
+func jobWithDetachedChildren(t *testing.T) (argv []string, await func() []string) {
 	file := filepath.Join(t.TempDir(), "pid")
 	script := fmt.Sprintf(`(setsid sh -c 'echo $$ >%[1]s.orphan; exec sleep 600' &); timeout 600 sh -c 'echo $$ >%[1]s.step; exec sleep 600'; true`, file)
 	return []string{"--", "sh", "-c", script}, func() []string {
@@ -50,7 +50,7 @@ func TestDescendantsOutsideTheGroupAreStopped(t *testing.T) {
 		return
 	}
 	begin := func(t *testing.T, flags []string) (*process, []string) {
-		argv, await := scatteredJob(t)
+		argv, await := jobWithDetachedChildren(t)
 		p := startDmutex(t, runArgs(flags, append([]string{"--ttl", "3s", "a"}, argv...)...)...)
 		return p, await()
 	}

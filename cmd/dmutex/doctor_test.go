@@ -35,7 +35,7 @@ func wantOnlyProblem(t *testing.T, report, line string) {
 	}
 }
 
-func TestDoctorNeedsOnlyTheRightsOfLocks(t *testing.T) {
+func TestDoctorNeedsNoMorePermissionsThanLocking(t *testing.T) {
 	if ranInSubprocess(t) {
 		return
 	}
@@ -48,7 +48,7 @@ func TestDoctorNeedsOnlyTheRightsOfLocks(t *testing.T) {
 	wantLines(t, runDoctor(t, 0, "--config", writeConfig(t, "backend = redis://app:pw@"+s.Addr, 0o600)), "locks +healthy +a lock was taken")
 }
 
-func TestDoctorNamesWhatRedisDenies(t *testing.T) {
+func TestDoctorReportsMissingRedisPermissions(t *testing.T) {
 	if ranInSubprocess(t) {
 		return
 	}
@@ -72,7 +72,7 @@ func TestDoctorNamesWhatRedisDenies(t *testing.T) {
 	}
 }
 
-func TestDoctorLooksAtAServer(t *testing.T) {
+func TestDoctorDiagnosesASingleRedisServer(t *testing.T) {
 	if ranInSubprocess(t) {
 		return
 	}
@@ -107,7 +107,7 @@ func TestDoctorLooksAtAServer(t *testing.T) {
 	wantLines(t, runDoctor(t, 69, append(backendFlags(s), "--json")...), `{"server":"`+s.Addr+`","verdict":"broken","text":"does not answer: .*"}$`)
 }
 
-func TestDoctorLooksAtAQuorum(t *testing.T) {
+func TestDoctorDiagnosesARedisQuorum(t *testing.T) {
 	if ranInSubprocess(t) {
 		return
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// lateStopFlag is for a job that has to survive with a short term. A renewal is due after a third
+// shortKillAfterFlag is for a job that has to survive with a short term. A renewal is due after a third
 // of the term, so with this flag and --ttl 2s the renewal may be more than a second late.
-const lateStopFlag = "--kill-after=50ms"
+const shortKillAfterFlag = "--kill-after=50ms"
 
 func TestQuickJobDoesNotRunAgainOnAHostWhoseClockIsLate(t *testing.T) {
 	if ranInSubprocess(t) {
@@ -24,7 +24,7 @@ func TestQuickJobDoesNotRunAgainOnAHostWhoseClockIsLate(t *testing.T) {
 	}
 	redistest.NeedsReal(t, redistest.Flavours()[0])
 	s := startRedis(t)
-	startDmutex(t, runArgs(backendFlags(s), "-n", "--ttl", "2s", lateStopFlag, "--min-hold", "1h", "a", "--", "sh", "-c", "exit 4")...).wantExit(4, "")
+	startDmutex(t, runArgs(backendFlags(s), "-n", "--ttl", "2s", shortKillAfterFlag, "--min-hold", "1h", "a", "--", "sh", "-c", "exit 4")...).wantExit(4, "")
 	pastTheTerm := time.After(2200 * time.Millisecond)
 
 	// A job that was stopped by a signal keeps its lock too.
@@ -62,7 +62,7 @@ func TestDmutexExitsWhenMinHoldHasEndedEarly(t *testing.T) {
 	redistest.NeedsControl(t, redistest.Flavours()[0])
 	s := startRedis(t)
 	file := filepath.Join(t.TempDir(), "pid")
-	p := startDmutex(t, runArgs(backendFlags(s), "--ttl", "3s", lateStopFlag, "--min-hold", "1h", "a", "--",
+	p := startDmutex(t, runArgs(backendFlags(s), "--ttl", "3s", shortKillAfterFlag, "--min-hold", "1h", "a", "--",
 		"sh", "-c", "echo $$ >"+file+"; while [ -e "+file+" ]; do sleep 0.05; done")...)
 	awaitFile(t, file)
 	s.Kill()
@@ -99,7 +99,7 @@ func TestLockLastsAsLongAsTheJob(t *testing.T) {
 	}
 	s := startRedis(t)
 	file := filepath.Join(t.TempDir(), "pid")
-	p := startDmutex(t, runArgs(backendFlags(s), append([]string{"--ttl", "3s", lateStopFlag, "a"}, nestedShellsJob(file)...)...)...)
+	p := startDmutex(t, runArgs(backendFlags(s), append([]string{"--ttl", "3s", shortKillAfterFlag, "a"}, nestedShellsJob(file)...)...)...)
 	pids := awaitShellPIDs(t, file)
 	for began := time.Now(); time.Since(began) < 4500*time.Millisecond; {
 		startDmutex(t, runArgs(backendFlags(s), "-n", "a", "--", "true")...).wantExit(75, "")

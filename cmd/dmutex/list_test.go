@@ -41,7 +41,7 @@ func TestListShowsFileLocks(t *testing.T) {
 	checkList(t, []string{"--backend", "file://" + t.TempDir()})
 }
 
-func TestListShowsAnAuxiliaryLockOnlyByItsName(t *testing.T) {
+func TestListHidesInternalLocksUnlessAskedByExactName(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	b := filelock.In(dir)

@@ -33,7 +33,7 @@ func TestDeclareNewRefusesAMisspeltParameter(t *testing.T) {
 	startDmutex(t, "declare-new", "--backend", url+"?Quarantine=true").wantExit(64, "quarantine, replicas and max_ttl, in lower case")
 }
 
-func TestDefaultTTLFollowsTheBackend(t *testing.T) {
+func TestDefaultTTLIsCappedByTheBackendsMaxTTL(t *testing.T) {
 	t.Parallel()
 	flags := []string{"--backend", "redis://" + startRedis(t).Addr + "?max_ttl=9s"}
 	startDmutex(t, runArgs(flags, "a", "--", "true")...).wantExit(0, "")

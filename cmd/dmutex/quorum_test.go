@@ -118,7 +118,7 @@ func declareNew(t *testing.T, urls []string) {
 	startDmutex(t, "declare-new", "--backend", strings.Join(urls, ",")).wantExit(0, "")
 }
 
-func TestNewQuorumNamesTheCommandThatDeclaresIt(t *testing.T) {
+func TestErrorOnAFreshQuorumSuggestsDeclareNew(t *testing.T) {
 	skipIfShort(t)
 	if ranInSubprocess(t) {
 		return

@@ -96,7 +96,7 @@ var recipeKinds = []struct {
 }
 
 // The recipes are read from the help, so a new one is run too.
-func TestRecipesOfTheHelpWork(t *testing.T) {
+func TestExamplesInTheHelpTextWork(t *testing.T) {
 	skipIfShort(t)
 	if ranInSubprocess(t) {
 		return
@@ -129,9 +129,9 @@ func TestRecipesOfTheHelpWork(t *testing.T) {
 }
 
 var (
-	cronSchedule = regexp.MustCompile(`^ *([\d*/,-]+ +){5}`)
-	absolutePath = regexp.MustCompile(`(^|[ >])/`)
-	jobOfExample = regexp.MustCompile(`-- (\S+)|(\./\S+)`)
+	cronSchedule      = regexp.MustCompile(`^ *([\d*/,-]+ +){5}`)
+	absolutePath      = regexp.MustCompile(`(^|[ >])/`)
+	exampleJobPattern = regexp.MustCompile(`-- (\S+)|(\./\S+)`)
 )
 
 // scriptOfExample gives an example a stub for each of its jobs, and checks that they have all run.
@@ -139,7 +139,7 @@ func scriptOfExample(o operatorShell, example string) string {
 	script := cronSchedule.ReplaceAllString(example, "")
 	script = regexp.MustCompile(`\S*/dmutex `).ReplaceAllString(script, "dmutex ")
 	script = absolutePath.ReplaceAllString(script, "$1./")
-	jobs := jobOfExample.FindAllStringSubmatch(script, -1)
+	jobs := exampleJobPattern.FindAllStringSubmatch(script, -1)
 	for _, job := range jobs {
 		path := job[1] + job[2]
 		if !strings.Contains(path, "/") {

@@ -47,7 +47,7 @@ func TestReadersShareALock(t *testing.T) {
 
 // A reader in this process extends the gap by a second at a time, so a stall of the process ends
 // the gap.
-func TestGapForUnseenWritersMakesNoReaderGiveUp(t *testing.T) {
+func TestReadersWithAWaitLimitSucceedDuringAGapForWriters(t *testing.T) {
 	if ranInSubprocess(t) {
 		return
 	}

@@ -45,7 +45,7 @@ func TestSlotsAdmitAtMostN(t *testing.T) {
 	startDmutex(t, runArgs(backendFlags(s), "--slots", "0", "a", "--", "true")...).wantExit(64, "1 to 1000 slots")
 }
 
-func TestSlotIsWaitedForLostAndParkedLikeALock(t *testing.T) {
+func TestSemaphoreSlotBehavesLikeAnOrdinaryLock(t *testing.T) {
 	skipIfShort(t)
 	if ranInSubprocess(t) {
 		return
@@ -81,7 +81,7 @@ func TestStatusMentionsAnySlotThatIsParked(t *testing.T) {
 	}
 }
 
-func TestSlotsAreDecimal(t *testing.T) {
+func TestSlotsFlagIsParsedAsDecimal(t *testing.T) {
 	t.Parallel()
 	if got := outputOf(t, "status", "--backend", "file://"+t.TempDir(), "--slots", "010", "a"); !strings.Contains(got, "a#9") {
 		t.Errorf("got\n%swant ten slots", got)

@@ -88,7 +88,7 @@ func TestMaxHoldStopsTheCommand(t *testing.T) {
 	}
 	s := startRedis(t)
 	file := filepath.Join(t.TempDir(), "pid")
-	p := startDmutex(t, runArgs(backendFlags(s), append([]string{"--ttl", "2s", lateStopFlag, "--max-hold", "3s", "a"}, nestedShellsJob(file)...)...)...)
+	p := startDmutex(t, runArgs(backendFlags(s), append([]string{"--ttl", "2s", shortKillAfterFlag, "--max-hold", "3s", "a"}, nestedShellsJob(file)...)...)...)
 	pids := awaitShellPIDs(t, file)
 	p.wantExit(76, "it ran for longer than --max-hold 3s")
 	wantProcessesGone(t, pids)

@@ -128,9 +128,9 @@ func awaitContinued(t *testing.T, pid string) {
 	await(t, "continued job", func() bool { return procStat(pid)[0] != "T" })
 }
 
-// awaitOwnGroups waits until each dmutex above a job has left the job's group, as it does right
+// awaitSeparateProcessGroups waits until each dmutex above a job has left the job's group, as it does right
 // after the start and after fg. Until then the job may get a key's signal twice.
-func awaitOwnGroups(t *testing.T, job string) {
+func awaitSeparateProcessGroups(t *testing.T, job string) {
 	t.Helper()
 	const group, session = 2, 3
 	shell := procStat(job)[session]
@@ -144,7 +144,7 @@ const (
 	ctrlZ = "\x1a"
 )
 
-func TestCommandHasTheTerminal(t *testing.T) {
+func TestCommandReceivesTerminalInputAndCtrlC(t *testing.T) {
 	t.Parallel()
 	addr := startRedis(t).Addr
 	sh := startShell(t)
@@ -208,7 +208,7 @@ func TestStoppedCommandLosesTheLock(t *testing.T) {
 	s := startRedis(t)
 	sh := startShell(t)
 	sh.typeKeys("export DMUTEX_BACKEND=redis://" + s.Addr + "\n")
-	sh.typeKeys("dmutex run --ttl 2s " + lateStopFlag + " a -- bash -c 'echo be''gun; while sleep 0.01; do echo mo''re; done'\n")
+	sh.typeKeys("dmutex run --ttl 2s " + shortKillAfterFlag + " a -- bash -c 'echo be''gun; while sleep 0.01; do echo mo''re; done'\n")
 	sh.awaitText("begun")
 	sh.typeKeys(ctrlZ)
 	sh.awaitText("Stopped")
@@ -227,7 +227,7 @@ func TestPipelineSharesTheTerminal(t *testing.T) {
 		return
 	}
 	s := startRedis(t)
-	const pipeline = `dmutex run --ttl 2s ` + lateStopFlag + ` a -- sh -c 'echo; sleep 3; echo na""me? >&2; read x; echo it is $x' | ` +
+	const pipeline = `dmutex run --ttl 2s ` + shortKillAfterFlag + ` a -- sh -c 'echo; sleep 3; echo na""me? >&2; read x; echo it is $x' | ` +
 		`(read x; echo ke""y?; read key </dev/tty; echo pager got $key; cat)`
 	script := writeConfig(t, pipeline+"\n", 0o600)
 	sh := startShell(t)
@@ -254,14 +254,14 @@ func TestJobInAPipelineGetsCtrlZAndOneCtrlC(t *testing.T) {
 	sh.typeKeys(`dmutex run a -- perl -e '$|=1; $SIG{INT}=sub{$n++}; print "be"."gun $$.\n"; $_=<STDIN>; print "it is $_"; ` +
 		`select(undef,undef,undef,.05) until $n; select(undef,undef,undef,.5); print "got $n times\n"' | (trap "" INT; cat)` + "\n")
 	job := sh.awaitPIDAfter("begun ")
-	awaitOwnGroups(t, job)
+	awaitSeparateProcessGroups(t, job)
 	for range 2 {
 		sh.typeKeys(ctrlZ)
 		sh.awaitText("Stopped")
 		sh.typeKeys("fg\n")
 		awaitContinued(t, job)
 	}
-	awaitOwnGroups(t, job)
+	awaitSeparateProcessGroups(t, job)
 	sh.typeKeys("bob\n")
 	sh.awaitText("it is bob")
 	sh.typeKeys(ctrlC)
@@ -379,7 +379,7 @@ func TestKilledDmutexInAPipelineLeavesNoOrphan(t *testing.T) {
 	}
 }
 
-func TestKeysReachACommandThatMakesItsOwnGroup(t *testing.T) {
+func TestCtrlCAndCtrlZReachACommandInItsOwnProcessGroup(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	for name, rest := range map[string]string{"script": "", "pipeline": " | cat"} {
@@ -412,7 +412,7 @@ func TestKeysReachACommandThatMakesItsOwnGroup(t *testing.T) {
 	}
 }
 
-func TestCtrlCThatTheCommandHandlesStopsItsSteps(t *testing.T) {
+func TestChildrenAreStoppedWhenTheCommandTrapsCtrlC(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	sh := startShellWithFileLocks(t)
@@ -484,7 +484,7 @@ func TestCtrlZWorksRightAfterFg(t *testing.T) {
 			sh := startShellWithFileLocks(t)
 			sh.typeKeys(fmt.Sprintf(line, `sh -c 'echo be''gun $$.; read x; echo it is $x'`) + "\n")
 			job := sh.awaitPIDAfter("begun ")
-			awaitOwnGroups(t, job)
+			awaitSeparateProcessGroups(t, job)
 			for range 5 {
 				sh.typeKeys(ctrlZ)
 				sh.awaitText("Stopped")

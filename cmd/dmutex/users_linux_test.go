@@ -9,11 +9,11 @@ import (
 	"testing"
 )
 
-// strangerUID is the ID of a user who is not in /etc/passwd.
-const strangerUID = 54321
+// unlistedUID is the ID of a user who is not in /etc/passwd.
+const unlistedUID = 54321
 
-func asStranger(capabilities ...uintptr) *syscall.SysProcAttr {
-	return &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: strangerUID, Gid: strangerUID}, AmbientCaps: capabilities}
+func asUnlistedUser(capabilities ...uintptr) *syscall.SysProcAttr {
+	return &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: unlistedUID, Gid: unlistedUID}, AmbientCaps: capabilities}
 }
 
 // publicFolder returns a folder that all users can enter, with a copy of dmutex in it.
@@ -33,10 +33,10 @@ func publicFolder(t *testing.T) string {
 	return dir
 }
 
-func startAsStranger(t *testing.T, dir string, env []string, args ...string) *process {
+func startAsUnlistedUser(t *testing.T, dir string, env []string, args ...string) *process {
 	t.Helper()
 	p := &process{Cmd: exec.Command(dir+"/dmutex", args...), t: t}
-	p.SysProcAttr = asStranger()
+	p.SysProcAttr = asUnlistedUser()
 	p.Env, p.Dir = append(env, "PATH=/usr/bin:/bin"), dir
 	p.mustStart()
 	return p
@@ -59,8 +59,8 @@ func TestJobOfAnotherUserIsNeverSaidToBeStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := &process{t: t}
-	p.Cmd = exec.Command(dir+"/dmutex", runArgs(backendFlags(s), "--ttl", "2s", "a", "--", setpriv, "--reuid", itoa(strangerUID+1), "sh", "-c", "echo $$ >"+file+"; exec sleep 600")...)
-	p.Env, p.SysProcAttr = []string{"PATH=/usr/bin:/bin"}, asStranger(capSetuid)
+	p.Cmd = exec.Command(dir+"/dmutex", runArgs(backendFlags(s), "--ttl", "2s", "a", "--", setpriv, "--reuid", itoa(unlistedUID+1), "sh", "-c", "echo $$ >"+file+"; exec sleep 600")...)
+	p.Env, p.SysProcAttr = []string{"PATH=/usr/bin:/bin"}, asUnlistedUser(capSetuid)
 	p.mustStart()
 	pid := awaitFile(t, file)
 	defer signalPID(pid, syscall.SIGKILL)
@@ -86,13 +86,13 @@ func TestUsersShareAFolder(t *testing.T) {
 	dir := publicFolder(t)
 	for name, setup := range map[string]string{"sticky": "chmod 1777", "group": "chmod 770"} {
 		folder := dir + "/" + name
-		mustRunScript(t, "mkdir "+folder+" && chgrp "+itoa(strangerUID)+" "+folder+" && "+setup+" "+folder)
+		mustRunScript(t, "mkdir "+folder+" && chgrp "+itoa(unlistedUID)+" "+folder+" && "+setup+" "+folder)
 		mustRunScript(t, "umask 077; "+dmutexPath+" run --backend file://"+folder+" a -- true")
-		startAsStranger(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").wantExit(0, "")
+		startAsUnlistedUser(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").wantExit(0, "")
 
 		mustRunScript(t, "chmod 644 "+folder+"/*") // the mode with which older versions created the files
-		startAsStranger(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").wantExit(69, "use chmod")
-		startAsStranger(t, dir, nil, "status", "--backend", "file://"+folder, "a").wantExit(0, "")
+		startAsUnlistedUser(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").wantExit(69, "use chmod")
+		startAsUnlistedUser(t, dir, nil, "status", "--backend", "file://"+folder, "a").wantExit(0, "")
 	}
 }
 
@@ -100,17 +100,17 @@ func TestUserNotInPasswdReadsConfigFromHOME(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	dir := publicFolder(t)
-	mustRunScript(t, "cd "+dir+" && mkdir .config && echo backend = file://$PWD/locks >.config/dmutex.conf && chown -R "+itoa(strangerUID)+" .")
-	startAsStranger(t, dir, []string{"HOME=" + dir}, "run", "a", "--", "true").wantExit(0, "")
+	mustRunScript(t, "cd "+dir+" && mkdir .config && echo backend = file://$PWD/locks >.config/dmutex.conf && chown -R "+itoa(unlistedUID)+" .")
+	startAsUnlistedUser(t, dir, []string{"HOME=" + dir}, "run", "a", "--", "true").wantExit(0, "")
 	if _, err := os.Stat(dir + "/locks"); err != nil {
 		t.Error(err)
 	}
-	p := startAsStranger(t, dir, nil, "status", "a")
+	p := startAsUnlistedUser(t, dir, nil, "status", "a")
 	if p.awaitExitCode(); !strings.Contains(p.stderr.String(), "can't look for ~/.config/dmutex.conf") {
 		t.Errorf("without a home folder it said %q", &p.stderr)
 	}
 	mustRunScript(t, "ln -sf missing "+dir+"/.config/dmutex.conf")
-	startAsStranger(t, dir, []string{"HOME=" + dir}, "run", "a", "--", "true").wantExit(64, ".config/dmutex.conf: no such file")
+	startAsUnlistedUser(t, dir, []string{"HOME=" + dir}, "run", "a", "--", "true").wantExit(64, ".config/dmutex.conf: no such file")
 }
 
 func TestWorldReadablePasswordIsAllowedOnAReadOnlyMount(t *testing.T) {

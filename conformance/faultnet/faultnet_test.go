@@ -146,7 +146,7 @@ func TestLoseReplyAfterLosesOnlyThatReply(t *testing.T) {
 	}
 }
 
-func TestFaultsThatHitNothingSaySoAndEnd(t *testing.T) {
+func TestUntriggeredFaultsReportFalseAndAreRemoved(t *testing.T) {
 	r := newRig(t)
 	c := r.dial(r.b)
 	if r.Faults.LoseReply(t, r.b, backend.Lease{})() || r.Faults.Delay(t, r.b, backend.Lease{})() {
@@ -169,7 +169,7 @@ func TestDelayAfterLetsLaterRequestsOvertake(t *testing.T) {
 	r.wantReceived(t, "late", "EOF")
 }
 
-func TestHoldDeliversWhatAClientLeftBehind(t *testing.T) {
+func TestHoldDeliversRequestsAfterTheClientDisconnects(t *testing.T) {
 	r := newRig(t)
 	c := r.dial(r.b)
 	deliver := r.Faults.Hold(t, backend.Wrap(r.b, backend.Prefix("a layer")))

@@ -202,7 +202,7 @@ func (l *Link) hold() (deliver func()) {
 		var last chunk
 		for next, ok := l.nextHeld(); ok; next, ok = l.nextHeld() {
 			if last.data != nil && last.conn != next.conn {
-				last.conn.awaitAnswer(maxHeadStart) // only an answer shows that it has arrived
+				last.conn.awaitAnswer(heldAnswerTimeout) // only an answer shows that it has arrived
 			}
 			next.send()
 			last = next
@@ -210,8 +210,8 @@ func (l *Link) hold() (deliver func()) {
 	})
 }
 
-// maxHeadStart limits the wait for an answer before a request on another connection is delivered.
-const maxHeadStart = 50 * time.Millisecond
+// heldAnswerTimeout limits the wait for an answer before a request on another connection is delivered.
+const heldAnswerTimeout = 50 * time.Millisecond
 
 // nextHeld returns the next chunk to deliver, unless another hold is still active. If it returns
 // none, it ends the caller's hold. Until then, new chunks queue behind the old ones.

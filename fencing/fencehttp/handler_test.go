@@ -54,7 +54,7 @@ func serveRequest(h http.Handler, method string, body io.Reader, tokens ...strin
 	return w.Result()
 }
 
-func TestHandlerAnswersByToken(t *testing.T) {
+func TestHandlerStatusDependsOnTheToken(t *testing.T) {
 	o := new(fencedObject)
 	h := fencehttp.Handler(o.gateFor, o, nil)
 	for _, c := range []struct {
@@ -177,7 +177,7 @@ func TestRequestsForOneResourceRunOneAtATime(t *testing.T) {
 	wg.Wait()
 }
 
-func TestAPanicInNextLeavesTheGateOpen(t *testing.T) {
+func TestGateStaysUsableAfterTheWrappedHandlerPanics(t *testing.T) {
 	o := new(fencedObject)
 	h := fencehttp.Handler(o.gateFor, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }), nil)
 	func() {

@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/internal/jitter"
 )
 
-func TestSameOwnerAndNumberGiveTheSameTime(t *testing.T) {
+func TestOfIsDeterministic(t *testing.T) {
 	for n := range 10 {
 		if a, b := jitter.Of("owner", n, time.Hour), jitter.Of("owner", n, time.Hour); a != b {
 			t.Errorf("number %d: %v, then %v", n, a, b)

@@ -51,7 +51,7 @@ func TestContextEndsLikeAnOrdinaryContext(t *testing.T) {
 	}
 }
 
-func TestEarlierDeadlineCounts(t *testing.T) {
+func TestEarliestDeadlineWins(t *testing.T) {
 	soon, later := time.Now().Add(time.Hour), time.Now().Add(2*time.Hour)
 	for i, c := range []*Context{
 		WithCancel(WithDeadline(t.Context(), soon)),
@@ -86,7 +86,7 @@ func TestPrintingReadsNoField(t *testing.T) {
 	}
 }
 
-func TestIsSeesThroughKeptValuesOnly(t *testing.T) {
+func TestValueContextStaysLazyOnlyWithKeep(t *testing.T) {
 	type key struct{}
 	c := WithCancel(t.Context())
 	defer c.Cancel(nil)

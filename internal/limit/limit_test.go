@@ -34,12 +34,12 @@ func mustTakeSlots(t *testing.T, l *Limiter, c Class, n int) (last Slot) {
 	return last
 }
 
-// withWindow returns the limiter of a session whose MaxInFlight is n.
-func withWindow(n int) *Limiter {
+// newLimiterWithWindow returns the limiter of a session whose MaxInFlight is n.
+func newLimiterWithWindow(n int) *Limiter {
 	return NewSetting(n).Apply(Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable))
 }
 
-func TestHoldersGoFirstAndTheOthersTakeTurns(t *testing.T) {
+func TestRenewalsAndReleasesGoFirstAndOthersAlternate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := Fixed(1)
 		first := mustTakeSlots(t, l, Ordinary, 1)
@@ -58,7 +58,7 @@ func TestHoldersGoFirstAndTheOthersTakeTurns(t *testing.T) {
 	})
 }
 
-func TestCallerThatGivesUpAtItsTurnLeavesTheSlot(t *testing.T) {
+func TestCancelledEnterDoesNotLeakSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := Fixed(1)
 		for range 100 {
@@ -80,26 +80,26 @@ func TestCallerThatGivesUpAtItsTurnLeavesTheSlot(t *testing.T) {
 	})
 }
 
-func TestRequestsThatHangDelayNoHolder(t *testing.T) {
+func TestHungRequestsDoNotDelayRenewalsOrReleases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
 		for _, c := range []Class{Ordinary, Release, Renewal} {
-			mustTakeSlots(t, l, c, minOpenSize)
+			mustTakeSlots(t, l, c, minOpenWindow)
 		}
 	})
 }
 
-func TestPollsFillHalfOfAClosedWindow(t *testing.T) {
-	const size = 2 * minOpenSize
+func TestPollsUseOnlyHalfOfANarrowedWindow(t *testing.T) {
+	const size = 2 * minOpenWindow
 	for name, c := range map[string]struct {
 		window          window
 		ordinary, polls int
 	}{
 		"open":                        {window: window{recentAnswers: size / openGrowthFactor}, ordinary: 0, polls: size},
 		"closed":                      {window: window{state: stateClosed, recentAnswers: size}, ordinary: 0, polls: size / 2},
-		"closed, and small":           {window: window{state: stateClosed, recentAnswers: minOpenSize / 2}, ordinary: 0, polls: minOpenSize / 2},
+		"closed, and small":           {window: window{state: stateClosed, recentAnswers: minOpenWindow / 2}, ordinary: 0, polls: minOpenWindow / 2},
 		"closed, beside a few others": {window: window{state: stateClosed, recentAnswers: size}, ordinary: 10, polls: size/2 - 10},
-		"closed, beside many others":  {window: window{state: stateClosed, recentAnswers: size}, ordinary: size / 2, polls: minClosedSize},
+		"closed, beside many others":  {window: window{state: stateClosed, recentAnswers: size}, ordinary: size / 2, polls: minClosedWindow},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
@@ -116,12 +116,12 @@ func TestPollsFillHalfOfAClosedWindow(t *testing.T) {
 	}
 }
 
-func TestPollsTakeTurnsInAFullClosedWindow(t *testing.T) {
+func TestPollsAlternateWithOtherRequestsWhenWindowIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
-		l.window = window{state: stateClosed, recentAnswers: minOpenSize}
-		mustTakeSlots(t, l, Poll, minOpenSize/2)
-		last := mustTakeSlots(t, l, Ordinary, minOpenSize/2)
+		l.window = window{state: stateClosed, recentAnswers: minOpenWindow}
+		mustTakeSlots(t, l, Poll, minOpenWindow/2)
+		last := mustTakeSlots(t, l, Ordinary, minOpenWindow/2)
 		var got []Class
 		for _, c := range []Class{Ordinary, Ordinary, Poll, Poll} {
 			l.Go(c, func() bool {
@@ -137,11 +137,11 @@ func TestPollsTakeTurnsInAFullClosedWindow(t *testing.T) {
 	})
 }
 
-func TestOnlyAPollOutwaitsABusyStore(t *testing.T) {
+func TestOnlyPollsWaitBeyondMaxWait(t *testing.T) {
 	const answersFor = time.Minute
 	for class, want := range map[Class]time.Duration{Ordinary: testMaxWait, Poll: answersFor + testMaxWait} {
 		synctest.Test(t, func(t *testing.T) {
-			l := withWindow(1)
+			l := newLimiterWithWindow(1)
 			mustTakeSlots(t, l, Ordinary, 1)
 			for at := time.Second; at < answersFor; at += time.Second {
 				defer time.AfterFunc(at, func() { l.Go(Renewal, func() bool { return true }) }).Stop()
@@ -164,10 +164,10 @@ func TestWindowClosesOnlyWhereThatHelpsRenewals(t *testing.T) {
 		renews      bool
 		least, most int64 // bounds on the requests in flight
 	}{
-		{name: "narrow", connections: 1, roundTrip: 10 * time.Millisecond, renews: true, least: minClosedSize, most: minOpenSize / 2},
-		{name: "narrow, without holders", connections: 1, roundTrip: 10 * time.Millisecond, renews: false, least: minOpenSize, most: minOpenSize},
+		{name: "narrow", connections: 1, roundTrip: 10 * time.Millisecond, renews: true, least: minClosedWindow, most: minOpenWindow / 2},
+		{name: "narrow, without holders", connections: 1, roundTrip: 10 * time.Millisecond, renews: false, least: minOpenWindow, most: minOpenWindow},
 		{name: "far", connections: 2 * callers, roundTrip: 400 * time.Millisecond, renews: true, least: callers, most: callers},
-		{name: "so far that renewals are late", connections: 2 * callers, roundTrip: time.Second, renews: true, least: minOpenSize, most: callers},
+		{name: "so far that renewals are late", connections: 2 * callers, roundTrip: time.Second, renews: true, least: minOpenWindow, most: callers},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
@@ -222,10 +222,10 @@ func TestRequestsThatHangStopCounting(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
-			mustTakeSlots(t, l, Ordinary, minOpenSize)
+			mustTakeSlots(t, l, Ordinary, minOpenWindow)
 			l.Go(Renewal, func() bool { return c.answers })
 			began := time.Now()
-			mustTakeSlots(t, l, Ordinary, minOpenSize)
+			mustTakeSlots(t, l, Ordinary, minOpenWindow)
 			if got := time.Since(began); got != c.want {
 				t.Errorf("%s: got room after %v, want %v", name, got, c.want)
 			}
@@ -292,9 +292,9 @@ func TestWindowRecoversFromAHiccup(t *testing.T) {
 	})
 }
 
-func TestOldestAndNewestTakeTurns(t *testing.T) {
+func TestQueueAlternatesBetweenOldestAndNewest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := withWindow(1)
+		l := newLimiterWithWindow(1)
 		last := mustTakeSlots(t, l, Ordinary, 1)
 		var got []int
 		for i := range 5 {
@@ -313,7 +313,7 @@ func TestOldestAndNewestTakeTurns(t *testing.T) {
 
 func TestWithdrawalsTakeAtMostHalfOfTheRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := withWindow(64)
+		l := newLimiterWithWindow(64)
 		mustTakeSlots(t, l, Withdrawal, 64)
 		mustTakeSlots(t, l, Ordinary, 32)
 		for _, c := range []Class{Withdrawal, Ordinary} {

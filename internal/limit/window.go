@@ -4,18 +4,18 @@ import "slices"
 
 // The sizes of an adaptive window. doc/dev/parts/limiter.md has the reasons.
 const (
-	minOpenSize   = 128
-	minClosedSize = 8
+	minOpenWindow   = 128
+	minClosedWindow = 8
 
-	// trialSize is so small that even a small store serves that many requests at once.
-	trialSize = 4
+	// trialWindowSize is so small that even a small store serves that many requests at once.
+	trialWindowSize = 4
 
 	openGrowthFactor = 2 // an open window has room for this many times the recent answers
 )
 
 // openRenewalSlots is the least room for renewals while the window is open. It is also the most
 // that are sent to a store that does not answer.
-const openRenewalSlots = 2 * minOpenSize
+const openRenewalSlots = 2 * minOpenWindow
 
 // The times of an adaptive window, in periods.
 const (
@@ -27,8 +27,8 @@ const (
 	// time for another try.
 	maxStoreDelay = 3
 
-	// calmPeriods is how long no request must have waited before a closed window opens.
-	calmPeriods = 32
+	// calmPeriodsToReopen is how long no request must have waited before a closed window opens.
+	calmPeriodsToReopen = 32
 )
 
 // maxCohortSize limits the requests in a cohort. Requests of the same cohort never count as
@@ -107,11 +107,11 @@ type window struct {
 func (w *window) size() int {
 	switch w.state {
 	case stateOnTrial:
-		return trialSize
+		return trialWindowSize
 	case stateClosed:
-		return max(minClosedSize, w.recentAnswers)
+		return max(minClosedWindow, w.recentAnswers)
 	}
-	return max(minOpenSize, openGrowthFactor*w.recentAnswers)
+	return max(minOpenWindow, openGrowthFactor*w.recentAnswers)
 }
 
 // sizeFor returns the size of the window that applies to a request of class c.
@@ -129,14 +129,14 @@ func (w *window) sizeFor(c Class) int {
 // store. Half of a closed window keeps the store busy, and a free lock then takes half as long as
 // behind a full window. A few polls are always allowed, so that other requests can't starve them.
 func (w *window) hasEnoughPolls() bool {
-	isHalfFull := w.counted.total() >= max(w.size(), minOpenSize)/2
-	return w.state == stateClosed && isHalfFull && w.counted[Poll] >= minClosedSize
+	isHalfFull := w.counted.total() >= max(w.size(), minOpenWindow)/2
+	return w.state == stateClosed && isHalfFull && w.counted[Poll] >= minClosedWindow
 }
 
 // add counts a request that is sent now. inFlight is the number of requests in flight, including
 // this request.
 func (w *window) add(c Class, inFlight int) *cohort {
-	crowded := inFlight > 2*minClosedSize // renewals have a window of their own
+	crowded := inFlight > 2*minClosedWindow // renewals have a window of their own
 	newest := w.cohortWithRoom(crowded)
 	newest.requests[c]++
 	w.counted[c]++
@@ -152,7 +152,7 @@ func (w *window) cohortWithRoom(crowded bool) *cohort {
 		}
 	}
 	begun := &cohort{period: w.period, crowded: crowded}
-	begun.isProbe = w.state == stateOnTrial && w.counted.total() < 2*minClosedSize
+	begun.isProbe = w.state == stateOnTrial && w.counted.total() < 2*minClosedWindow
 	w.cohorts = append(w.cohorts, begun)
 	return begun
 }
@@ -202,9 +202,9 @@ func (w *window) noteStoreDelay(periods int) {
 	w.storeDelay = min(max(w.storeDelay, periods), maxStoreDelay)
 }
 
-// allowance returns the periods by which a slow store stretches the times of an open window. It is
+// slowStoreExtraPeriods returns the periods by which a slow store stretches the times of an open window. It is
 // generous, since storeDelay is rounded down and answers vary.
-func (w *window) allowance() int {
+func (w *window) slowStoreExtraPeriods() int {
 	if w.state != stateOpen {
 		return 0
 	}
@@ -232,7 +232,7 @@ func (w *window) dropOldest() {
 // endPeriod opens or closes the window. holdsBack says whether requests are waiting for it.
 func (w *window) endPeriod(holdsBack bool) {
 	w.period++
-	if w.state != stateOnTrial && w.period%(1+w.allowance()) == 0 {
+	if w.state != stateOnTrial && w.period%(1+w.slowStoreExtraPeriods()) == 0 {
 		w.recentAnswers /= 2
 	}
 	if holdsBack {
@@ -253,12 +253,12 @@ func (w *window) endPeriod(holdsBack bool) {
 	case w.state != stateOpen && slices.ContainsFunc(w.cohorts, w.isSlowProbe):
 		w.state = stateOpen
 		w.noteStoreDelay(1)
-	case w.state == stateClosed && slices.ContainsFunc(w.cohorts, w.isSlowWithoutCrowd):
+	case w.state == stateClosed && slices.ContainsFunc(w.cohorts, w.isSlowUnderLightLoad):
 		w.state = stateOnTrial
 	case w.keepsAnswering() && slices.ContainsFunc(w.cohorts, w.hasLateRenewal):
 		w.state = stateOnTrial
 		w.lastBusyPeriod = w.period
-	case w.period-w.lastBusyPeriod >= calmPeriods:
+	case w.period-w.lastBusyPeriod >= calmPeriodsToReopen:
 		w.state = stateOpen
 	}
 }
@@ -273,7 +273,7 @@ func (w *window) keepsAnswering() bool { return w.wholePeriodsSince(w.lastAnswer
 
 // isLate reports whether a request that has waited since the given period is overdue.
 func (w *window) isLate(since int) bool {
-	return w.wholePeriodsSince(since) >= latePeriods+w.allowance()
+	return w.wholePeriodsSince(since) >= latePeriods+w.slowStoreExtraPeriods()
 }
 
 // hasLateRenewal reports whether a renewal of the cohort is late, and our other requests may be the
@@ -282,16 +282,16 @@ func (w *window) hasLateRenewal(c *cohort) bool {
 	return c.crowded && c.requests[Renewal] > 0 && w.isLate(c.period)
 }
 
-// isSlowWithoutCrowd reports whether a request of the cohort has taken a whole period, with few
+// isSlowUnderLightLoad reports whether a request of the cohort has taken a whole period, with few
 // others in its way.
-func (w *window) isSlowWithoutCrowd(c *cohort) bool {
+func (w *window) isSlowUnderLightLoad(c *cohort) bool {
 	return !c.crowded && c.requests.total() > 0 && w.wholePeriodsSince(c.period) > 0
 }
 
 // isSlowProbe reports whether the cohort shows that the store is slow by itself.
-func (w *window) isSlowProbe(c *cohort) bool { return c.isProbe && w.isSlowWithoutCrowd(c) }
+func (w *window) isSlowProbe(c *cohort) bool { return c.isProbe && w.isSlowUnderLightLoad(c) }
 
-// isAtRest reports whether the end of a period would change nothing.
-func (w *window) isAtRest() bool {
+// isIdle reports whether the end of a period would change nothing.
+func (w *window) isIdle() bool {
 	return w.state == stateOpen && w.recentAnswers == 0 && w.counted.total() == 0
 }

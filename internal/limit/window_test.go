@@ -27,7 +27,7 @@ func answerRequest(w *window, c Class, of *cohort) {
 // each period. It returns the number of periods after which the window is on trial, or zero if it
 // stays open for long. Then it ends all requests.
 func renewBehindBacklog(w *window) (periods int) {
-	backlog := sendRequests(w, Ordinary, minOpenSize)
+	backlog := sendRequests(w, Ordinary, minOpenWindow)
 	renewal := sendRequests(w, Renewal, 1)[0]
 	defer func() {
 		for _, c := range backlog {
@@ -35,7 +35,7 @@ func renewBehindBacklog(w *window) (periods int) {
 		}
 		w.remove(Renewal, renewal)
 	}()
-	for periods = 1; periods < calmPeriods; periods++ {
+	for periods = 1; periods < calmPeriodsToReopen; periods++ {
 		answerRequest(w, Ordinary, backlog[0])
 		backlog = backlog[1:]
 		w.endPeriod(true)
@@ -53,7 +53,7 @@ func newWindowOnTrial(t *testing.T) *window {
 	if got := renewBehindBacklog(w); got != latePeriods+1 {
 		t.Errorf("got a trial after %d periods, want %d", got, latePeriods+1)
 	}
-	wantSize(t, "when a renewal is late", w, trialSize)
+	wantSize(t, "when a renewal is late", w, trialWindowSize)
 	return w
 }
 
@@ -63,7 +63,7 @@ func newClosedWindow(t *testing.T) *window {
 	w := newWindowOnTrial(t)
 	answerRequest(w, Ordinary, sendRequests(w, Ordinary, 1)[0])
 	endPeriods(w, 1, true)
-	wantSize(t, "after a quick answer", w, minClosedSize)
+	wantSize(t, "after a quick answer", w, minClosedWindow)
 	return w
 }
 
@@ -74,12 +74,12 @@ func wantSize(t *testing.T, when string, w *window, want int) {
 	}
 }
 
-func TestWindowStaysOpenUnlessARenewalIsLateInACrowd(t *testing.T) {
+func TestWindowStaysOpenUnlessBacklogDelaysRenewal(t *testing.T) {
 	for name, load := range map[string]func(*window){
-		"late calls": func(w *window) { sendRequests(w, Ordinary, minOpenSize) },
-		"no crowd":   func(w *window) { sendRequests(w, Renewal, minClosedSize) },
+		"late calls": func(w *window) { sendRequests(w, Ordinary, minOpenWindow) },
+		"no crowd":   func(w *window) { sendRequests(w, Renewal, minClosedWindow) },
 		"overtaken renewals": func(w *window) {
-			sendRequests(w, Renewal, minOpenSize)
+			sendRequests(w, Renewal, minOpenWindow)
 			w.noteAnswer(Ordinary, sendRequests(w, Ordinary, maxCohortSize)[maxCohortSize-1])
 		},
 	} {
@@ -90,27 +90,27 @@ func TestWindowStaysOpenUnlessARenewalIsLateInACrowd(t *testing.T) {
 			answerRequest(w, Poll, c)
 			w.endPeriod(true)
 		}
-		wantSize(t, name, w, minOpenSize)
+		wantSize(t, name, w, minOpenWindow)
 	}
 }
 
 func TestWindowStaysOpenWhileTheStorePauses(t *testing.T) {
 	w := new(window)
-	requests := sendRequests(w, Renewal, minOpenSize)
+	requests := sendRequests(w, Renewal, minOpenWindow)
 	endPeriods(w, 1, true)
 	answerRequest(w, Renewal, requests[0])
 	endPeriods(w, latePeriods+1, true)
-	wantSize(t, "in the pause", w, minOpenSize)
+	wantSize(t, "in the pause", w, minOpenWindow)
 }
 
 func TestWindowOpensIfClosingHasNotHelped(t *testing.T) {
 	w := newClosedWindow(t)
-	sendRequests(w, Ordinary, minClosedSize)
+	sendRequests(w, Ordinary, minClosedWindow)
 	endPeriods(w, 2, true)
-	wantSize(t, "after slow requests", w, trialSize)
-	sendRequests(w, Ordinary, trialSize)
+	wantSize(t, "after slow requests", w, trialWindowSize)
+	sendRequests(w, Ordinary, trialWindowSize)
 	endPeriods(w, 2, true)
-	wantSize(t, "after slow probes", w, minOpenSize)
+	wantSize(t, "after slow probes", w, minOpenWindow)
 }
 
 func TestWindowRemembersThatTheStoreIsSlow(t *testing.T) {
@@ -132,7 +132,7 @@ func TestWindowRemembersThatTheStoreIsSlow(t *testing.T) {
 		probe := sendRequests(w, Ordinary, 1)[0]
 		endPeriods(w, 2, true)
 		answerRequest(w, Ordinary, probe)
-		wantSize(t, "after a slow answer", w, minOpenSize)
+		wantSize(t, "after a slow answer", w, minOpenWindow)
 		c.then(w)
 		if got := renewBehindBacklog(w); got != c.want {
 			t.Errorf("after %s: got the next trial after %d periods, want %d", name, got, c.want)
@@ -142,9 +142,9 @@ func TestWindowRemembersThatTheStoreIsSlow(t *testing.T) {
 
 // Hanging requests keep the number in flight high, so no request can show that the store itself is
 // slow. The trial must still end.
-func TestTrialEndsBesideRequestsThatHang(t *testing.T) {
+func TestWindowTrialEndsDespiteHungRequests(t *testing.T) {
 	w := newWindowOnTrial(t)
-	answerRequest(w, Ordinary, w.add(Ordinary, minOpenSize))
+	answerRequest(w, Ordinary, w.add(Ordinary, minOpenWindow))
 	if w.state != stateClosed {
 		t.Errorf("got the state %d after an answer, want a closed window that answers can widen", w.state)
 	}
@@ -152,12 +152,12 @@ func TestTrialEndsBesideRequestsThatHang(t *testing.T) {
 
 func TestWindowOpensWhenTheOverloadIsOver(t *testing.T) {
 	w := newClosedWindow(t)
-	endPeriods(w, 2*calmPeriods, true)
-	endPeriods(w, calmPeriods-1, false)
-	wantSize(t, "soon after requests have waited", w, minClosedSize)
+	endPeriods(w, 2*calmPeriodsToReopen, true)
+	endPeriods(w, calmPeriodsToReopen-1, false)
+	wantSize(t, "soon after requests have waited", w, minClosedWindow)
 	endPeriods(w, 1, false)
-	wantSize(t, "later", w, minOpenSize)
-	if !w.isAtRest() {
+	wantSize(t, "later", w, minOpenWindow)
+	if !w.isIdle() {
 		t.Error("the window is not at rest")
 	}
 }

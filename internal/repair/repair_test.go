@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/internal/repair"
 )
 
-func TestShortestRequestCounts(t *testing.T) {
+func TestShortestRequestedDelayWins(t *testing.T) {
 	var r repair.Request
 	repair.Ask(t.Context(), time.Millisecond) // this context has no Request
 	if got := r.After(); got != 0 {

@@ -65,7 +65,7 @@ func nextMessages(t *testing.T, w *wake.Waiter, within time.Duration) (told []wa
 	return told
 }
 
-func wantOnly(t *testing.T, who string, w *wake.Waiter, want wake.Message) {
+func wantOnlyMessage(t *testing.T, who string, w *wake.Waiter, want wake.Message) {
 	t.Helper()
 	if told := nextMessages(t, w, 10*time.Second); fmt.Sprint(told) != fmt.Sprint([]wake.Message{want}) {
 		t.Errorf("%s is told %q, want %q", who, told, want)
@@ -84,11 +84,11 @@ func TestMessagesReachOnlyTheirWaiters(t *testing.T) {
 	for _, text := range []string{"a 1 2", "?b"} {
 		c.Publish(t.Context(), inbox, text)
 	}
-	wantOnly(t, "a", a, wake.Message{Channel: inbox, Text: "a 1 2"})
-	wantOnly(t, "b", b, wake.Message{Channel: inbox, Text: "?b"})
+	wantOnlyMessage(t, "a", a, wake.Message{Channel: inbox, Text: "a 1 2"})
+	wantOnlyMessage(t, "b", b, wake.Message{Channel: inbox, Text: "?b"})
 	c.Publish(t.Context(), "all", "x")
-	wantOnly(t, "a", a, wake.Message{Channel: "all", Text: "x"})
-	wantOnly(t, "b", b, wake.Message{Channel: "all", Text: "x"})
+	wantOnlyMessage(t, "a", a, wake.Message{Channel: "all", Text: "x"})
+	wantOnlyMessage(t, "b", b, wake.Message{Channel: "all", Text: "x"})
 	a.Leave()
 	c.Publish(t.Context(), inbox, "a 3 4")
 	if m := <-undelivered; m.Text != "a 3 4" {
@@ -223,7 +223,7 @@ func TestSubscriberEndsWithItsClient(t *testing.T) {
 	})
 }
 
-func TestWarningThatWaitersPollIsTakenBackOnce(t *testing.T) {
+func TestRecoveryIsLoggedOnceAfterPollingWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := new(pipeServer)
 		c := goredis.NewClient(&goredis.Options{Dialer: server.dial, Protocol: 2, DisableIdentity: true})

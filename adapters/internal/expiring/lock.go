@@ -19,11 +19,11 @@ type Lock struct {
 	keys  []string
 	holds *mutex.Holds
 
-	mu        sync.Mutex
-	timer     *time.Timer // nil if the lock has no expiry
-	expiresAt time.Time
-	answered  bool  // an Unlock has had a definite answer
-	expiryErr error // set when the timer has ended the lock
+	mu             sync.Mutex
+	timer          *time.Timer // nil if the lock has no expiry
+	expiresAt      time.Time
+	unlockAnswered bool  // an Unlock has had a definite answer
+	expiryErr      error // set when the timer has ended the lock
 
 	// contexts contains the contexts that Context has created, until they are cancelled.
 	contexts map[context.Context]context.CancelCauseFunc
@@ -162,10 +162,10 @@ func (l *Lock) Unlock(ctx context.Context) error {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if expired || l.answered {
+	if expired || l.unlockAnswered {
 		return mutex.ErrLost
 	}
-	l.answered = err == nil || errors.Is(err, mutex.ErrLost)
+	l.unlockAnswered = err == nil || errors.Is(err, mutex.ErrLost)
 	return err
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/adapters/internal/plainlock"
 )
 
-func TestWaitersShareAConnectionThatEndsAfterThem(t *testing.T) {
+func TestWaitersShareOneConnectionAndDoNotLeakIt(t *testing.T) {
 	server := miniredis.RunT(t)
 	before := goleak.IgnoreCurrent()
 	client := goredis.NewClient(&goredis.Options{Addr: server.Addr()})

@@ -34,10 +34,10 @@ type queue struct {
 	clients []goredis.UniversalClient
 	watch   *releaseWatch
 
-	members []*queueMember // in the order of arrival
-	hinted  []*queueMember // the members whose hint has not led to a try yet
-	hint    hint           // noHint if hinted is empty
-	trying  *queueMember   // the member whose turn it is, or nil
+	members       []*queueMember // in the order of arrival
+	hintedMembers []*queueMember // the members whose hint has not led to a try yet
+	hint          hint           // noHint if hinted is empty
+	tryingMember  *queueMember   // the member whose turn it is, or nil
 }
 
 // queueMember is a waiter in the queues of its keys.
@@ -57,7 +57,7 @@ func (t *queueTable) join(clients []goredis.UniversalClient, keys []string) *que
 		q := t.queueOf(clients, key)
 		q.members = append(q.members, m)
 		if q.hint != noHint { // the hint may have arrived after m's try
-			q.hinted = append(q.hinted, m)
+			q.hintedMembers = append(q.hintedMembers, m)
 		}
 		m.queues = append(m.queues, q)
 	}
@@ -97,7 +97,7 @@ func (t *queueTable) endPause(m *queueMember, won bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, q := range m.queues {
-		q.dropHint(func(other *queueMember) bool { return won || m.triesFor(other) })
+		q.dropHint(func(other *queueMember) bool { return won || m.tryCountsFor(other) })
 		q.watch.released.reset()
 	}
 	m.ready = false
@@ -109,7 +109,7 @@ func (t *queueTable) leave(m *queueMember) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, q := range m.queues {
-		if q.trying == m {
+		if q.tryingMember == m {
 			q.hintAll(hintReleased)
 		}
 		q.dropHint(func(other *queueMember) bool { return other == m })
@@ -132,13 +132,13 @@ func (t *queueTable) remove(q *queue) {
 
 func (q *queue) hintAll(h hint) {
 	q.hint = max(q.hint, h)
-	q.hinted = append(q.hinted[:0], q.members...)
+	q.hintedMembers = append(q.hintedMembers[:0], q.members...)
 }
 
 // dropHint removes the hint from the members for which settled returns true.
 func (q *queue) dropHint(settled func(*queueMember) bool) {
-	q.hinted = slices.DeleteFunc(q.hinted, settled)
-	if len(q.hinted) == 0 {
+	q.hintedMembers = slices.DeleteFunc(q.hintedMembers, settled)
+	if len(q.hintedMembers) == 0 {
 		q.hint = noHint
 	}
 }
@@ -148,7 +148,7 @@ func (q *queue) offerTurn() {
 	if q.busy() {
 		return
 	}
-	for _, m := range q.hinted {
+	for _, m := range q.hintedMembers {
 		if m.ready && !slices.ContainsFunc(m.queues, (*queue).busy) {
 			m.startTurn()
 			return
@@ -156,11 +156,11 @@ func (q *queue) offerTurn() {
 	}
 }
 
-func (q *queue) busy() bool { return q.trying != nil }
+func (q *queue) busy() bool { return q.tryingMember != nil }
 
-// triesFor reports whether a try by m also counts for other. It does if other needs all of m's
+// tryCountsFor reports whether a try by m also counts for other. It does if other needs all of m's
 // keys, and so would be refused whenever m is.
-func (m *queueMember) triesFor(other *queueMember) bool {
+func (m *queueMember) tryCountsFor(other *queueMember) bool {
 	for _, q := range m.queues {
 		if !slices.Contains(other.queues, q) {
 			return false
@@ -173,8 +173,8 @@ func (m *queueMember) startTurn() {
 	reason := noHint
 	for _, q := range m.queues {
 		reason = max(reason, q.hint)
-		q.dropHint(m.triesFor)
-		q.trying = m
+		q.dropHint(m.tryCountsFor)
+		q.tryingMember = m
 	}
 	m.ready = false
 	m.turn <- reason
@@ -186,8 +186,8 @@ func (m *queueMember) endTurn() {
 	default:
 	}
 	for _, q := range m.queues {
-		if q.trying == m {
-			q.trying = nil
+		if q.tryingMember == m {
+			q.tryingMember = nil
 		}
 	}
 	for _, q := range m.queues {

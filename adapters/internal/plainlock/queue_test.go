@@ -15,9 +15,9 @@ import (
 	"github.com/distmutex/distmutex/adapters/internal/plainlock"
 )
 
-const tryTime = 10 * time.Millisecond
+const tryDuration = 10 * time.Millisecond
 
-// waiterGroup runs the waiters of one client in a synctest bubble. Their early tries take tryTime,
+// waiterGroup runs the waiters of one client in a synctest bubble. Their early tries take tryDuration,
 // and fail.
 type waiterGroup struct {
 	t      *testing.T
@@ -52,11 +52,11 @@ func (c *waiterGroup) add(name string, keys ...string) context.CancelFunc {
 			c.mu.Lock()
 			c.tried = append(c.tried, name)
 			c.mu.Unlock()
-			time.Sleep(tryTime)
+			time.Sleep(tryDuration)
 			return false
 		})
 	}()
-	time.Sleep(10 * tryTime)
+	time.Sleep(10 * tryDuration)
 	c.takeTries()
 	return cancel
 }
@@ -93,17 +93,17 @@ func TestKeyHasOneEarlyTryAtATime(t *testing.T) {
 		c.release("b")
 		c.release("c")
 		c.wantTries("unrelated")
-		time.Sleep(tryTime)
+		time.Sleep(tryDuration)
 		c.wantTries("second")
-		time.Sleep(tryTime)
+		time.Sleep(tryDuration)
 		c.wantTries("third")
 		c.release("k")
-		time.Sleep(10 * tryTime)
+		time.Sleep(10 * tryDuration)
 		c.wantTries() // each waiter has used its one early try for this pause
 	})
 }
 
-func TestRefusalStandsOnlyForWaitersThatNeedTheSameKeys(t *testing.T) {
+func TestFailedTryCountsOnlyForWaitersThatNeedTheSameKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newWaiterGroup(t)
 		c.add("pair", "a", "k")
@@ -112,12 +112,12 @@ func TestRefusalStandsOnlyForWaitersThatNeedTheSameKeys(t *testing.T) {
 		c.add("second single", "k")
 		c.add("other pair", "b", "k")
 		c.release("k")
-		time.Sleep(10 * tryTime)
+		time.Sleep(10 * tryDuration)
 		c.wantTries("pair", "single")
 	})
 }
 
-func TestReleaseDuringATryLeadsToAnother(t *testing.T) {
+func TestReleaseDuringATryTriggersAnotherTry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newWaiterGroup(t)
 		c.add("first", "k")
@@ -126,7 +126,7 @@ func TestReleaseDuringATryLeadsToAnother(t *testing.T) {
 		c.release("k")
 		c.wantTries("first")
 		c.release("k")
-		time.Sleep(10 * tryTime)
+		time.Sleep(10 * tryDuration)
 		c.wantTries("second")
 	})
 }
@@ -139,7 +139,7 @@ func TestCancelledWaiterPassesItsTurnOn(t *testing.T) {
 		c.release("k")
 		c.wantTries("first")
 		cancel()
-		time.Sleep(tryTime)
+		time.Sleep(tryDuration)
 		c.wantTries("second")
 	})
 }

@@ -13,9 +13,9 @@ import (
 // hold is one owner's hold of a key, as its client saw it.
 type hold struct {
 	owner                 string
-	askedAt               int // the event at which the first call began
-	grantedAt             int // the event at which the first grant arrived
-	releasedAt            int // the event at which the first Release began, or zero
+	requestEvent          int // the event at which the first call began
+	grantEvent            int // the event at which the first grant arrived
+	releaseEvent          int // the event at which the first Release began, or zero
 	firstToken, lastToken backend.Token
 	until                 time.Time // the end of its validity, all renewals included
 	shared                bool
@@ -33,18 +33,18 @@ func (h *History) holds() []*hold {
 			asked[owner] = c.began
 		}
 		switch {
-		case c.granted() && (a == nil || h.mayBeginAnew(c, a)):
+		case c.granted() && (a == nil || h.mayBeNewHold(c, a)):
 			if a != nil {
 				delete(of, owner)
 				asked[owner] = c.began
 			}
-			a = &hold{owner: owner, askedAt: asked[owner], grantedAt: c.ended, firstToken: c.got.Token, lastToken: c.got.Token, until: c.got.Until(), shared: c.got.Shared}
-			if h.timeOf(a.grantedAt).Before(a.until) {
+			a = &hold{owner: owner, requestEvent: asked[owner], grantEvent: c.ended, firstToken: c.got.Token, lastToken: c.got.Token, until: c.got.Until(), shared: c.got.Shared}
+			if h.timeOf(a.grantEvent).Before(a.until) {
 				of[owner], all = a, append(all, a)
 			}
 		case c.endsHolds:
 			for _, a := range all {
-				a.releasedAt = cmp.Or(a.releasedAt, c.began)
+				a.releaseEvent = cmp.Or(a.releaseEvent, c.began)
 			}
 		case a == nil:
 		case c.verb == "renew" && !c.isInvalid() && c.asked.Until().Before(a.until):
@@ -53,19 +53,19 @@ func (h *History) holds() []*hold {
 			a.extend(c.got)
 		case c.verb == "renew" && c.ended > 0 && c.err == nil:
 			a.extend(c.asked)
-		case c.verb == "release" && a.releasedAt == 0 && !c.isInvalid(),
-			c.isAcquireOrWait() && a.releasedAt == 0 && errors.Is(c.err, backend.ErrHeld): // ErrHeld ends the grant
-			a.releasedAt = c.began
+		case c.verb == "release" && a.releaseEvent == 0 && !c.isInvalid(),
+			c.isAcquireOrWait() && a.releaseEvent == 0 && errors.Is(c.err, backend.ErrHeld): // ErrHeld ends the grant
+			a.releaseEvent = c.began
 		}
 	}
-	slices.SortFunc(all, func(a, b *hold) int { return cmp.Compare(a.grantedAt, b.grantedAt) })
+	slices.SortFunc(all, func(a, b *hold) int { return cmp.Compare(a.grantEvent, b.grantEvent) })
 	return all
 }
 
-// mayBeginAnew reports whether others may have had the key between a hold and a later grant to its
+// mayBeNewHold reports whether others may have had the key between a hold and a later grant to its
 // owner: the answer came after the end of the validity, and no equal token shows that the lease
 // went on.
-func (h *History) mayBeginAnew(grant *Call, a *hold) bool {
+func (h *History) mayBeNewHold(grant *Call, a *hold) bool {
 	lapsed := !h.timeOf(grant.ended).Before(a.until)
 	return lapsed && (grant.got.Token == 0 || grant.got.Token > a.lastToken)
 }
@@ -99,7 +99,7 @@ func (h *History) Scan(unfenced bool) *Violation {
 func (h *History) findOverlap(all []*hold) *Violation {
 	var current []*hold // one writer, or readers
 	for _, b := range all {
-		current = slices.DeleteFunc(current, func(a *hold) bool { return !h.beforeEnd(b.grantedAt, a) })
+		current = slices.DeleteFunc(current, func(a *hold) bool { return !h.beforeEnd(b.grantEvent, a) })
 		if len(current) > 0 && !(b.shared && current[0].shared) {
 			return &Violation{
 				Law:    1,
@@ -115,13 +115,13 @@ func (h *History) findOverlap(all []*hold) *Violation {
 // beforeEnd reports whether an event came before the end of a hold: before its Release
 // began, and within its validity.
 func (h *History) beforeEnd(event int, a *hold) bool {
-	return h.timeOf(event).Before(a.until) && (a.releasedAt == 0 || event < a.releasedAt)
+	return h.timeOf(event).Before(a.until) && (a.releaseEvent == 0 || event < a.releaseEvent)
 }
 
 // holdEvent is one of the three moments of a hold that matter for its token.
 type holdEvent struct {
 	at   int
-	kind byte // 'a' for askedAt, 't' for grantedAt, 'g' for releasedAt
+	kind byte // 'a' for requestEvent, 't' for grantEvent, 'g' for releaseEvent
 	hold *hold
 }
 
@@ -129,9 +129,9 @@ type holdEvent struct {
 func eventsOf(all []*hold) []holdEvent {
 	var events []holdEvent
 	for _, a := range all {
-		events = append(events, holdEvent{a.askedAt, 'a', a}, holdEvent{a.grantedAt, 't', a})
-		if a.releasedAt > 0 {
-			events = append(events, holdEvent{a.releasedAt, 'g', a})
+		events = append(events, holdEvent{a.requestEvent, 'a', a}, holdEvent{a.grantEvent, 't', a})
+		if a.releaseEvent > 0 {
+			events = append(events, holdEvent{a.releaseEvent, 'g', a})
 		}
 	}
 	slices.SortFunc(events, func(a, b holdEvent) int { return cmp.Compare(a.at, b.at) })

@@ -114,7 +114,7 @@ func (c *canvas) shadeOverlap() {
 	if len(both) != 2 {
 		return
 	}
-	from, to := c.x(both[1].grantedAt), min(c.holdEndX(both[0]), c.holdEndX(both[1]))
+	from, to := c.x(both[1].grantEvent), min(c.holdEndX(both[0]), c.holdEndX(both[1]))
 	if from < to {
 		c.rect(from, c.top-4, to-from, c.bottom()-c.top+8, "#ffd0d0", "none", "two held the key at once")
 	}
@@ -123,7 +123,7 @@ func (c *canvas) shadeOverlap() {
 // holdEndX is where a hold ends: its Release, or the end of its validity.
 func (c *canvas) holdEndX(a *hold) int {
 	for i, e := range c.events {
-		if e > a.grantedAt && !c.beforeEnd(e, a) {
+		if e > a.grantEvent && !c.beforeEnd(e, a) {
 			return gutterWidth + columnWidth*i
 		}
 	}
@@ -148,7 +148,7 @@ func (c *canvas) drawLane(owner string) {
 		if a.firstToken > 0 {
 			client += fmt.Sprintf(", token %d", a.firstToken)
 		}
-		x, fill := c.x(a.grantedAt), "#c9e7c9"
+		x, fill := c.x(a.grantEvent), "#c9e7c9"
 		if c.v != nil && slices.Contains(c.v.owners, owner) {
 			fill = "#f2a0a0"
 		}

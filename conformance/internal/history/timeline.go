@@ -122,7 +122,7 @@ func (h *History) holdersAfter(holds []*hold, names map[string]string, c *Call) 
 	at := cmp.Or(c.ended, c.began)
 	var who []string
 	for _, a := range holds {
-		if a.grantedAt <= at && h.beforeEnd(at, a) {
+		if a.grantEvent <= at && h.beforeEnd(at, a) {
 			who = append(who, names[a.owner])
 		}
 	}

@@ -49,7 +49,7 @@ func checkOutcomeUnderFault(t *trial, when string, fault callHandler, c prepared
 	switch {
 	case err == nil && !c.tookEffect():
 		return fmt.Errorf("%s it returns nil, although the store has not carried it out", when)
-	case err == nil, errors.Is(err, errOnlyHint):
+	case err == nil, errors.Is(err, errWaitWithoutGrant):
 	case backend.IsDefinite(err), !errors.Is(err, backend.ErrUnavailable):
 		return fmt.Errorf("%s it turns the store's ErrUnavailable into %q", when, err)
 	case backend.Unsent(err) && c.tookEffect():
@@ -78,14 +78,14 @@ func checkCancellation(t *trial, c preparedCall) error {
 	if !answersPromptly(answer) {
 		return errors.New("it does not return when its context ends")
 	}
-	if err := <-answer; !errors.Is(err, errOnlyHint) && (!errors.Is(err, context.Canceled) || backend.IsDefinite(err)) {
+	if err := <-answer; !errors.Is(err, errWaitWithoutGrant) && (!errors.Is(err, context.Canceled) || backend.IsDefinite(err)) {
 		return fmt.Errorf("a call that is cancelled on its way gets the error %v, not that of its context", err)
 	}
 	return nil
 }
 
-// errOnlyHint stands for a Wait that has returned without a grant, as it always may.
-var errOnlyHint = errors.New("a hint")
+// errWaitWithoutGrant stands for a Wait that has returned without a grant, as it always may.
+var errWaitWithoutGrant = errors.New("a hint")
 
 // acquiringCall asks for otherKey, which is free.
 func acquiringCall(t *trial, take func(context.Context, backend.Lease) (backend.Lease, error)) preparedCall {
@@ -93,7 +93,7 @@ func acquiringCall(t *trial, take func(context.Context, backend.Lease) (backend.
 		send: func(ctx context.Context) error {
 			got, err := take(ctx, t.other)
 			if err == nil && got.TTL == 0 {
-				return errOnlyHint
+				return errWaitWithoutGrant
 			}
 			return err
 		},

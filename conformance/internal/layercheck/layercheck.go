@@ -49,7 +49,7 @@ type methodChecks struct {
 }
 
 var checkedMethods = []methodChecks{
-	{"Acquire", []checkFunc{checkTokens, checkAcquire, checkRefusal, checkKeysDistinct, checkReaders, checkOneAttempt, checkRefusalsDontBlock}, acquireCall, ""},
+	{"Acquire", []checkFunc{checkTokens, checkAcquire, checkRefusal, checkKeysDistinct, checkReaders, checkNoRetryAfterErrHeld, checkRefusalsDontBlock}, acquireCall, ""},
 	{"Renew", []checkFunc{checkRenew, checkEveryRenewal, checkQueuedCallCancels}, renewCall, ""},
 	{"Release", []checkFunc{checkRelease}, releaseCall, ""},
 	{"Receipt", []checkFunc{checkReceipt}, nil, WithoutReceipt + "; pass on each Release once, with the values of its context"},

@@ -57,8 +57,8 @@ func checkRefusal(t *trial) error {
 	return t.checkTakesFreeKey(t.peer.Acquire, nil)
 }
 
-// checkOneAttempt checks that a refusal is final. A later grant would count from the first attempt.
-func checkOneAttempt(t *trial) error {
+// checkNoRetryAfterErrHeld checks that a refusal is final. A later grant would count from the first attempt.
+func checkNoRetryAfterErrHeld(t *trial) error {
 	var refused, repeated atomic.Bool
 	defer t.link.injectFault(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Op == backend.OpAcquire && refused.Load() {

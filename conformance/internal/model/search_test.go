@@ -34,7 +34,7 @@ func searchOverInts(sequences ...[]int) model.Search[int] {
 	}
 }
 
-func TestShrinkKeepsTheLawAndDropsTheRest(t *testing.T) {
+func TestShrinkKeepsOnlyStepsThatCauseTheSameFault(t *testing.T) {
 	s := searchOverInts([]int{2, 4}, []int{2, 4, 3, 6, 8, 2, 19, 4, 5}, []int{9})
 	judged, f := s.Run(t.Context(), 3)
 	if judged != 9 || f == nil || len(f.Steps) != 7 {

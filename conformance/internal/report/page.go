@@ -46,7 +46,7 @@ func (r *Report) String() string {
 		headline = strings.Replace(headline, ": ", ":\n", 1)
 	}
 	p.writeRow("", headline)
-	if r.Verdict == saysBroken {
+	if r.Verdict == verdictBroken {
 		p.writeFact("advice", r.Advice)
 	}
 	p.WriteString("\n")
@@ -71,24 +71,24 @@ func (r *Report) String() string {
 // printLaws writes a line for each law that concerns the backend. It gives a law's text only if the
 // law was fully checked. If a failure ended the run early, it writes only the broken laws.
 func (r *Report) printLaws(p *page) {
-	endedEarly := r.Verdict == saysBroken && r.Incomplete != "" && r.mostlyMissed()
+	endedEarly := r.Verdict == verdictBroken && r.Incomplete != "" && r.mostlyUnchecked()
 	for _, v := range r.Laws {
-		says, text := saysInPart, v.coverage()
+		says, text := verdictInPart, v.coverage()
 		switch {
-		case v.Says == saysBroken:
+		case v.Says == verdictBroken:
 			says, text = v.Says, ""
 			for _, o := range v.Cases {
 				if o.Result == Broken {
 					text += o.ID + ": " + o.Rule + "\n"
 				}
 			}
-		case endedEarly, v.Says == saysElsewhere, v.Says == saysNotOffered:
+		case endedEarly, v.Says == verdictElsewhere, v.Says == verdictNotOffered:
 			continue
-		case v.Says == saysNotChecked:
+		case v.Says == verdictNotChecked:
 			says = v.Says
 		case v.Law == exclusionLaw && !r.TwoClients:
 			text += ", with only one client"
-		case len(distinctTexts(v.Cases, seenWouldPass)) > 0:
+		case len(distinctTexts(v.Cases, blindSpotOf)) > 0:
 			text += `; see "would pass"`
 		case v.missed() == 0:
 			says, text = v.Says, v.Text
@@ -100,11 +100,11 @@ func (r *Report) printLaws(p *page) {
 	}
 }
 
-func seenWouldPass(o *Outcome) string { return o.Seen.WouldPass }
+func blindSpotOf(o *Outcome) string { return o.Seen.WouldPass }
 
 // printLimits writes what the backend lacks, and the gaps that no next step names.
 func (r *Report) printLimits(p *page) {
-	p.writeFact("would pass", strings.Join(distinctTexts(r.outcomes, seenWouldPass), "; "))
+	p.writeFact("would pass", strings.Join(distinctTexts(r.outcomes, blindSpotOf), "; "))
 	p.writeFact("not checked", strings.Join(distinctTexts(r.outcomes, func(o *Outcome) string {
 		inNextStep := stepFor(o.Needs) != "" && o.Finding == NeedsField(o.Needs)
 		if o.Result != NotChecked || o.Aborted || inNextStep {
@@ -178,11 +178,11 @@ func (r *Report) headline() string {
 
 func (r *Report) verdictText() string {
 	switch {
-	case r.Verdict == saysKept:
+	case r.Verdict == verdictKept:
 		return "the contract is " + r.keptText()
-	case r.Verdict == saysBroken && r.Incomplete == "":
+	case r.Verdict == verdictBroken && r.Incomplete == "":
 		return "the contract is BROKEN"
-	case r.Verdict == saysBroken:
+	case r.Verdict == verdictBroken:
 		return fmt.Sprintf("the contract is BROKEN, %s: %s", r.coverage(), r.Incomplete)
 	case r.Held == 0:
 		return "INCOMPLETE, nothing was checked: " + r.Incomplete
@@ -193,7 +193,7 @@ func (r *Report) verdictText() string {
 // keptText is the verdict of a run that passed, with the limits that a user of the backend has to
 // know.
 func (r *Report) keptText() string {
-	text := saysKept
+	text := verdictKept
 	for _, feature := range []string{TokensFeature, ExpiryFeature} {
 		if slices.Contains(r.Lacks, feature) {
 			text += ", without " + feature
@@ -210,10 +210,10 @@ func (r *Report) badge() string {
 	says := r.keptText()
 	color := "brightgreen"
 	switch {
-	case r.Verdict == saysBroken, r.Held == 0:
+	case r.Verdict == verdictBroken, r.Held == 0:
 		return ""
-	case r.Verdict == saysIncomplete:
-		says = saysIncomplete + ", " + r.coverage()
+	case r.Verdict == verdictIncomplete:
+		says = verdictIncomplete + ", " + r.coverage()
 		color = "orange"
 	case r.missed() > 0:
 		color = "green"

@@ -112,7 +112,7 @@ func (r *Report) End(t *testing.T) {
 		t.Errorf("%s: %s", SkippedByHarness, strings.Join(skipped, ", "))
 	case r.hasOutcome(func(o *Outcome) bool { return o.Why == OutOfTime }):
 		t.Errorf("the run was cut off with %s: give go test a longer -timeout", r.coverage())
-	case r.Verdict == saysIncomplete && r.NotRun == 0 && !t.Failed():
+	case r.Verdict == verdictIncomplete && r.NotRun == 0 && !t.Failed():
 		t.Skip("not checked: " + r.Incomplete)
 	}
 }
@@ -151,11 +151,11 @@ func (r *Report) Sum(runs []*Outcome, all []Case) {
 	r.Incomplete = r.whyIncomplete()
 	switch {
 	case r.Broken > 0:
-		r.Verdict = saysBroken
+		r.Verdict = verdictBroken
 	case r.Incomplete != "":
-		r.Verdict = saysIncomplete
+		r.Verdict = verdictIncomplete
 	default:
-		r.Verdict = saysKept
+		r.Verdict = verdictKept
 	}
 	r.Badge = r.badge()
 }
@@ -187,7 +187,7 @@ func (r *Report) whyIncomplete() string {
 	switch {
 	case r.NotRun > 0:
 		return leftOutReason
-	case r.Broken == 0 && r.mostlyMissed():
+	case r.Broken == 0 && r.mostlyUnchecked():
 		return "most cases were skipped"
 	}
 	return ""

@@ -55,7 +55,7 @@ func (s Size) String() string {
 	if s.MaxToken {
 		parts = append(parts, "the largest token")
 	}
-	text := cmp.Or(strings.Join(parts, ", "), saysNotChecked)
+	text := cmp.Or(strings.Join(parts, ", "), verdictNotChecked)
 	if s.Untried > 0 {
 		text += fmt.Sprintf("; no time for %d collisions of hashes or long terms", s.Untried)
 	}

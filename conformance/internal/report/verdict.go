@@ -9,13 +9,13 @@ import (
 
 // What the report says of a law, or of the whole run.
 const (
-	saysKept       = "kept"
-	saysBroken     = "broken"
-	saysNotOffered = "not offered" // laws only
-	saysNotChecked = "not checked" // laws only
-	saysElsewhere  = "elsewhere"   // laws only
-	saysInPart     = "in part"     // laws in the text report only; the JSON says kept
-	saysIncomplete = "incomplete"  // runs only
+	verdictKept       = "kept"
+	verdictBroken     = "broken"
+	verdictNotOffered = "not offered" // laws only
+	verdictNotChecked = "not checked" // laws only
+	verdictElsewhere  = "elsewhere"   // laws only
+	verdictInPart     = "in part"     // laws in the text report only; the JSON says kept
+	verdictIncomplete = "incomplete"  // runs only
 )
 
 // tally counts cases by their results.
@@ -46,7 +46,7 @@ func (n *tally) count(o *Outcome) {
 
 func (n tally) missed() int { return n.NotChecked + n.NotRun }
 
-func (n tally) mostlyMissed() bool { return n.missed() > n.Held }
+func (n tally) mostlyUnchecked() bool { return n.missed() > n.Held }
 
 // coverage says how many of the applicable cases were checked.
 func (n tally) coverage() string {
@@ -77,20 +77,20 @@ func (v *lawVerdict) judge(l law) {
 	lacksFeature := slices.Contains(distinctTexts(v.Cases, func(o *Outcome) string { return o.Lacks }), l.feature)
 	switch {
 	case v.Result == Broken:
-		v.Says = saysBroken
+		v.Says = verdictBroken
 	case v.Result == keptElsewhere:
-		v.Says = saysElsewhere
+		v.Says = verdictElsewhere
 	case lacksFeature:
-		v.Says = saysNotOffered
+		v.Says = verdictNotOffered
 		v.Why = NotOffered(l.feature).Why
 	case v.Result == NotApplicable:
-		v.Says = saysNotOffered
-	case v.mostlyMissed(), v.NotRun > 0, slices.ContainsFunc(v.Cases, func(o *Outcome) bool { return o.Aborted }):
-		v.Says = saysNotChecked
+		v.Says = verdictNotOffered
+	case v.mostlyUnchecked(), v.NotRun > 0, slices.ContainsFunc(v.Cases, func(o *Outcome) bool { return o.Aborted }):
+		v.Says = verdictNotChecked
 	default:
-		v.Says = saysKept
+		v.Says = verdictKept
 	}
-	if v.Says == saysKept || v.Says == saysNotChecked && v.NotRun == 0 {
+	if v.Says == verdictKept || v.Says == verdictNotChecked && v.NotRun == 0 {
 		v.WouldPass = v.blindSpots(l)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-func TestGrantThatRunsOutInAStallIsNoFault(t *testing.T) {
+func TestLeaseExpiryDuringAStallDoesNotFailTheCase(t *testing.T) {
 	h := faultyHarness(func(f *faultyBackend) {
 		f.release = func(ctx context.Context, held backend.Lease) error {
 			time.Sleep(2 * time.Second)

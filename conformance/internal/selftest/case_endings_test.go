@@ -47,7 +47,7 @@ func TestSharedGoroutinesAreNoLeak(t *testing.T) {
 
 // A client that ends before its case is closed like a test: its context is cancelled, then its
 // cleanups run once each in reverse order, even if one of them calls Goexit.
-func TestClientsThatEndAreClosedLikeTests(t *testing.T) {
+func TestShortLivedClientsRunCleanupsInReverseOrder(t *testing.T) {
 	var mu sync.Mutex
 	closed := make(map[testing.TB][]int)
 	h := suite.Harness{New: func(t testing.TB) backend.Backend {

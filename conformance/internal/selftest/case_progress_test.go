@@ -20,7 +20,7 @@ import (
 func idleUnderLoad(t *testing.T, name string) float64 {
 	t.Helper()
 	dir := t.TempDir()
-	out, passed := runGuestCases(t, "/^progress$/^no-deadlines$", name, "DISTMUTEX_CONFORMANCE_DIR="+dir)
+	out, passed := runCasesInChild(t, "/^progress$/^no-deadlines$", name, "DISTMUTEX_CONFORMANCE_DIR="+dir)
 	var report struct{ Progress []struct{ Idle float64 } }
 	data, err := os.ReadFile(filepath.Join(dir, "TestGuest.json"))
 	if err == nil {
@@ -42,8 +42,8 @@ func TestProgressShowsAnIdleLock(t *testing.T) {
 	}
 }
 
-// newSlowToGrant tells each holder of its grant a second late.
-func newSlowToGrant(testing.TB) backend.Backend {
+// newSlowGrantBackend tells each holder of its grant a second late.
+func newSlowGrantBackend(testing.TB) backend.Backend {
 	return withAroundHook(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		reply, err := c.Next(ctx)
 		if c.Op == backend.OpAcquire && err == nil {
@@ -54,7 +54,7 @@ func newSlowToGrant(testing.TB) backend.Backend {
 }
 
 func TestProgressFailsForTwoHolders(t *testing.T) {
-	out, passed := runGuestCases(t, "/^progress$/^standbys$", "stranger")
+	out, passed := runCasesInChild(t, "/^progress$/^standbys$", "stranger")
 	if want := "broken rule progress/standbys"; passed || !strings.Contains(out, want) {
 		t.Errorf("passed: %v; it should say %q\n%s", passed, want, out)
 	}

@@ -19,7 +19,7 @@ func (s noStartWaiter) Wait(ctx context.Context, want backend.Lease) (backend.Le
 	return got, err
 }
 
-func TestAGrantOfWaitNeedsNoStart(t *testing.T) {
+func TestWaitMayReturnAGrantWithoutStart(t *testing.T) {
 	h := suite.Harness{New: func(testing.TB) backend.Backend { return noStartWaiter{memory.New(nil)} }}
 	for _, id := range []string{"wait/free", "line/many", "term/default", "longest/term"} {
 		if r := recordCase(t, h, id); r.failed || r.skipped {

@@ -45,7 +45,7 @@ func pollsEvery(every time.Duration) func(*faultyBackend) {
 	}
 }
 
-func TestSlowWritesNeitherFailNorEarnCreditForWaking(t *testing.T) {
+func TestWakeUpCaseIsSkippedIfWritesAreSlow(t *testing.T) {
 	if r := recordCase(t, faultyHarness(slowWrites), "wait/woken"); r.failed || !r.skipped || !strings.Contains(r.String(), "writes take so long") {
 		t.Errorf("want the case skipped for its slow writes\n%s", r)
 	}

@@ -15,11 +15,11 @@ import (
 
 // twoStepFlaw selects the bugs of a twoStepBackend. The zero value has none.
 type twoStepFlaw struct {
-	idleRelease     bool // a Release that finds nothing of its owner does not write
-	blindRenew      bool // Renew writes whatever the version is
-	lostWriteIsHeld bool // an unanswered write is reported as ErrHeld
-	recountsRest    bool // the time left is computed after the reply, and written back
-	unmarked        bool // errors lose ErrUnavailable
+	releaseSkipsWrite   bool // a Release that finds nothing of its owner does not write
+	blindRenew          bool // Renew writes whatever the version is
+	lostWriteIsHeld     bool // an unanswered write is reported as ErrHeld
+	recomputesTimeLeft  bool // the time left is computed after the reply, and written back
+	dropsErrUnavailable bool // errors lose ErrUnavailable
 
 	// The contract allows these variations.
 	clockless bool          // a term counts from when the client first saw it
@@ -128,7 +128,7 @@ func (s *versionedStore) swap(key string, r versionedRow, blind bool) error {
 }
 
 func (b *twoStepBackend) maybeUnmark(err error) error {
-	if b.flaw.unmarked && errors.Is(err, backend.ErrUnavailable) {
+	if b.flaw.dropsErrUnavailable && errors.Is(err, backend.ErrUnavailable) {
 		return errors.New("connection refused")
 	}
 	return err
@@ -151,7 +151,7 @@ func (b *twoStepBackend) isExpired(key string, r versionedRow, read time.Time) b
 // extend keeps the record locked for at least d.
 func (b *twoStepBackend) extend(r *versionedRow, read time.Time, d time.Duration) {
 	r.stamp, r.ttl = r.version+1, max(d, r.ends.Sub(read))
-	if b.flaw.recountsRest {
+	if b.flaw.recomputesTimeLeft {
 		r.ttl = max(d, time.Until(r.ends))
 	}
 	r.ends = read.Add(r.ttl)
@@ -208,7 +208,7 @@ func (b *twoStepBackend) Park(ctx context.Context, held backend.Lease, d time.Du
 func (b *twoStepBackend) Release(ctx context.Context, held backend.Lease) error {
 	return b.change(ctx, "release", held, func(r *versionedRow, _ time.Time) (bool, error) {
 		if r.owner != held.Owner {
-			return !b.flaw.idleRelease, backend.ReleaseAnswer(held, r.owner != "")
+			return !b.flaw.releaseSkipsWrite, backend.ReleaseAnswer(held, r.owner != "")
 		}
 		r.owner, r.ends = "", time.Time{}
 		return true, nil
@@ -229,15 +229,15 @@ func (p pollingTwoStep) Wait(ctx context.Context, want backend.Lease) (backend.L
 }
 
 var twoStepFaults = []plantedFault{
-	{fault: "no protection against a late write", id: "late/every-request", flaw: &twoStepFlaw{idleRelease: true}},
+	{fault: "no protection against a late write", id: "late/every-request", flaw: &twoStepFlaw{releaseSkipsWrite: true}},
 	{fault: "a Renew whose write has no condition", id: "late/every-request", flaw: &twoStepFlaw{blindRenew: true}},
 	{fault: "a write without an answer taken for contention", id: "lost/every-request", flaw: &twoStepFlaw{lostWriteIsHeld: true}},
-	{fault: "a rest of the term that lacks the time of the reply", id: "slow/repeat", flaw: &twoStepFlaw{recountsRest: true}},
-	{fault: "a rest of the park that lacks the time of the reply", id: "slow/park", flaw: &twoStepFlaw{recountsRest: true}},
-	{fault: "errors without ErrUnavailable", id: "lost/unavailable", flaw: &twoStepFlaw{unmarked: true}},
+	{fault: "a rest of the term that lacks the time of the reply", id: "slow/repeat", flaw: &twoStepFlaw{recomputesTimeLeft: true}},
+	{fault: "a rest of the park that lacks the time of the reply", id: "slow/park", flaw: &twoStepFlaw{recomputesTimeLeft: true}},
+	{fault: "errors without ErrUnavailable", id: "lost/unavailable", flaw: &twoStepFlaw{dropsErrUnavailable: true}},
 }
 
-func TestASoundBackendOfTwoStepsPasses(t *testing.T) {
+func TestCorrectReadThenWriteBackendPasses(t *testing.T) {
 	if !effort.IsLong() { // run only the cases that detect its flaws
 		for _, p := range twoStepFaults {
 			if r := recordCase(t, twoStepHarness(twoStepFlaw{}), p.id); r.failed || r.skipped {
@@ -256,9 +256,9 @@ func TestHarnessWithBasicFaultsFailsOnlyForABreach(t *testing.T) {
 		id, says string
 		fails    bool
 	}{
-		{flaw: twoStepFlaw{idleRelease: true}, id: "late/every-request", says: "request 2 of an Acquire", fails: true},
+		{flaw: twoStepFlaw{releaseSkipsWrite: true}, id: "late/every-request", says: "request 2 of an Acquire", fails: true},
 		{flaw: twoStepFlaw{}, id: "late/every-request", says: "not checked: set Faults.DelayAfter", fails: false},
-		{flaw: twoStepFlaw{unmarked: true}, id: "lost/unavailable", says: "Lock gives up at the first failed call", fails: false},
+		{flaw: twoStepFlaw{dropsErrUnavailable: true}, id: "lost/unavailable", says: "Lock gives up at the first failed call", fails: false},
 	} {
 		h := twoStepHarness(c.flaw)
 		h.Faults.LoseReplyAfter, h.Faults.DelayAfter, h.Faults.Slow, h.Faults.Disconnect = nil, nil, nil, nil

@@ -150,8 +150,8 @@ var layerMistakes = []struct {
 		}
 		return next(ctx, l)
 	}, backendtest.Acquire)},
-	{`Acquire is wrong: it turns "wrong password" into ErrUnavailable`, marksEveryFailure},
-	{"Receipt is missing", dropsValues},
+	{`Acquire is wrong: it turns "wrong password" into ErrUnavailable`, marksAllFailuresUnavailable},
+	{"Receipt is missing", dropsContextValues},
 	{"List is wrong: it shows another application's lock", backend.NewLayer(backend.Hooks{
 		Key:   func(key string) string { return "acme/" + key },
 		Unkey: func(stored string) (string, bool) { return strings.TrimPrefix(stored, "acme/"), true },
@@ -278,7 +278,7 @@ func TestRunLayer(t *testing.T) {
 		"retry layer":    {passed: true, says: "the contract is kept\n"},
 		"basic layer":    {passed: true, says: "Wait is missing"},
 	} {
-		if out, passed := runGuest(t, name); passed != want.passed || !strings.Contains(out, want.says) {
+		if out, passed := runSuiteInChild(t, name); passed != want.passed || !strings.Contains(out, want.says) {
 			t.Errorf("%s passed: %v, want %v and %q\n%s", name, passed, want.passed, want.says, out)
 		}
 	}

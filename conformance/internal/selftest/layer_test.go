@@ -45,13 +45,13 @@ func inTenant(l backend.Lease) backend.Lease {
 type overridableLayer struct {
 	*backend.Stack
 	backend.Waiter
-	way backendtest.Interceptor
+	intercept backendtest.Interceptor
 }
 
 func (l *overridableLayer) Batches(self backend.Backend) bool { return self == l }
 
 func (l *overridableLayer) call(ctx context.Context, verb string, lease backend.Lease) (backend.Lease, error) {
-	return l.way(ctx, backendtest.Call{Verb: verb, Lease: lease}, func(ctx context.Context, lease backend.Lease) (backend.Lease, error) {
+	return l.intercept(ctx, backendtest.Call{Verb: verb, Lease: lease}, func(ctx context.Context, lease backend.Lease) (backend.Lease, error) {
 		return backendtest.Call{Verb: verb, Lease: lease}.To(ctx, l.Unwrap())
 	})
 }

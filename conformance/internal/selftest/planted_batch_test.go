@@ -202,7 +202,7 @@ func batchDefect(batch func(*simConn) batchFunc) *simDefect {
 }
 
 // A Delay that knows no protocol hits the client's next request. That must not be its handshake.
-func TestOvertakenBatchIsNotTheHandshake(t *testing.T) {
+func TestBatchCaseDelaysTheBatchAndNotTheHandshake(t *testing.T) {
 	d := batchDefect(func(c *simConn) batchFunc {
 		connected := false
 		return func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {

@@ -71,7 +71,7 @@ type unenforcedTTLLimit struct{ backend.Backend }
 
 func (unenforcedTTLLimit) MaxTTL() time.Duration { return time.Minute }
 
-func TestLargestTokenSparesAStoreThatOutlivesTheCase(t *testing.T) {
+func TestMaxTokenCaseIsSkippedOnASharedStore(t *testing.T) {
 	for name, view := range map[string]func(b backend.Backend, client int) backend.Backend{
 		"one store": func(b backend.Backend, _ int) backend.Backend { return b },
 		"one counter for separate keys": func(b backend.Backend, client int) backend.Backend {

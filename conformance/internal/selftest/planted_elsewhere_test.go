@@ -16,7 +16,7 @@ var faultsTestedElsewhere = map[string]string{
 	"an owner used for two attempts":          "mutex TestOwnersAreRandomAndForOneAttempt",
 	"the token of one node":                   "backend/quorum TestTokenNeedsAMajorityOfTheConfiguredNodes",
 	"a largest token that no majority has":    "backend/quorum TestTokenIsRaisedOnAMajority",
-	"a raise on any majority":                 "backend/quorum TestRaiseGoesOnlyToNodesThatGranted",
+	"a raise on any majority":                 "backend/quorum TestTokenIsRaisedOnlyOnNodesThatGranted",
 	"a late grant counted":                    "backend/quorum TestLateGrantAboveTheTokenDoesNotCount",
 	"a loss that is told late, or never":      "mutex TestHoldIsLostInTimeThoughNoServerAnswers",
 	"a cancel after Lock that ends the lease": "mutex TestCancelAfterLockChangesNothing",
@@ -27,7 +27,7 @@ var faultsTestedElsewhere = map[string]string{
 	"no longest hold":                         "mutex TestMaxHoldBoundsAHoldThatIsRenewed",
 }
 
-func TestMistakesThatNoBackendShowsHaveTheirTests(t *testing.T) {
+func TestFaultsTestedElsewhereReferToExistingTests(t *testing.T) {
 	for fault, test := range faultsTestedElsewhere {
 		dir, name, _ := strings.Cut(test, " ")
 		files, err := filepath.Glob(filepath.Join("../../..", filepath.FromSlash(dir), "*_test.go"))

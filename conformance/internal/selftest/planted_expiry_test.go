@@ -244,8 +244,8 @@ func (p connPool) leakOnCancel(ctx context.Context, call func() error) error {
 	return err
 }
 
-// waitsInPool lets each Wait keep one of the connections that Renew needs.
-func waitsInPool(f *faultyBackend) {
+// waitsExhaustPool lets each Wait keep one of the connections that Renew needs.
+func waitsExhaustPool(f *faultyBackend) {
 	pool := make(connPool, 160)
 	f.renew = func(ctx context.Context, l backend.Lease) error {
 		return pool.useFor(ctx, "renew", l, func() error { return f.Backend.Renew(ctx, l) })
@@ -261,14 +261,14 @@ func waitsInPool(f *faultyBackend) {
 
 func init() {
 	guestHarnesses["remote"] = faultyHarness((*faultyBackend).addLatency)
-	guestHarnesses["waits in its pool"] = faultyHarness(waitsInPool)
+	guestHarnesses["waits in its pool"] = faultyHarness(waitsExhaustPool)
 	deaf := faultyHarness(nil)
 	deaf.Faults.MoveClock = func(testing.TB, backend.Backend, time.Duration) {}
 	guestHarnesses["ignores the clock"] = deaf
 }
 
 // The laws have a verdict only after a whole run.
-func TestReportSaysWhatWouldPass(t *testing.T) {
+func TestReportListsBugsThatItCouldHaveMissed(t *testing.T) {
 	effort.Full(t, "the suite's report")
 	const (
 		tooFew  = "a read and then a write in Release, Renew, Acquire, "
@@ -284,7 +284,7 @@ func TestReportSaysWhatWouldPass(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			out, passed := runGuest(t, name)
+			out, passed := runSuiteInChild(t, name)
 			for _, text := range want.says {
 				if !containsWords(out, text) {
 					t.Errorf("it does not say %q", text)
@@ -302,7 +302,7 @@ func TestReportSaysWhatWouldPass(t *testing.T) {
 	}
 }
 
-func TestReleaseInTwoStepsOnALateStoreIsFoundOrNamed(t *testing.T) {
+func TestNonAtomicReleaseIsFoundOrNamedAsUnchecked(t *testing.T) {
 	h := faultyHarness(withLatency(releasesInTwoSteps))
 	h.Term, h.Late = time.Second, 2*time.Second
 	if r := recordCase(t, h, "expiry/calls"); !r.failed {
@@ -359,7 +359,7 @@ func TestCallsThatTakeNoTimeAreNotCancelledInFlight(t *testing.T) {
 	}
 }
 
-func TestStoreThatSweepsLateFollowsItsClock(t *testing.T) {
+func TestClockCaseAcceptsAStoreWithLateExpiry(t *testing.T) {
 	h := simHarness(simDefect{})
 	h.Late = 2 * time.Second
 	move := h.Faults.MoveClock
@@ -394,7 +394,7 @@ func slowHarness(latency time.Duration, connections int) suite.Harness {
 	}}
 }
 
-func TestLoadsOnManyKeysPassSlowStores(t *testing.T) {
+func TestSlowStoresPassTheLoadCases(t *testing.T) {
 	effort.Full(t, "the loads on slow stores")
 	inSeconds := faultyHarness(func(f *faultyBackend) {
 		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration {

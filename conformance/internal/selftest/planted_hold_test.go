@@ -184,12 +184,12 @@ var holdFaults = []plantedFault{
 			return backend.Lease{}, err
 		})
 	}},
-	{fault: "a counter moved by the refused", id: "acquire/refusal-changes-nothing", plant: func(f *faultyBackend) { f.onRefusal(f.raiseHolder) }},
-	{fault: "a counter moved by another", id: "raise/foreign", plant: func(f *faultyBackend) { f.onRefusal(f.raiseHolder) }},
+	{fault: "a counter moved by the refused", id: "acquire/refusal-changes-nothing", plant: func(f *faultyBackend) { f.onRefusal(f.raiseHolderToken) }},
+	{fault: "a counter moved by another", id: "raise/foreign", plant: func(f *faultyBackend) { f.onRefusal(f.raiseHolderToken) }},
 }
 
-// raiseHolder raises the holder's token to the floor of a refused Acquire.
-func (f *faultyBackend) raiseHolder(ctx context.Context, want backend.Lease, err error) (backend.Lease, error) {
+// raiseHolderToken raises the holder's token to the floor of a refused Acquire.
+func (f *faultyBackend) raiseHolderToken(ctx context.Context, want backend.Lease, err error) (backend.Lease, error) {
 	holder := f.latestGrant(want.Key)
 	holder.Token = max(holder.Token, want.Token)
 	_ = f.Backend.Renew(ctx, holder)
@@ -227,7 +227,7 @@ var termFaults = []plantedFault{
 	{fault: "milliseconds taken for seconds", id: "term/ends", plant: func(f *faultyBackend) {
 		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration { return ttl * 1000 })
 	}},
-	{fault: "a refusal that renews the holder", id: "term/ends", plant: func(f *faultyBackend) { f.onRefusal(f.raiseHolder) }},
+	{fault: "a refusal that renews the holder", id: "term/ends", plant: func(f *faultyBackend) { f.onRefusal(f.raiseHolderToken) }},
 	{fault: "a shortest term of a second", id: "term/shortest", plant: func(f *faultyBackend) {
 		acquire := f.acquire
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

@@ -106,7 +106,7 @@ func breakerLayer(op backend.Op, failures int, pause time.Duration) backend.Midd
 	}
 }
 
-var marksEveryFailure = hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+var marksAllFailuresUnavailable = hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 	reply, err := c.Next(ctx)
 	if !backend.IsDefinite(err) {
 		err = backend.Unavailable(err)
@@ -117,13 +117,13 @@ var marksEveryFailure = hookLayer(func(ctx context.Context, c backend.Call) (bac
 var recoveryFaults = []plantedFault{
 	{fault: "a breaker that never closes", id: "disconnect/recovers", layer: breakerLayer(backend.OpAcquire, 100, backend.MaxTTL)},
 	{fault: "renewals that stop after one has failed", id: "pause/cancel", layer: breakerLayer(backend.OpRenew, 1, backend.MaxTTL)},
-	{fault: "every failure called an outage", id: "denied/unmarked", layer: marksEveryFailure},
+	{fault: "every failure called an outage", id: "denied/unmarked", layer: marksAllFailuresUnavailable},
 	{fault: "every answer called an outage", id: "errors/kinds", plant: func(f *faultyBackend) {
 		f.rewriteErrors(func(_ string, _ backend.Lease, err error) error { return backend.Unavailable(err) })
 	}},
 }
 
-func TestSoundWaysToHandleAnOutagePass(t *testing.T) {
+func TestBreakerAndRetryLayersPassTheOutageCases(t *testing.T) {
 	for name, layer := range map[string]backend.Middleware{
 		"a breaker that closes": breakerLayer(backend.OpAcquire, 5, 2*time.Minute),
 		"retries without a pause": hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {

@@ -151,7 +151,7 @@ func limitsLeases(n int64, err error, held *atomic.Int64) func(*faultyBackend) {
 	}
 }
 
-func TestStoreMayHaveALimitAndKeepsNoKeyOfTheLoad(t *testing.T) {
+func TestLoadStopsAtTheStoreLimitAndReleasesItsKeys(t *testing.T) {
 	for _, limit := range []error{backend.ErrFull, backend.ErrUnavailable, errors.New("too many locks"), &backend.InvalidError{Field: "Key"}} {
 		var held atomic.Int64
 		r := recordCase(t, faultyHarness(limitsLeases(300, limit, &held)), "size/keys")

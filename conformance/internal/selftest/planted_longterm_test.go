@@ -65,7 +65,7 @@ var longTermFaults = []plantedFault{
 	{fault: "a counter that expires after a week", id: "longest/idle", defect: &simDefect{rowLife: 7 * 24 * time.Hour, tokensFromOne: true}},
 }
 
-func TestLongTermsPassByTheStoresClock(t *testing.T) {
+func TestLongTTLCasesAdvanceTheStoreClock(t *testing.T) {
 	for name, c := range map[string]struct {
 		h    suite.Harness
 		says string

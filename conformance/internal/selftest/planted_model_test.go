@@ -150,7 +150,7 @@ func TestTheModelsAllowAFullStore(t *testing.T) {
 	}
 }
 
-func TestALongTermMayEndAnyTimeLate(t *testing.T) {
+func TestModelAllowsLongLeasesToExpireLate(t *testing.T) {
 	h := faultyHarness(func(f *faultyBackend) {
 		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration { return 10 * ttl })
 	})

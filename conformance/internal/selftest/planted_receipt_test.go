@@ -14,7 +14,7 @@ type valuelessContext struct{ context.Context }
 
 func (valuelessContext) Value(any) any { return nil }
 
-var dropsValues = hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) { return c.Next(valuelessContext{ctx}) })
+var dropsContextValues = hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) { return c.Next(valuelessContext{ctx}) })
 
 var receiptFaults = []plantedFault{
 	{fault: "a look at the key after it was freed", id: "receipt/gone", plant: func(f *faultyBackend) {
@@ -33,12 +33,12 @@ var receiptFaults = []plantedFault{
 	})},
 }
 
-func newHidingReceipts(testing.TB) backend.Backend {
-	return backend.Wrap(memory.New(nil), backend.Prefix("a/"), dropsValues, backend.Prefix("b/"))
+func newReceiptDroppingBackend(testing.TB) backend.Backend {
+	return backend.Wrap(memory.New(nil), backend.Prefix("a/"), dropsContextValues, backend.Prefix("b/"))
 }
 
 func TestReportNamesTheLayerThatHidesALostKey(t *testing.T) {
-	out, passed := runGuestCases(t, "/^receipt$/^gone$", "hides receipts")
+	out, passed := runCasesInChild(t, "/^receipt$/^gone$", "hides receipts")
 	if want := "lost key     hidden by layer 2 from the outside"; !passed || !strings.Contains(out, want) {
 		t.Errorf("passed: %v; it should say %q\n%s", passed, want, out)
 	}

@@ -88,7 +88,7 @@ var shareFaults = []plantedFault{
 		}
 	}},
 	{fault: "a writer's queue entry that outlives it", id: "share/writer-leaves", plant: func(f *faultyBackend) {
-		leaveQueueEntry(f, func(l backend.Lease) backend.Lease {
+		leakQueueEntry(f, func(l backend.Lease) backend.Lease {
 			if !l.Reader {
 				l.Owner += "'"
 			}

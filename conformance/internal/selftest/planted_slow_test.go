@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// loadIDs returns the backend cases that test heavy loads and edge values.
-func loadIDs() []string {
+// loadCaseIDs returns the backend cases that test heavy loads and edge values.
+func loadCaseIDs() []string {
 	return slices.DeleteFunc(suite.IDs(), func(id string) bool {
 		group, name, _ := strings.Cut(id, "/")
 		return name != "collisions" && !slices.Contains([]string{"edge", "busy", "churn", "size"}, group)
@@ -37,9 +37,9 @@ func stallsOnce(n int64) suite.Harness {
 	return suite.WithStalls(h, func() time.Duration { return 0 })
 }
 
-func TestALeaseThatRunsOutFailsNoLoad(t *testing.T) {
+func TestLoadCasesTolerateAnExpiredLease(t *testing.T) {
 	effort.Full(t, "the loads with one slow call")
-	for _, id := range loadIDs() {
+	for _, id := range loadCaseIDs() {
 		for n := range int64(20) {
 			timeOfCase(t, stallsOnce(n+1), id)
 		}
@@ -54,15 +54,15 @@ func TestRationedCasesTakeAMinuteAtMost(t *testing.T) {
 		{10 * ms, 10 * ms}, {100 * ms, 100 * ms}, {300 * ms, 300 * ms}, {time.Second, time.Second},
 		{10 * ms, time.Second}, // as if the store served one request at a time
 	} {
-		h := suite.WithStalls(distantStore(c.measured), func() time.Duration { return 0 })
+		h := suite.WithStalls(slowStoreHarness(c.measured), func() time.Duration { return 0 })
 		recordRun(t, func(t testing.TB) {
 			simulateRealTime()
 			h, _ = suite.Forecast(t, h)
 		})
-		h.New = distantStore(c.latency).New
+		h.New = slowStoreHarness(c.latency).New
 		var took time.Duration
 		for _, id := range suite.AllowanceIDs() {
-			d, r := timedRecord(t, h, id)
+			d, r := runAndTimeCase(t, h, id)
 			took += d
 			if c.latency <= 100*ms && r.skipped {
 				t.Errorf("at %v for a request no time is left for case %s:\n%s", c.latency, id, r)

@@ -123,7 +123,7 @@ func TestHarnessFaultsWithoutEffectFail(t *testing.T) {
 }
 
 // A backend that uses keys as file names, for example, fails only the cases about keys.
-func TestOddKeysFailTheirOwnCasesAlone(t *testing.T) {
+func TestKeyHandlingBugFailsOnlyTheKeyCases(t *testing.T) {
 	for _, id := range suite.IDs() {
 		if suite.NeedsFaults(id) {
 			continue

@@ -149,7 +149,7 @@ var tokenFaults = []plantedFault{
 	}},
 	{fault: "a token moved by a Renew in vain", id: "raise/foreign", plant: func(f *faultyBackend) {
 		f.onRenewLost(func(ctx context.Context, l backend.Lease, err error) error {
-			_, _ = f.raiseHolder(ctx, l, nil)
+			_, _ = f.raiseHolderToken(ctx, l, nil)
 			return err
 		})
 	}},

@@ -130,21 +130,21 @@ var waitFaults = []plantedFault{
 		}
 	}},
 	{fault: "a queue entry that outlives its waiter", id: "line/cancelled-head", plant: func(f *faultyBackend) {
-		leaveQueueEntry(f, func(l backend.Lease) backend.Lease {
+		leakQueueEntry(f, func(l backend.Lease) backend.Lease {
 			l.Owner += "'" // so that the Release does not find it
 			return l
 		})
 	}},
 	{fault: "a dead waiter that holds for ever", id: "line/dead-head", plant: func(f *faultyBackend) {
-		leaveQueueEntry(f, func(l backend.Lease) backend.Lease {
+		leakQueueEntry(f, func(l backend.Lease) backend.Lease {
 			l.TTL = backend.MaxTTL
 			return l
 		})
 	}},
 }
 
-// leaveQueueEntry leaves a queue entry behind for each Wait that was cancelled.
-func leaveQueueEntry(f *faultyBackend, ghost func(backend.Lease) backend.Lease) {
+// leakQueueEntry leaves a queue entry behind for each Wait that was cancelled.
+func leakQueueEntry(f *faultyBackend, ghost func(backend.Lease) backend.Lease) {
 	wait := f.wait
 	f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		type answer struct {

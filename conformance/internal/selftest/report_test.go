@@ -29,11 +29,11 @@ const guestEnv = "DISTMUTEX_CONFORMANCE_GUEST"
 var guestHarnesses = map[string]suite.Harness{
 	"sound":          {New: newMemory},
 	"exempt":         {New: newUnfenced, Unfenced: true, NoExpiry: true},
-	"hides receipts": {New: newHidingReceipts},
+	"hides receipts": {New: newReceiptDroppingBackend},
 	"modest":         {New: newMemory, Unfenced: true},
 	"broken":         faultyHarness(ignoresTokenlessRelease),
 	"busy":           {New: newMemory, Progress: true},
-	"idle":           {New: newSlowToGrant, Progress: true},
+	"idle":           {New: newSlowGrantBackend, Progress: true},
 	"stranger":       {New: newMemory, Progress: true, Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return newMemory(t) }},
 	"its own peer":   {New: newMemory, Peer: func(_ testing.TB, b backend.Backend) backend.Backend { return b }},
 	"other store":    {New: emptyStore{}.open, Peer: emptyStore{}.peer},
@@ -149,14 +149,14 @@ func TestGuest(t *testing.T) {
 	suite.Run(t, h)
 }
 
-// runGuest runs the suite on a guest harness in a child process, as its author would.
-func runGuest(t *testing.T, name string, env ...string) (output string, passed bool) {
+// runSuiteInChild runs the suite on a guest harness in a child process, as its author would.
+func runSuiteInChild(t *testing.T, name string, env ...string) (output string, passed bool) {
 	t.Helper()
-	return runGuestCases(t, "", name, env...)
+	return runCasesInChild(t, "", name, env...)
 }
 
-// runGuestCases is like runGuest, for only the cases that match run.
-func runGuestCases(t *testing.T, run, name string, env ...string) (output string, passed bool) {
+// runCasesInChild is like runSuiteInChild, for only the cases that match run.
+func runCasesInChild(t *testing.T, run, name string, env ...string) (output string, passed bool) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestGuest$"+run, "-test.v")
 	cmd.Env = append(append(os.Environ(), guestEnv+"="+name), env...)
@@ -171,7 +171,7 @@ func containsWords(text, words string) bool {
 
 func TestReportFitsOneScreen(t *testing.T) {
 	effort.Full(t, "the suite's report")
-	out, _ := runGuest(t, "sound")
+	out, _ := runSuiteInChild(t, "sound")
 	page := regexp.MustCompile(`(?s) *conformance of .*seed \d+`).FindString(out)
 	if page == "" || strings.Count(page, "\n") >= 40 || regexp.MustCompile(`.{101}`).MatchString(page) {
 		t.Errorf("want at most 40 lines of 100 columns\n%s", page)
@@ -246,7 +246,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
-			out, passed := runGuest(t, name, "DISTMUTEX_CONFORMANCE_DIR="+dir)
+			out, passed := runSuiteInChild(t, name, "DISTMUTEX_CONFORMANCE_DIR="+dir)
 			stored, err := os.ReadFile(filepath.Join(dir, "TestGuest.txt"))
 			if err != nil {
 				t.Fatal(err)
@@ -267,8 +267,8 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 	}
 }
 
-func TestReportOfOneCaseVouchesForNoLaw(t *testing.T) {
-	out, passed := runGuestCases(t, "/^renew$/^extends$", "sound")
+func TestReportIsIncompleteIfOnlyOneCaseRuns(t *testing.T) {
+	out, passed := runCasesInChild(t, "/^renew$/^extends$", "sound")
 	for _, line := range []string{
 		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 18 cases checked", "NOT CHECKED   1 exclusion", "  1 cases kept, 0 broken, ",
 	} {
@@ -280,7 +280,7 @@ func TestReportOfOneCaseVouchesForNoLaw(t *testing.T) {
 
 func TestOutputEndsWithTheVerdict(t *testing.T) {
 	effort.Full(t, "the suite's report")
-	out, _ := runGuest(t, "sound")
+	out, _ := runSuiteInChild(t, "sound")
 	if last := regexp.MustCompile(`--- PASS: TestGuest/the_contract_is_kept.*report_is_above.*\nPASS\n`); !last.MatchString(out) {
 		t.Errorf("want the verdict as the last subtest\n%s", out)
 	}
@@ -298,7 +298,7 @@ func TestSkippedCaseGivesItsReasonInJSON(t *testing.T) {
 	}
 }
 
-func TestMistakesThatWouldPassBelongToCases(t *testing.T) {
+func TestBlindSpotTableListsOnlyExistingCases(t *testing.T) {
 	for id := range report.OnlyFoundBy {
 		if !slices.Contains(suite.IDs(), id) {
 			t.Errorf("there is no case %s", id)
@@ -307,7 +307,7 @@ func TestMistakesThatWouldPassBelongToCases(t *testing.T) {
 }
 
 func TestLawIsNotKeptIfFlagsLeaveACaseOut(t *testing.T) {
-	out, _ := runGuestCases(t, "/^share$/^(together|own-lease|tokens|.*-reader|writer-.*)$", "sound")
+	out, _ := runCasesInChild(t, "/^share$/^(together|own-lease|tokens|.*-reader|writer-.*)$", "sound")
 	if !strings.Contains(out, "NOT CHECKED  16 sharing") || !strings.Contains(out, "7 of 12 cases checked") {
 		t.Errorf("want law 16 not checked, with 7 of 12 cases\n%s", out)
 	}
@@ -319,7 +319,7 @@ func TestPanicLeavesNoEarlierReport(t *testing.T) {
 	if err := os.WriteFile(path, []byte("the contract is kept"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	runGuest(t, "panics", "DISTMUTEX_CONFORMANCE_DIR="+dir)
+	runSuiteInChild(t, "panics", "DISTMUTEX_CONFORMANCE_DIR="+dir)
 	if text, err := os.ReadFile(path); !strings.Contains(string(text), "INCOMPLETE, nothing was checked: the run has not ended") {
 		t.Errorf("got the report %q (error: %v), want that of an unfinished run", text, err)
 	}
@@ -327,7 +327,7 @@ func TestPanicLeavesNoEarlierReport(t *testing.T) {
 
 func TestReportAndPicturesAreKept(t *testing.T) {
 	dir := t.TempDir()
-	runGuest(t, "broken", "DISTMUTEX_CONFORMANCE_DIR="+dir, "DISTMUTEX_CONFORMANCE_SEED=7")
+	runSuiteInChild(t, "broken", "DISTMUTEX_CONFORMANCE_DIR="+dir, "DISTMUTEX_CONFORMANCE_SEED=7")
 	picture, err := os.Open(filepath.Join(dir, "TestGuest-release-never-granted.svg"))
 	if err != nil {
 		t.Fatal(err)
@@ -374,7 +374,7 @@ func TestReportAndPicturesAreKept(t *testing.T) {
 func TestReportSaysWhetherTwoClientsWereChecked(t *testing.T) {
 	const one = "Set Harness.Peer to a second client"
 	for name, want := range map[string]bool{"sound": true, "its own peer": true, "whole": false} {
-		if out, passed := runGuestCases(t, "/^exclusion$/^one-holder$", name); !passed || strings.Contains(out, one) != want {
+		if out, passed := runCasesInChild(t, "/^exclusion$/^one-holder$", name); !passed || strings.Contains(out, one) != want {
 			t.Errorf("%s passed: %v; it should ask for a peer: %v\n%s", name, passed, want, out)
 		}
 	}

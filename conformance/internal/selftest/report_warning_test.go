@@ -39,7 +39,7 @@ func init() {
 
 func TestReportWarnsOfAnErrorThatWouldEndALock(t *testing.T) {
 	for name, want := range map[string]bool{"raw error": true, "marked error": false} {
-		out, passed := runGuestCases(t, "/^exclusion$/^one-holder$", name)
+		out, passed := runCasesInChild(t, "/^exclusion$/^one-holder$", name)
 		for _, words := range []string{"with 1 WARNING", "duplicate key"} {
 			if !passed || containsWords(reportText(out), words) != want {
 				t.Errorf("%s passed: %v; it should say %q: %v\n%s", name, passed, words, want, out)
@@ -48,9 +48,9 @@ func TestReportWarnsOfAnErrorThatWouldEndALock(t *testing.T) {
 	}
 }
 
-func TestBackendThatExceedsFloorsPassesButIsNoNode(t *testing.T) {
+func TestBackendThatExceedsFloorsPassesWithAQuorumNote(t *testing.T) {
 	for name, want := range map[string]bool{"exceeds floors": true, "sound": false} {
-		out, passed := runGuestCases(t, "/^(raise|tokens)$", name)
+		out, passed := runCasesInChild(t, "/^(raise|tokens)$", name)
 		if !passed || containsWords(out, "must reach a floor exactly") != want {
 			t.Errorf("%s passed: %v; it should speak of floors: %v\n%s", name, passed, want, out)
 		}

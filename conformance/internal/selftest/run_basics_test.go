@@ -31,7 +31,7 @@ var beginnerMistakes = []struct {
 
 // beginnerBackend is a minimal backend that makes the mistakes in beginnerMistakes[mended:].
 type beginnerBackend struct {
-	mended int
+	fixedMistakes int
 
 	mu      sync.Mutex
 	records map[string]beginnerRecord
@@ -44,7 +44,7 @@ type beginnerRecord struct {
 }
 
 func (b *beginnerBackend) has(m casMistake) bool {
-	for _, s := range beginnerMistakes[b.mended:] {
+	for _, s := range beginnerMistakes[b.fixedMistakes:] {
 		if s.slip == m {
 			return true
 		}
@@ -146,7 +146,7 @@ func beginnerGuest(mended int) string { return fmt.Sprint("hasty, with slips men
 func init() {
 	for mended := range len(beginnerMistakes) + 1 {
 		guestHarnesses[beginnerGuest(mended)] = suite.Harness{New: func(testing.TB) backend.Backend {
-			return &beginnerBackend{mended: mended, records: make(map[string]beginnerRecord)}
+			return &beginnerBackend{fixedMistakes: mended, records: make(map[string]beginnerRecord)}
 		}}
 	}
 }
@@ -154,7 +154,7 @@ func init() {
 // An author who mends what the suite says, and runs it again, hears of one mistake at a time.
 func TestFirstMessageNamesTheFirstMistake(t *testing.T) {
 	for mended, s := range beginnerMistakes {
-		out, passed := runGuest(t, beginnerGuest(mended))
+		out, passed := runSuiteInChild(t, beginnerGuest(mended))
 		_, failure, _ := strings.Cut(out, "broken rule ")
 		failure, _, _ = strings.Cut(failure, "=== RUN")
 		if passed || strings.Count(out, "broken rule") != 1 || !strings.HasPrefix(failure, s.rule+": ") || !strings.Contains(failure, s.says) {
@@ -165,13 +165,13 @@ func TestFirstMessageNamesTheFirstMistake(t *testing.T) {
 			t.Errorf("a backend that %s: the run ended at %s: %v, want %v\n%s", s.slip, s.rule, halted, basic, reportText(out))
 		}
 	}
-	if out, passed := runGuest(t, beginnerGuest(len(beginnerMistakes))); !passed {
+	if out, passed := runSuiteInChild(t, beginnerGuest(len(beginnerMistakes))); !passed {
 		t.Errorf("the mended backend fails\n%s", out)
 	}
 }
 
-// renewsOnlyToAnotherSecond takes "no row changed" for a loss, in a store of whole seconds.
-func renewsOnlyToAnotherSecond(f *faultyBackend) {
+// rejectsRenewInSameSecond takes "no row changed" for a loss, in a store of whole seconds.
+func rejectsRenewInSameSecond(f *faultyBackend) {
 	var ends sync.Map
 	f.renew = func(ctx context.Context, held backend.Lease) error {
 		err := f.Backend.Renew(ctx, held)
@@ -200,7 +200,7 @@ var subtleMistakes = map[string]struct {
 	run, says string
 }{
 	"arms a timer on refusal":   {armsTimerOnRefusal, "", "a refused Acquire must start no timer"},
-	"counts changed rows":       {renewsOnlyToAnotherSecond, "", `"0 rows changed"`},
+	"counts changed rows":       {rejectsRenewInSameSecond, "", `"0 rows changed"`},
 	"queues readers as writers": {queuesReadersAsWriters, "/^share$", "broken rule share/after-writer"},
 }
 
@@ -213,7 +213,7 @@ func init() {
 func TestSimplestFailureComesFirst(t *testing.T) {
 	effort.Full(t, "the suite on backends with planted faults")
 	for name, m := range subtleMistakes {
-		out, _ := runGuestCases(t, m.run, name)
+		out, _ := runCasesInChild(t, m.run, name)
 		failure := out[max(strings.Index(out, "broken rule "), 0):]
 		if failure, _, _ = strings.Cut(failure, "=== RUN"); !strings.Contains(failure, m.says) {
 			t.Errorf("the first failure of a backend that %s does not say %q\n%s", name, m.says, failure)

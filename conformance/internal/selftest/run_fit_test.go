@@ -45,7 +45,7 @@ var misconfiguredHarnesses = map[string]struct {
 		mend: func(h *suite.Harness) { h.Peer = fullHarness().Peer },
 	},
 	"Wakes": {
-		h: suite.Harness{New: newSlowToWake}, says: "Harness.Wakes",
+		h: suite.Harness{New: newSlowWakeBackend}, says: "Harness.Wakes",
 		mend: func(h *suite.Harness) { h.Wakes = true },
 	},
 	"NotApplicable": {
@@ -111,8 +111,8 @@ func withScaledTerms(factor time.Duration) suite.Harness {
 	return withTerms(func(ttl time.Duration) time.Duration { return min(factor*ttl, backend.MaxTTL) })
 }
 
-// newSlowToWake has hand-overs that frequent polls could explain.
-func newSlowToWake(testing.TB) backend.Backend {
+// newSlowWakeBackend has hand-overs that frequent polls could explain.
+func newSlowWakeBackend(testing.TB) backend.Backend {
 	return withAroundHook(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Wait {
 			defer time.Sleep(2 * time.Millisecond)
@@ -141,14 +141,14 @@ func TestReportNamesTheFieldToSet(t *testing.T) {
 	effort.Full(t, "the suite with harnesses that lack a field")
 	for field, m := range misconfiguredHarnesses {
 		t.Run(field, func(t *testing.T) {
-			out, passed := runGuest(t, field)
+			out, passed := runSuiteInChild(t, field)
 			if passed == m.fails || !strings.Contains(reportText(out), m.says) || strings.Contains(out, "broken rule") {
 				t.Errorf("passed: %v, want %v, %q in the report, and no broken rule\n%s", passed, !m.fails, m.says, out)
 			}
 			if m.mend == nil {
 				return
 			}
-			out, passed = runGuest(t, field+" mended")
+			out, passed = runSuiteInChild(t, field+" mended")
 			if head := reportText(out); !passed || strings.Contains(head, m.says) || !strings.Contains(head, "the contract is kept") {
 				t.Errorf("the advice does not help\n%s", out)
 			}
@@ -156,18 +156,18 @@ func TestReportNamesTheFieldToSet(t *testing.T) {
 	}
 }
 
-func TestPeerOfAnotherStoreIsSuspected(t *testing.T) {
+func TestReportWarnsIfThePeerUsesAnotherStore(t *testing.T) {
 	for _, name := range []string{"stranger", "other store"} {
-		out, _ := runGuestCases(t, "/^(harness|exclusion|store)$/^(one-holder|newest)$", name)
+		out, _ := runCasesInChild(t, "/^(harness|exclusion|store)$/^(one-holder|newest)$", name)
 		if want := "check that Harness.Peer returns a client of the same store"; !strings.Contains(reportText(out), want) {
 			t.Errorf("it does not say %q\n%s", want, out)
 		}
 	}
 }
 
-func TestWrongUnitIsTheBackendsMistake(t *testing.T) {
+func TestWrongTTLUnitIsReportedAsABackendBug(t *testing.T) {
 	for _, name := range []string{"times 30", "times 1000"} {
-		out, passed := runGuestCases(t, "/^(harness|term)$/^ends$", name)
+		out, passed := runCasesInChild(t, "/^(harness|term)$/^ends$", name)
 		if head := reportText(out); passed || !strings.Contains(head, "BROKEN") || !strings.Contains(head, "check the unit") {
 			t.Errorf("%s passed: %v, want a broken contract and advice on the unit\n%s", name, passed, out)
 		}

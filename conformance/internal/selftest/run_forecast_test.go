@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-func distantStore(latency time.Duration) suite.Harness {
+func slowStoreHarness(latency time.Duration) suite.Harness {
 	h := casHarness("")
 	open := h.New
 	h.New = func(t testing.TB) backend.Backend {
@@ -26,7 +26,7 @@ func distantStore(latency time.Duration) suite.Harness {
 	return h
 }
 
-func distantBackend(latency time.Duration) suite.Harness {
+func slowBackendHarness(latency time.Duration) suite.Harness {
 	return simHarness(simDefect{client: func(c *simConn) backend.Backend {
 		return withAroundHook(c, func(ctx context.Context, call backend.Call) (backend.Reply, error) {
 			sleep.For(ctx, latency)
@@ -36,15 +36,15 @@ func distantBackend(latency time.Duration) suite.Harness {
 }
 
 // The cases run in bubbles, but behave as they would in real time.
-func TestForecastIsTrue(t *testing.T) {
+func TestForecastMatchesTheActualRunTime(t *testing.T) {
 	for name, c := range map[string]struct {
 		h     suite.Harness
 		level func(testing.TB, string)
 	}{
-		"slow backend":  {distantBackend(100 * time.Millisecond), effort.Full},
-		"quick backend": {distantBackend(time.Millisecond), effort.Long},
-		"slow store":    {distantStore(100 * time.Millisecond), effort.Long},
-		"quick store":   {distantStore(0), effort.Long},
+		"slow backend":  {slowBackendHarness(100 * time.Millisecond), effort.Full},
+		"quick backend": {slowBackendHarness(time.Millisecond), effort.Long},
+		"slow store":    {slowStoreHarness(100 * time.Millisecond), effort.Long},
+		"quick store":   {slowStoreHarness(0), effort.Long},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.level(t, "the time that the suite announces")
@@ -66,8 +66,8 @@ func TestForecastIsTrue(t *testing.T) {
 	}
 }
 
-func TestForecastIncludesTheRoundsOnALateStore(t *testing.T) {
-	h := suite.WithStalls(distantBackend(time.Millisecond), func() time.Duration { return 0 })
+func TestForecastAccountsForLateExpiry(t *testing.T) {
+	h := suite.WithStalls(slowBackendHarness(time.Millisecond), func() time.Duration { return 0 })
 	h.Around, h.Late = nil, 500*time.Millisecond
 	recordRun(t, func(t testing.TB) {
 		simulateRealTime()
@@ -80,12 +80,12 @@ func TestForecastIncludesTheRoundsOnALateStore(t *testing.T) {
 }
 
 func timeOfCase(t *testing.T, h suite.Harness, id string) time.Duration {
-	took, _ := timedRecord(t, h, id)
+	took, _ := runAndTimeCase(t, h, id)
 	return took
 }
 
-// timedRecord runs a case that must not fail, in a bubble whose time the suite takes for real.
-func timedRecord(t *testing.T, h suite.Harness, id string) (took time.Duration, r *recorder) {
+// runAndTimeCase runs a case that must not fail, in a bubble whose time the suite takes for real.
+func runAndTimeCase(t *testing.T, h suite.Harness, id string) (took time.Duration, r *recorder) {
 	r = recordRun(t, func(t testing.TB) {
 		simulateRealTime()
 		began := time.Now()
@@ -99,14 +99,14 @@ func timedRecord(t *testing.T, h suite.Harness, id string) (took time.Duration, 
 }
 
 func TestAnnouncedCasesIncludeThoseOfTheStore(t *testing.T) {
-	out, _ := runGuestCases(t, "/^setup$", "other store")
+	out, _ := runCasesInChild(t, "/^setup$", "other store")
 	if want := fmt.Sprint(len(suite.IDs())+len(suite.StoreRules()), " cases take "); !strings.Contains(out, want) {
 		t.Errorf("it does not say %q\n%s", want, out)
 	}
 }
 
 func TestVirtualForecastIncludesTheLongestCases(t *testing.T) {
-	out, _ := runGuestCases(t, "/^setup$", "sound")
+	out, _ := runCasesInChild(t, "/^setup$", "sound")
 	if want := "plus up to 40s if the backend has a ticker"; !strings.Contains(out, want) {
 		t.Errorf("it does not say %q\n%s", want, out)
 	}

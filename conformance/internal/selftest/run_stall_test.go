@@ -68,7 +68,7 @@ func TestStallAloneBreaksNoRule(t *testing.T) {
 
 // A backend may give up a lease whose term has passed before the grant. The case then takes a
 // longer term.
-func TestReaderWhoseTermPassesDuringTheCallBreaksNoRule(t *testing.T) {
+func TestReadLeaseMayExpireDuringAcquire(t *testing.T) {
 	h := faultyHarness(func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			if want.Reader && want.TTL <= 200*time.Millisecond {
@@ -86,7 +86,7 @@ func TestReaderWhoseTermPassesDuringTheCallBreaksNoRule(t *testing.T) {
 }
 
 // The answer to a repeated Acquire may be the first event after the end of its own term.
-func TestTermsThatEndDuringCallsBreakNoRule(t *testing.T) {
+func TestLeasesMayExpireDuringSlowCalls(t *testing.T) {
 	slow := hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		sleep.For(ctx, 100*time.Millisecond)
 		return c.Next(ctx)
@@ -130,7 +130,7 @@ func TestStallExcusesNoTokenBelowItsFloor(t *testing.T) {
 
 // A stall during any one Acquire lets the leases before it run out, so a second grant proves
 // nothing.
-func TestLeaseThatRunsOutInAStallProvesNothing(t *testing.T) {
+func TestSecondGrantAfterAStallDoesNotFailTheCase(t *testing.T) {
 	for _, id := range []string{
 		"exclusion/one-holder", "raise/foreign", "renew/extends", "transfer/holder", "share/together", "share/tokens", "endings/nothing-stays",
 		"batch/each-key", "owners/whole", "raise/smaller", "renew/foreign",
@@ -183,7 +183,7 @@ func TestStoppedProcessIsNoticed(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("not checked: Windows has no SIGSTOP")
 	}
-	out, passed := runGuestCases(t, "/^release$/^frees$", "stopped")
+	out, passed := runCasesInChild(t, "/^release$/^frees$", "stopped")
 	for _, line := range []string{" cases take about ", "give go test -timeout ", "not counted (longest stall of the machine: ", "1 cases kept, 0 broken"} {
 		if !passed || !strings.Contains(out, line) {
 			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)

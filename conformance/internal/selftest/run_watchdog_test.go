@@ -30,7 +30,7 @@ func hangingHarness(hang func()) suite.Harness {
 	})
 }
 
-func TestCaseThatDoesNotEndHasAVerdict(t *testing.T) {
+func TestHangingCaseFailsWithAReport(t *testing.T) {
 	effort.Full(t, "the suite on backends that hang")
 	block := func() { select {} }
 	spin := func() {

@@ -69,7 +69,7 @@ func (r *slotLimitClient) Release(ctx context.Context, held backend.Lease) error
 	return r.Backend.Release(ctx, held)
 }
 
-func TestAClientMayRelyOnTheReleaseOfFailedAttempts(t *testing.T) {
+func TestSuiteReleasesEachFailedAcquire(t *testing.T) {
 	for name, layer := range map[string]backend.Middleware{
 		"in the outage": slotLimitLayer(10),
 		"after it too": func(b backend.Backend) backend.Backend {

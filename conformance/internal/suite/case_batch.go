@@ -260,7 +260,7 @@ func batchLate(t *trial) {
 func batchOvertaken(t *trial) {
 	t.batches.warmUp()
 	wants := t.batches.newLeases(3)
-	t.faults.recordOf("a request is late, of", wants[1].Owner)
+	t.faults.recordForOwner("a request is late, of", wants[1].Owner)
 	deliver := t.h.Faults.Delay(t.TB, unrecorded(t.b), wants[1])
 	ctx, cancel := context.WithTimeout(t.ctx, 10*briefWait)
 	defer cancel()

@@ -20,8 +20,8 @@ var busyChecks = []check{
 
 // The size of a load in which some callers read while others write.
 const (
-	busyRounds = 600
-	busyTime   = time.Second
+	busyRounds    = 600
+	busyTimeLimit = time.Second
 )
 
 // busyHolder keeps writing to its lease, in each way that does not change its token.
@@ -35,7 +35,7 @@ type busyHolder struct {
 
 func newBusyHolder(t *trial, held backend.Lease) *busyHolder {
 	t.relyOn(held)
-	return &busyHolder{loadLoop: newLoad(t, busyRounds, busyTime), held: held}
+	return &busyHolder{loadLoop: newLoad(t, busyRounds, busyTimeLimit), held: held}
 }
 
 func (h *busyHolder) write(round int) {

@@ -16,11 +16,11 @@ var churnChecks = []check{
 	{"churn/cancels", lawPromptCancel, "A client still works after hundreds of its calls were cancelled in flight.", needNothing, churnCancels},
 }
 
-// churnTime limits the writes to one key.
-const churnTime = 2 * time.Second
+// churnTimeLimit limits the writes to one key.
+const churnTimeLimit = 2 * time.Second
 
 func churnHolds(t *trial) {
-	l := newLoad(t, largeLoadSize/2, churnTime) // a hold is two writes
+	l := newLoad(t, largeLoadSize/2, churnTimeLimit) // a hold is two writes
 	clients := []backend.Backend{t.b, t.peer}
 	var last backend.Token
 	for round, ok := l.next(); ok; round, ok = l.next() {
@@ -51,7 +51,7 @@ func churnHolds(t *trial) {
 func churnRenewals(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.relyOn(held)
-	l := newLoad(t, largeLoadSize, churnTime)
+	l := newLoad(t, largeLoadSize, churnTimeLimit)
 	for round, ok := l.next(); ok; round, ok = l.next() {
 		held.Start = time.Now()
 		if !l.mustSucceed("Renew by the holder", round, func() error { return t.b.Renew(t.ctx, held) }) {
@@ -78,7 +78,7 @@ func churnRenewals(t *trial) {
 
 // The size of churn/cancels.
 const (
-	cancelKeys = 16 // few, since a store may be full after hundreds
+	cancelKeyCount = 16 // few, since a store may be full after hundreds
 
 	// uncancelledRenewals per hold keep cancels to a third of all calls, so no breaker opens.
 	uncancelledRenewals = 4
@@ -130,9 +130,9 @@ func churnCancels(t *trial) {
 		return answers(release)
 	}
 
-	l := newLoad(t, waitingCallers/2, churnTime)
+	l := newLoad(t, waitingCallers/2, churnTimeLimit)
 	for round, ok := l.next(); ok; round, ok = l.next() {
-		if !cancelsIn(fmt.Sprint(t.key, ":", round%cancelKeys)) {
+		if !cancelsIn(fmt.Sprint(t.key, ":", round%cancelKeyCount)) {
 			break
 		}
 	}

@@ -18,7 +18,7 @@ func clockTokens(t *trial) {
 }
 
 func clockBack(t *trial) {
-	if c := (movedClock{t: t}); !c.endsTerms(t.allowedLate) {
+	if c := (movedClock{t: t}); !c.expiresLeases(t.allowedLate) {
 		t.seen.WouldPass = "expiry by a client's clock, since leases did not follow the clock that Faults.MoveClock moves"
 	}
 	held := t.mustAcquire(t.b, t.newLease(longTTL))

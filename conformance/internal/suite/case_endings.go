@@ -15,13 +15,13 @@ var endingsChecks = []check{
 	{"endings/cut-off", lawEndings, "A client that is closed with requests in flight ends once they have arrived, and leaves no goroutine.", needHold, endingsCutOff},
 }
 
-// leakClients is how many clients must leave the same goroutine behind for it to count as a leak. A
+// leakCheckClientCount is how many clients must leave the same goroutine behind for it to count as a leak. A
 // goroutine that is started once, or kept in a shared pool, is not a leak.
-const leakClients = 4
+const leakCheckClientCount = 4
 
 func endingsNothingStays(t *trial) {
 	var all []*shortLivedClient
-	for range leakClients {
+	for range leakCheckClientCount {
 		m := newShortLived(t)
 		all = append(all, m)
 		m.run(func() { exerciseClient(t, m.b) })
@@ -64,7 +64,7 @@ func exerciseClient(t *trial, b backend.Backend) {
 func endingsCutOff(t *trial) {
 	var all []*shortLivedClient
 	var deliver []func()
-	for range leakClients {
+	for range leakCheckClientCount {
 		m := newShortLived(t)
 		all = append(all, m)
 		m.run(func() {
@@ -75,9 +75,9 @@ func endingsCutOff(t *trial) {
 		})
 	}
 	for _, m := range all {
-		m.beginEnd()
+		m.startClosing()
 	}
-	stall.Eventually(promptCallLimit, func() bool { return !slices.ContainsFunc(all, (*shortLivedClient).isEnding) })
+	stall.Eventually(promptCallLimit, func() bool { return !slices.ContainsFunc(all, (*shortLivedClient).isClosing) })
 	for _, d := range deliver {
 		d()
 	}

@@ -21,11 +21,11 @@ var expiryChecks = []check{
 
 // The size of expiry/calls.
 const (
-	maxRaceLanes     = 64               // a lane is a goroutine with one key at a time
-	raceRounds       = 10               // per lane, after it has found the moment of expiry
-	raceTimeLimit    = 30 * time.Second // real time; only a slow or late store needs it all
-	minNearCalls     = 5                // calls near the expiry for a method to count as checked
-	maxRivalAttempts = 32               // per round
+	maxRaceLanes       = 64               // a lane is a goroutine with one key at a time
+	raceRounds         = 10               // per lane, after it has found the moment of expiry
+	raceTimeLimit      = 30 * time.Second // real time; only a slow or late store needs it all
+	minCallsNearExpiry = 5                // calls near the expiry for a method to count as checked
+	maxRivalAttempts   = 32               // per round
 )
 
 // racingCall is one kind of call that the case races against the expiry of leases.
@@ -69,7 +69,7 @@ func expiryCalls(t *trial) {
 
 	var missed []string
 	for i := range racers {
-		if s := &racers[i]; s.nearCalls.Load() < minNearCalls {
+		if s := &racers[i]; s.nearCalls.Load() < minCallsNearExpiry {
 			missed = append(missed, s.String())
 		}
 	}
@@ -236,15 +236,15 @@ func (d *expiryRace) cameLate() bool {
 	return d.callErr != nil || d.rivalWon() && d.rivalGrant.Start.Before(d.calledAt)
 }
 
-// cameNear reports whether the term was seen to end shortly before the holder's call arrived.
-func (d *expiryRace) cameNear() bool {
+// justMissedExpiry reports whether the term was seen to end shortly before the holder's call arrived.
+func (d *expiryRace) justMissedExpiry() bool {
 	return d.cameLate() && d.rivalWon() && d.roundTrip > 0 && d.calledAt.Sub(d.rivalRefusedAt) < 2*d.roundTrip
 }
 
 // justBefore reports whether the holder's call came in time, but at most a round trip before the
 // expiry. Such a call hides the expiry, so its time comes from other, whose call just missed it.
 func (d *expiryRace) justBefore(other *expiryRace) bool {
-	return !d.cameLate() && other.cameNear() && other.offset-d.offset <= d.roundTrip
+	return !d.cameLate() && other.justMissedExpiry() && other.offset-d.offset <= d.roundTrip
 }
 
 // judge checks that the holder's call has not harmed the rival's lease.
@@ -278,14 +278,14 @@ func (d *expiryRace) judge() {
 // The size of expiry/retaken. A cleaner needs a round trip for each expired key, so with many keys
 // it is still at work when one of them is taken again.
 const (
-	retakenKeys     = 200
+	retakenKeyCount = 200
 	maxRetakenPause = 6 * time.Second  // the longest gap between two leases of a key
 	retakenTime     = 65 * time.Second // so that a cleaner which runs once a minute is seen
 )
 
 func expiryRetaken(t *trial) {
 	trip := roundTrip(t)
-	keys := retakenKeys
+	keys := retakenKeyCount
 	if trip == 0 { // only a cleaner that pauses between its steps can do harm
 		keys /= 20
 	}

@@ -17,20 +17,22 @@ var historyChecks = []check{
 	{"history/long", lawExclusion, "In a long history too no two holds overlap, and tokens rise.", needNothing, historyLong},
 }
 
-func historyOrders(t *trial) { playHistories(t, randomClient{rounds: 8, term: longTTL}) }
+func historyOrders(t *trial) { checkRandomHistories(t, randomClient{rounds: 8, term: longTTL}) }
 
 func historyLapses(t *trial) {
-	playHistories(t, randomClient{rounds: 4, term: t.shortTTL, abandons: true})
+	checkRandomHistories(t, randomClient{rounds: 4, term: t.shortTTL, abandons: true})
 }
 
-func historyLossy(t *trial) { playHistories(t, randomClient{rounds: 10, term: longTTL, lossy: true}) }
+func historyLossy(t *trial) {
+	checkRandomHistories(t, randomClient{rounds: 10, term: longTTL, lossy: true})
+}
 
-// playHistories runs four copies of p and judges their history, several times with new keys.
-func playHistories(t *trial, p randomClient) {
+// checkRandomHistories runs four copies of p and judges their history, several times with new keys.
+func checkRandomHistories(t *trial, p randomClient) {
 	t.Helper()
 	for round := range scaledRounds(t, 3) {
 		t.key += "'"
-		playAll(t, round, 4, p)
+		runRandomClients(t, round, 4, p)
 		wantLinearizable(t)
 	}
 }
@@ -40,7 +42,7 @@ func historyLong(t *trial) {
 	if t.h.Around == nil {
 		rounds = 9 // each takes real time
 	}
-	playAll(t, 0, 8, randomClient{rounds: rounds, term: longTTL})
+	runRandomClients(t, 0, 8, randomClient{rounds: rounds, term: longTTL})
 	judgeHistory(t)
 }
 
@@ -79,8 +81,8 @@ type randomClient struct {
 	*rand.Rand
 }
 
-// playAll runs several copies of p concurrently. Each round has its own random numbers.
-func playAll(t *trial, round, players int, p randomClient) {
+// runRandomClients runs several copies of p concurrently. Each round has its own random numbers.
+func runRandomClients(t *trial, round, players int, p randomClient) {
 	var wg sync.WaitGroup
 	p.stop = time.Now().Add(promptCallLimit + 10*t.shortTTL)
 	if t.h.Around != nil {

@@ -46,8 +46,8 @@ func inputKey(t *trial) {
 	t.wantKeyFree()
 }
 
-// wantInvalidOf applies spoil to a new attempt and to a held lease, and expects both to be refused.
-func wantInvalidOf(t *trial, field, value string, spoil func(*backend.Lease)) {
+// wantModifiedLeaseRejected applies spoil to a new attempt and to a held lease, and expects both to be refused.
+func wantModifiedLeaseRejected(t *trial, field, value string, spoil func(*backend.Lease)) {
 	t.Helper()
 	bad := t.newLease(longTTL)
 	spoil(&bad)
@@ -63,7 +63,7 @@ func wantInvalidOf(t *trial, field, value string, spoil func(*backend.Lease)) {
 }
 
 func inputOwner(t *trial) {
-	wantInvalidOf(t, "Owner", "", func(l *backend.Lease) { l.Owner = "" })
+	wantModifiedLeaseRejected(t, "Owner", "", func(l *backend.Lease) { l.Owner = "" })
 }
 
 func inputTTL(t *trial) {
@@ -71,12 +71,12 @@ func inputTTL(t *trial) {
 		0, -1, 1, math.MinInt64, -time.Second, time.Microsecond, time.Millisecond, backend.MinTTL - 1, backend.MinTTL + 1,
 		time.Second + time.Microsecond, backend.MaxTTL + 1, backend.MaxTTL + time.Millisecond, math.MaxInt64,
 	} {
-		wantInvalidOf(t, "TTL", ttl.String(), func(l *backend.Lease) { l.TTL = ttl })
+		wantModifiedLeaseRejected(t, "TTL", ttl.String(), func(l *backend.Lease) { l.TTL = ttl })
 	}
 }
 
 func inputToken(t *trial) {
 	for _, token := range []backend.Token{-1, math.MinInt64, backend.MaxToken + 1, math.MaxInt64} {
-		wantInvalidOf(t, "Token", fmt.Sprint(token), func(l *backend.Lease) { l.Token = token })
+		wantModifiedLeaseRejected(t, "Token", fmt.Sprint(token), func(l *backend.Lease) { l.Token = token })
 	}
 }

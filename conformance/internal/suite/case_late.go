@@ -111,7 +111,7 @@ func lateGrant(t *trial) {
 		}()
 		time.Sleep(term / 2)
 		if len(answer) > 0 {
-			t.faults.wantSilenced(t.b)
+			t.faults.wantRequestsBlocked(t.b)
 		}
 		deliver()
 		var err error

@@ -40,7 +40,7 @@ func lateOvertaken(t *trial) {
 		}
 		s.want = t.newLease(longTTL)
 		t.releaseAtEnd(s.want)
-		t.faults.recordOf("a request is late, of", s.want.Owner)
+		t.faults.recordForOwner("a request is late, of", s.want.Owner)
 		s.deliver = t.h.Faults.Delay(t.TB, unrecorded(t.b), s.want)
 		overtook := make(chan struct{})
 		wg.Go(func() { defer close(overtook); releaseBeforeArrival(t, s) })

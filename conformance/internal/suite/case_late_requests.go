@@ -40,7 +40,7 @@ func lateEveryRequest(t *trial) {
 	for i, scene := range lateScenarios {
 		for answers := range reach {
 			t.key = fmt.Sprint(key, ".", i, ".", answers)
-			hit := playLate(t, scene, answers)
+			hit := runLateScenario(t, scene, answers)
 			if !hit && answers == 0 {
 				t.harnessFailed("the harness kept no request back")
 			}
@@ -54,9 +54,9 @@ func lateEveryRequest(t *trial) {
 	}
 }
 
-// playLate plays a scenario, and delays the request that follows the given number of answers. It
+// runLateScenario plays a scenario, and delays the request that follows the given number of answers. It
 // reports whether there was such a request.
-func playLate(t *trial, scene lateScenario, answers int) (hit bool) {
+func runLateScenario(t *trial, scene lateScenario, answers int) (hit bool) {
 	t.Helper()
 	if scene.used {
 		t.mustRelease(t.peer, t.mustAcquire(t.peer, t.newLease(longTTL)))
@@ -83,7 +83,7 @@ func playLate(t *trial, scene lateScenario, answers int) (hit bool) {
 	if scene.repeat && t.isOutcomeUnknown(err) {
 		verb()
 	}
-	if !releaseAnswered(t, held) { // it may wait for the late request, which is right too
+	if !retryReleaseUntilAnswered(t, held) { // it may wait for the late request, which is right too
 		deliver()
 		t.notChecked(fmt.Sprintf("no Release was answered for %v while a request of its owner was on its way", wakeUpTimeout))
 	}
@@ -111,7 +111,7 @@ func playLate(t *trial, scene lateScenario, answers int) (hit bool) {
 
 // delayDuring calls verb, and delays the request that follows the given number of answers.
 func delayDuring(t *trial, verb func(), l backend.Lease, answers int) (deliver func() bool) {
-	t.faults.recordOf(fmt.Sprintf("request %d is late, of", answers+1), l.Owner)
+	t.faults.recordForOwner(fmt.Sprintf("request %d is late, of", answers+1), l.Owner)
 	switch f := t.h.Faults; {
 	case f.DelayAfter != nil:
 		deliver = f.DelayAfter(t.TB, unrecorded(t.b), answers)
@@ -133,8 +133,8 @@ func delayDuring(t *trial, verb func(), l backend.Lease, answers int) (deliver f
 	return deliver
 }
 
-// releaseAnswered repeats a Release until it is answered, and reports whether it was in time.
-func releaseAnswered(t *trial, held backend.Lease) bool {
+// retryReleaseUntilAnswered repeats a Release until it is answered, and reports whether it was in time.
+func retryReleaseUntilAnswered(t *trial, held backend.Lease) bool {
 	patient, cancel := context.WithTimeout(t.ctx, wakeUpTimeout)
 	defer cancel()
 	for limit := 10 * briefWait; patient.Err() == nil; limit = min(2*limit, promptCallLimit) {

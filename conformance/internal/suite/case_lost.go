@@ -98,7 +98,7 @@ func lostUnavailable(t *trial) {
 		switch {
 		case err == nil && verb == "Wait": // a hint
 		case err == nil, backend.IsDefinite(err):
-			t.faults.wantSilenced(t.b)
+			t.faults.wantRequestsBlocked(t.b)
 			t.Errorf("%s of a client that is disconnected: %v, want an unknown outcome", verb, err)
 		case !waitedOut && !errors.Is(err, backend.ErrUnavailable):
 			t.Errorf("%s: %v: %s", verb, err, notUnavailableText)

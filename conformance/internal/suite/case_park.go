@@ -53,7 +53,7 @@ func parkLongest(t *trial) {
 func parkNeverShortens(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	if _, ok := t.parks.mustPark(held, held.Until(), backend.MinTTL); ok {
-		t.terms.letPass(5 * backend.MinTTL)
+		t.terms.sleepPastExpiry(5 * backend.MinTTL)
 		t.wantErrHeld(t.peer)
 		t.mustRelease(t.b, held)
 	}

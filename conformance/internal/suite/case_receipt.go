@@ -71,7 +71,7 @@ func releaseReportsGone(t *trial, held backend.Lease) bool {
 // it.
 func requireReceipts(t *trial) {
 	layer := unrecorded(t.b)
-	if takesReceipt(t.ctx, layer, t.newLease(longTTL)) {
+	if usesReceipt(t.ctx, layer, t.newLease(longTTL)) {
 		return
 	}
 	for depth := 1; ; depth++ {
@@ -79,15 +79,15 @@ func requireReceipts(t *trial) {
 		if !ok || outer.Unwrap() == nil {
 			endWithoutReceipts(t, "not offered")
 		}
-		if takesReceipt(t.ctx, outer.Unwrap(), t.newLease(longTTL)) {
+		if usesReceipt(t.ctx, outer.Unwrap(), t.newLease(longTTL)) {
 			endWithoutReceipts(t, fmt.Sprintf("hidden by layer %d from the outside (%T), which has to pass on the values of its context", depth, layer))
 		}
 		layer = outer.Unwrap()
 	}
 }
 
-// takesReceipt releases a lease that was never granted, and reports whether b has counted the call.
-func takesReceipt(ctx context.Context, b backend.Backend, unused backend.Lease) bool {
+// usesReceipt releases a lease that was never granted, and reports whether b has counted the call.
+func usesReceipt(ctx context.Context, b backend.Backend, unused backend.Lease) bool {
 	ctx, _ = backend.WithReceipt(ctx)
 	for range 3 {
 		if b.Release(ctx, unused) == nil {

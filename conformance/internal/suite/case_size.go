@@ -20,12 +20,12 @@ var sizeChecks = []check{
 	{"size/waits", lawWaking, "A client that waits for hundreds of held keys gets none of them, and keeps the lease that it holds.", needWaiter | runExclusively, sizeWaits},
 }
 
-// fillTime limits the acquiring of keys, and again their checking. Releasing them takes about as
+// fillTimeLimit limits the acquiring of keys, and again their checking. Releasing them takes about as
 // long.
-const fillTime = 3 * time.Second
+const fillTimeLimit = 3 * time.Second
 
-// sampledKeys is how many free keys, and how many held keys, have their tokens compared.
-const sampledKeys = 3
+// sampledKeyCount is how many free keys, and how many held keys, have their tokens compared.
+const sampledKeyCount = 3
 
 const noKeyGranted = "the store granted no key of the load"
 
@@ -59,8 +59,8 @@ type manyLeases struct {
 // idleKeys returns the released leases of a few keys.
 func (c *manyLeases) idleKeys() []backend.Lease {
 	t := c.t
-	idle := make([]backend.Lease, sampledKeys)
-	c.runConcurrently(sampledKeys, func(i int) {
+	idle := make([]backend.Lease, sampledKeyCount)
+	c.runConcurrently(sampledKeyCount, func(i int) {
 		want := t.newLease(longTTL)
 		want.Key += ":idle:" + strconv.Itoa(i)
 		held := t.mustAcquire(t.b, want)
@@ -75,7 +75,7 @@ func (c *manyLeases) idleKeys() []backend.Lease {
 // filling.
 func (c *manyLeases) fill() {
 	t := c.t
-	c.filling = newLoad(t, largeLoadSize, fillTime)
+	c.filling = newLoad(t, largeLoadSize, fillTimeLimit)
 	c.filling.forEachRound(func(round int) {
 		want := t.newLease(longTTL)
 		want.Key += ":" + strconv.Itoa(round)
@@ -109,7 +109,7 @@ func (c *manyLeases) fill() {
 func (c *manyLeases) verify() {
 	t := c.t
 	when := fmt.Sprintf("with %d keys held", len(c.held))
-	l := newLoad(t, len(c.held), fillTime)
+	l := newLoad(t, len(c.held), fillTimeLimit)
 	l.forEachRound(func(i int) {
 		held := c.held[i]
 		c.track(held.Key, func() {
@@ -196,7 +196,7 @@ func (c *manyLeases) runConcurrently(n int, step func(i int)) {
 
 // sampleLeases returns a few leases, from the first to nearly the last.
 func sampleLeases(all []backend.Lease) (some []backend.Lease) {
-	for part := range slices.Chunk(all, len(all)/sampledKeys+1) {
+	for part := range slices.Chunk(all, len(all)/sampledKeyCount+1) {
 		some = append(some, part[0])
 	}
 	return some

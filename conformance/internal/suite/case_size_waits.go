@@ -14,8 +14,8 @@ import (
 // waitingCallers exceeds the size of typical pools. go-redis has ten connections for each core.
 const waitingCallers = 300
 
-// waitsTime limits the acquiring of the keys for which size/waits waits.
-const waitsTime = time.Second
+// waitsSetupLimit limits the acquiring of the keys for which size/waits waits.
+const waitsSetupLimit = time.Second
 
 // waitsPause is the time before each renewal, and between two Waits for a key.
 const waitsPause = 200 * time.Millisecond
@@ -27,7 +27,7 @@ func sizeWaits(t *trial) {
 	if err != nil {
 		t.notChecked(noKeyGranted)
 	}
-	l := newLoad(t, waitingCallers, waitsTime)
+	l := newLoad(t, waitingCallers, waitsSetupLimit)
 	theirs := takeMany(l, t.peer)
 	defer releaseMany(t, t.peer, theirs)
 	l.reportOverload()

@@ -17,10 +17,10 @@ import (
 const writesToWrap16Bits = 1<<16 + 100
 
 // longChurnTime limits the writes after the first largeLoadSize.
-const longChurnTime = 2 * churnTime
+const longChurnTime = 2 * churnTimeLimit
 
 func storeManyWrites(t *storeTrial) {
-	r := newBusyRecord(t, newLoad(t.trial, largeLoadSize, churnTime), t.key)
+	r := newBusyRecord(t, newLoad(t.trial, largeLoadSize, churnTimeLimit), t.key)
 	began := time.Now()
 	r.churn()
 	took := max(time.Since(began), t.h.watchdog.elapsed())
@@ -47,7 +47,7 @@ func (r *busyRecord) churn() {
 }
 
 func storeBusyGet(t *storeTrial) {
-	l := newLoad(t.trial, busyRounds, busyTime)
+	l := newLoad(t.trial, busyRounds, busyTimeLimit)
 	a, b := newBusyRecord(t, l, t.key+"a"), newBusyRecord(t, l, t.key+"b") // a store may keep both in one file
 	// A Get that begins during another Get of its client and key must not share the answer of that
 	// one.
@@ -78,7 +78,7 @@ func storeBusyGet(t *storeTrial) {
 func pauseBriefly() { time.Sleep(rand.N(time.Millisecond)) }
 
 func storeBusyScan(t *storeTrial) {
-	l := newLoad(t.trial, busyRounds, busyTime)
+	l := newLoad(t.trial, busyRounds, busyTimeLimit)
 	a, b := newBusyRecord(t, l, t.key+"a"), newBusyRecord(t, l, t.key+"b")
 	var readers []func()
 	for _, e := range t.enumerators() {
@@ -176,7 +176,7 @@ func (r *busyRecord) swapStale(s cas.Store) {
 	}
 	_, err := s.Swap(t.ctx, r.key, stale, t.newRecord(""))
 	if !errors.Is(err, cas.ErrConflict) && !r.load.stopIfOverloaded(err) {
-		t.failureFor(err)("Swap of %s with the version of write %d, which a later write has replaced: %v, want cas.ErrConflict", t.keyLabel(r.key), old+1, err)
+		t.fatalfFor(err)("Swap of %s with the version of write %d, which a later write has replaced: %v, want cas.ErrConflict", t.keyLabel(r.key), old+1, err)
 	}
 }
 

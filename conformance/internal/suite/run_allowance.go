@@ -13,7 +13,7 @@ const allowanceTime = 50 * time.Second
 // minCallsPerCase is about how many calls such a case needs to set up, play a round and clean up.
 const minCallsPerCase = 16
 
-const noAllowanceReason = "the store is so slow that the random sequences and the checks of size have used up their minute"
+const timeUsedUpReason = "the store is so slow that the random sequences and the checks of size have used up their minute"
 
 // timeAllowance counts the time in which at least one runWithinAllowance case runs, from the
 // creation of its clients to the end of its clean-up.
@@ -54,7 +54,7 @@ func (t *trial) applyAllowance() {
 		return
 	}
 	if time.Until(t.h.allowanceEnd) < minCallsPerCase*t.h.pace.callTime {
-		t.notChecked(noAllowanceReason)
+		t.notChecked(timeUsedUpReason)
 	}
 	ctx, cancel := context.WithDeadline(t.ctx, t.h.allowanceEnd)
 	t.ctx = ctx

@@ -11,16 +11,16 @@ import (
 // fitCheck compares the harness with its backend before the cases run. It fails only where many
 // cases would, and names the field to set. It leaves every other mistake to the case of its rule.
 var fitCheck = check{"harness", 1, "The harness describes its backend.", 0, func(t *trial) {
-	fitGrant(t)
+	checkGrantSettings(t)
 	if !t.h.NoExpiry {
-		fitExpiry(t)
+		checkExpirySettings(t)
 	}
 }}
 
 // maxLateness is the time after the end of a term at which a lease is taken to be endless.
 const maxLateness = 20 * time.Second
 
-func fitGrant(t *trial) {
+func checkGrantSettings(t *trial) {
 	want := t.newLease(longTTL)
 	want.Key += ":held"
 	got, err := t.tryAcquire(t.b, want)
@@ -43,9 +43,9 @@ func fitGrant(t *trial) {
 	}
 }
 
-// fitExpiry lets three leases expire. The peer polls only the last one, so it has not seen the
+// checkExpirySettings lets three leases expire. The peer polls only the last one, so it has not seen the
 // other two by the time that lease ends.
-func fitExpiry(t *trial) {
+func checkExpirySettings(t *trial) {
 	if err := backend.ValidateTTL(t.shortTTL); err != nil {
 		t.harnessFailed("set Harness.Term to a valid term: %v", err)
 	}
@@ -70,7 +70,7 @@ func fitExpiry(t *trial) {
 			t.harnessFailed("set Harness.ObservedExpiry if the store is to have no clock: a lease ends only for a client that has watched it for a term")
 		}
 	}
-	fitLateness(t, over)
+	checkLatenessSettings(t, over)
 }
 
 // multipliesTerms reports whether the shortest term ends far less late than the watched one, as
@@ -88,8 +88,8 @@ func multipliesTerms(t *trial, watchedOver time.Duration, watchedEnded bool) boo
 	return ended && !peerGets(t, ":watched") // a store that sweeps now and then has ended both
 }
 
-// fitLateness tells a store that has a shortest term from one that ends every term late.
-func fitLateness(t *trial, over time.Duration) {
+// checkLatenessSettings tells a store that has a shortest term from one that ends every term late.
+func checkLatenessSettings(t *trial, over time.Duration) {
 	if over <= t.allowedLate+t.shortTTL {
 		return
 	}

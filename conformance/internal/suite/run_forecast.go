@@ -131,21 +131,21 @@ var timeLimitedLoads = map[string]struct {
 	calls int
 	limit time.Duration
 }{
-	"store/busy-get":    {calls: busyRounds, limit: busyTime},
-	"store/busy-scan":   {calls: busyRounds, limit: busyTime},
-	"store/many-writes": {calls: writesToWrap16Bits, limit: churnTime},
-	"keys/collisions":   {calls: 50, limit: tableTime},
-	"owners/collisions": {calls: 60, limit: tableTime},
-	"edge/term":         {calls: 50, limit: tableTime},
-	"busy/refusals":     {calls: busyRounds, limit: busyTime},
-	"busy/inspect":      {calls: 2 * busyRounds, limit: busyTime},
-	"busy/list":         {calls: busyRounds, limit: busyTime},
-	"churn/holds":       {calls: 3 * largeLoadSize / 2, limit: churnTime},
-	"churn/renewals":    {calls: largeLoadSize, limit: churnTime},
-	"churn/cancels":     {calls: 4 * waitingCallers, limit: churnTime},
-	"size/waits":        {calls: 2 * waitingCallers / loadWorkers, limit: 2 * waitsTime},
+	"store/busy-get":    {calls: busyRounds, limit: busyTimeLimit},
+	"store/busy-scan":   {calls: busyRounds, limit: busyTimeLimit},
+	"store/many-writes": {calls: writesToWrap16Bits, limit: churnTimeLimit},
+	"keys/collisions":   {calls: 50, limit: tableTimeLimit},
+	"owners/collisions": {calls: 60, limit: tableTimeLimit},
+	"edge/term":         {calls: 50, limit: tableTimeLimit},
+	"busy/refusals":     {calls: busyRounds, limit: busyTimeLimit},
+	"busy/inspect":      {calls: 2 * busyRounds, limit: busyTimeLimit},
+	"busy/list":         {calls: busyRounds, limit: busyTimeLimit},
+	"churn/holds":       {calls: 3 * largeLoadSize / 2, limit: churnTimeLimit},
+	"churn/renewals":    {calls: largeLoadSize, limit: churnTimeLimit},
+	"churn/cancels":     {calls: 4 * waitingCallers, limit: churnTimeLimit},
+	"size/waits":        {calls: 2 * waitingCallers / loadWorkers, limit: 2 * waitsSetupLimit},
 	"longest/hold":      {calls: 500, limit: longestHoldTime},
-	"size/keys":         {calls: 3 * largeLoadSize / loadWorkers, limit: 3 * fillTime},
+	"size/keys":         {calls: 3 * largeLoadSize / loadWorkers, limit: 3 * fillTimeLimit},
 }
 
 // waitTimeByCase has the cases that wait for seconds, however quick the store is.

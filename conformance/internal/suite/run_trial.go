@@ -142,7 +142,7 @@ func (t *trial) play() {
 			t.end(report.Aborted(report.OutOfTime))
 		}
 		if t.h.allowanceUsedUp() { // its last calls may have been cut off
-			t.notChecked(noAllowanceReason)
+			t.notChecked(timeUsedUpReason)
 		}
 	})
 	wg.Wait()

@@ -19,7 +19,7 @@ func fastClock(t *trial) caseClock {
 	}
 	c := &movedClock{t: t}
 	t.atEnd = append(t.atEnd, c.restore)
-	if !c.endsTerms(0) {
+	if !c.expiresLeases(0) {
 		t.notChecked("Faults.MoveClock ends no term, so long terms can pass only in virtual time")
 	}
 	return c
@@ -64,9 +64,9 @@ func (c *movedClock) restore() {
 	}
 }
 
-// endsTerms reports whether moving the clock ends terms, allowing sweep for the store's next sweep.
+// expiresLeases reports whether moving the clock ends terms, allowing sweep for the store's next sweep.
 // It is false if the store uses a monotonic clock, or only a minority of nodes is hit.
-func (c *movedClock) endsTerms(sweep time.Duration) bool {
+func (c *movedClock) expiresLeases(sweep time.Duration) bool {
 	t := c.t
 	t.faults.awaitRecovery()
 	want := t.newLease(longTTL)

@@ -23,12 +23,12 @@ type faultSteps struct {
 }
 
 // record notes in the history what the harness is about to do.
-func (t *faultSteps) record(what string) { t.recordOf(what, "") }
+func (t *faultSteps) record(what string) { t.recordForOwner(what, "") }
 
-func (t *faultSteps) recordOf(what, owner string) { t.history.Fault(what, "", owner) }
+func (t *faultSteps) recordForOwner(what, owner string) { t.history.Fault(what, "", owner) }
 
 func (t *faultSteps) loseReply(b backend.Backend, l backend.Lease) {
-	t.recordOf("a reply is lost, to", l.Owner)
+	t.recordForOwner("a reply is lost, to", l.Owner)
 	lost := t.h.Faults.LoseReply(t.TB, unrecorded(b), l)
 	t.lossMu.Lock()
 	defer t.lossMu.Unlock()
@@ -95,7 +95,7 @@ func (t *faultSteps) awaitRecovery(before ...backend.Lease) bool {
 	}
 	for _, l := range before {
 		if time.Until(l.Until()) < promptCallLimit {
-			t.unjudged = report.Unchecked("the store took so long to serve again that a lease may have run out")
+			t.uncheckedFinding = report.Unchecked("the store took so long to serve again that a lease may have run out")
 			return false
 		}
 	}
@@ -141,16 +141,16 @@ func (t *faultSteps) wantReturn(what string, call func() error, end func()) erro
 func (t *faultSteps) wantTimedOut(what string, b backend.Backend, err error) {
 	t.Helper()
 	if !errors.Is(err, context.DeadlineExceeded) {
-		t.wantSilenced(b)
+		t.wantRequestsBlocked(b)
 	}
 	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrLost) {
 		t.Errorf("%s: %v, want context.DeadlineExceeded and no answer", what, err)
 	}
 }
 
-// wantSilenced fails a case whose fault lets requests through, since it would show nothing. A grant
+// wantRequestsBlocked fails a case whose fault lets requests through, since it would show nothing. A grant
 // that the peer sees proves that a request reached the store.
-func (t *faultSteps) wantSilenced(b backend.Backend) {
+func (t *faultSteps) wantRequestsBlocked(b backend.Backend) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.ctx, promptCallLimit)
 	defer cancel()

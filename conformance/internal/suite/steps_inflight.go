@@ -78,7 +78,7 @@ func wantAllCancellable(t *trial, begin outageFunc) {
 		switch err := t.faults.cancelInFlight(m); {
 		case err == nil && m.name == "Wait": // a hint
 		case err == nil, backend.IsDefinite(err):
-			t.faults.wantSilenced(t.b)
+			t.faults.wantRequestsBlocked(t.b)
 			t.Fatalf("%s that nobody answers: %v, want an unknown outcome", m.name, err)
 		case t.needs&needDisconnect != 0: // it may have failed before the cancel
 		case !errors.Is(err, context.Canceled) && !backend.Unsent(err):
@@ -133,7 +133,7 @@ func wantNoStaleReply(t *trial, begin outageFunc) {
 		err := t.faults.wantReturn("Acquire", func() error { return errorOf(t.b.Acquire(ctx, free)) }, end)
 		cancel()
 		if err == nil {
-			t.faults.wantSilenced(t.b)
+			t.faults.wantRequestsBlocked(t.b)
 		}
 		end()
 		for range callsUntilReuse {

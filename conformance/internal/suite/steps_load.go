@@ -42,13 +42,13 @@ func newLoad(t *trial, rounds int, limit time.Duration) *loadLoop {
 	return &loadLoop{t: t, rounds: int64(rounds), end: time.Now().Add(lasts), outOfTime: t.realTimeLimit(limit)}
 }
 
-// tableTime limits a case that goes through a table of values.
-const tableTime = 1500 * time.Millisecond
+// tableTimeLimit limits a case that goes through a table of values.
+const tableTimeLimit = 1500 * time.Millisecond
 
 // asFarAsTimeAllows yields the first values of a table: all of them, unless the store is slow.
 func asFarAsTimeAllows[T any](t *trial, table []T) iter.Seq[T] {
 	return func(yield func(T) bool) {
-		end := time.Now().Add(t.capByAllowance(tableTime))
+		end := time.Now().Add(t.capByAllowance(tableTimeLimit))
 		for i, value := range table {
 			if !t.virtual && i > 0 && time.Now().After(end) {
 				t.Logf("the store is so slow that only %d of %d values were tried", i, len(table))

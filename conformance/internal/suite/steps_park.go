@@ -18,7 +18,7 @@ type parkSteps struct{ *trial }
 // tryPark parks a lease, and returns until when the key is certain to stay locked.
 func (t parkSteps) tryPark(b backend.Backend, held backend.Lease, d time.Duration) (until time.Time, err error) {
 	held.Start = time.Now()
-	t.faults.recordOf("a park for "+d.String()+" is asked for by", held.Owner)
+	t.faults.recordForOwner("a park for "+d.String()+" is asked for by", held.Owner)
 	err = t.retryUnknown(func() error { return backend.Resolve(unrecorded(b)).Park(t.ctx, held, d, parkingHolder) })
 	return held.Start.Add(d - backend.Drift(d)), err
 }
@@ -62,7 +62,7 @@ func (t parkSteps) afterTerm(d time.Duration, scenario func(held backend.Lease, 
 func (t parkSteps) wantLockedAfter(term time.Duration) {
 	t.Helper()
 	until := time.Now().Add(longPark / 2)
-	t.terms.letPass(term)
+	t.terms.sleepPastExpiry(term)
 	t.terms.wantRefusedBefore(until)
 }
 

@@ -68,7 +68,7 @@ func (t readerSteps) awaitKeptOut() {
 		t.mustRelease(t.peer, got)
 		if since = time.Now(); want.Start.Sub(began) > wakeUpTimeout {
 			if !t.h.Wakes {
-				t.end(needsWakes("readers overtake a writer, whose Wait may only poll"))
+				t.end(wakesUnsetFinding("readers overtake a writer, whose Wait may only poll"))
 			}
 			t.Fatalf("a reader got the key although a writer had waited for %v, want ErrHeld", wakeUpTimeout)
 		}

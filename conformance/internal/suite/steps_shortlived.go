@@ -60,8 +60,8 @@ func (m *shortLivedClient) run(f func()) {
 	pprof.Do(m.trial.ctx, pprof.Labels(clientLabel, m.name), func(context.Context) { f() })
 }
 
-// beginEnd begins to end the client, once.
-func (m *shortLivedClient) beginEnd() {
+// startClosing begins to end the client, once.
+func (m *shortLivedClient) startClosing() {
 	if m.ended == nil {
 		m.ended = make(chan struct{})
 		go m.run(func() { defer close(m.ended); m.cleanUp() })
@@ -94,12 +94,12 @@ func (m *shortLivedClient) end() {
 }
 
 func (m *shortLivedClient) endAndWait() bool {
-	m.beginEnd()
-	return stall.Eventually(recoveryTimeout, func() bool { return !m.isEnding() })
+	m.startClosing()
+	return stall.Eventually(recoveryTimeout, func() bool { return !m.isClosing() })
 }
 
-// isEnding reports whether the client's cleanups are still running.
-func (m *shortLivedClient) isEnding() bool {
+// isClosing reports whether the client's cleanups are still running.
+func (m *shortLivedClient) isClosing() bool {
 	select {
 	case <-m.ended:
 		return false

@@ -142,7 +142,7 @@ func (t *storeTrial) wantConflict(what, key, version string, present cas.Entry) 
 		return err
 	})
 	if !errors.Is(err, cas.ErrConflict) {
-		t.failureFor(err)("Swap %s: %v, want cas.ErrConflict", what, err)
+		t.fatalfFor(err)("Swap %s: %v, want cas.ErrConflict", what, err)
 	}
 	t.wantEntry("after a Swap that was refused", key, present)
 }

@@ -19,8 +19,8 @@ const (
 	clientGaveUp   = "the client gives up a call that takes half of the term"
 )
 
-// lateAdvice is what to do about a server that frees keys late, which breaks no rule.
-const lateAdvice = "it is safe to free a key late: then Harness.Late has to say by how much"
+// lateExpiryAdvice is what to do about a server that frees keys late, which breaks no rule.
+const lateExpiryAdvice = "it is safe to free a key late: then Harness.Late has to say by how much"
 
 // runTimed runs a scenario with a term that ends while it runs. A scenario that misses its timing
 // returns the reason and judges nothing. It is then repeated with twice the term, and the server
@@ -48,7 +48,7 @@ func (t termSteps) runTimed(scenario func(term time.Duration) string) {
 	if missed == machineStalled {
 		t.harnessFailed("with every term up to %v, the calls took too much of it: set Harness.Term to a longer one", t.slack)
 	}
-	t.Fatalf("%s, with every term up to %v (%s)", missed, t.slack, lateAdvice)
+	t.Fatalf("%s, with every term up to %v (%s)", missed, t.slack, lateExpiryAdvice)
 }
 
 // withShortLease runs a timed scenario that begins with a lease of the first client.
@@ -81,7 +81,7 @@ func (t termSteps) renewInTime(held *backend.Lease) bool {
 	err := t.retryUnknown(func() error { return t.b.Renew(t.ctx, *held) })
 	left := time.Until(until)
 	if left > 0 && err != nil {
-		t.failureFor(err)("Renew %v before the end of validity: %v, want nil", left, err)
+		t.fatalfFor(err)("Renew %v before the end of validity: %v, want nil", left, err)
 	}
 	return left > 0
 }
@@ -124,8 +124,8 @@ func (t termSteps) acquireAndLapse(term time.Duration) (backend.Lease, bool) {
 	return held, ok
 }
 
-// letPass sleeps until a term that began before now is over for both clients.
-func (t termSteps) letPass(term time.Duration) {
+// sleepPastExpiry sleeps until a term that began before now is over for both clients.
+func (t termSteps) sleepPastExpiry(term time.Duration) {
 	t.observe()
 	sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate))
 }
@@ -233,7 +233,7 @@ func (t termSteps) wantExpiry(term time.Duration) (next backend.Lease) {
 		over := (began.Sub(answered) - term).Round(time.Millisecond)
 		switch {
 		case err == nil && over > promptCallLimit+t.allowedLate:
-			t.Fatalf("a term of %v ended %v after its end (%s)", term, over, lateAdvice)
+			t.Fatalf("a term of %v ended %v after its end (%s)", term, over, lateExpiryAdvice)
 		case err == nil:
 			t.mustRelease(t.peer, got)
 			return got

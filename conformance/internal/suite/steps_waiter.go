@@ -119,8 +119,8 @@ func (t waiterSteps) waitAndCancel(b backend.Backend) {
 	}
 }
 
-// needsWakes returns the finding for behaviour that is correct only if the Waiter polls.
-func needsWakes(seen string) report.Finding {
+// wakesUnsetFinding returns the finding for behaviour that is correct only if the Waiter polls.
+func wakesUnsetFinding(seen string) report.Finding {
 	f := report.NeedsField("Harness.Wakes")
 	f.Why += " if a Release wakes the waiters: " + seen
 	return f

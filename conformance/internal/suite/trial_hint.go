@@ -13,11 +13,11 @@ import (
 
 // These hints point to the helpers of package backend that implement a part of the contract.
 const (
-	useValidate = "begin Acquire, Renew, Release and Wait with a call of Lease.Validate, and return its error unchanged"
+	validateHint = "begin Acquire, Renew, Release and Wait with a call of Lease.Validate, and return its error unchanged"
 
-	useWrapError = "return every error through backend.WrapError, which names the key and keeps the kinds of errors apart"
+	wrapErrorHint = "return every error through backend.WrapError, which names the key and keeps the kinds of errors apart"
 
-	useReleaseAnswer = "if Release does not find the key held by held.Owner, change nothing and return " +
+	releaseAnswerHint = "if Release does not find the key held by held.Owner, change nothing and return " +
 		"backend.ReleaseAnswer(held, taken), where taken says that another owner has the key"
 )
 
@@ -39,15 +39,15 @@ var hintByCase = map[string]string{
 	"renew/repeat": "a Renew may write the very values that the store has. Don't take \"0 rows changed\" for a loss: " +
 		"count the rows that match",
 	"tokens/over-release": "keep a key's last token when its lease ends, or take all tokens from one counter",
-	"cancel/dead-context": "check ctx.Err() before doing anything, and " + useWrapError,
+	"cancel/dead-context": "check ctx.Err() before doing anything, and " + wrapErrorHint,
 
-	"release/foreign":       useReleaseAnswer,
-	"release/repeat":        useReleaseAnswer,
-	"release/never-granted": useReleaseAnswer,
-	"release/spares-next":   useReleaseAnswer,
-	"release/after-expiry":  useReleaseAnswer,
-	"release/after-renewal": useReleaseAnswer,
-	"release/taken":         useReleaseAnswer,
+	"release/foreign":       releaseAnswerHint,
+	"release/repeat":        releaseAnswerHint,
+	"release/never-granted": releaseAnswerHint,
+	"release/spares-next":   releaseAnswerHint,
+	"release/after-expiry":  releaseAnswerHint,
+	"release/after-renewal": releaseAnswerHint,
+	"release/taken":         releaseAnswerHint,
 
 	"acquire/refused-term": "a refused Acquire must start no timer and set no expiry",
 	"expiry/calls":         "compare the owner and write in one atomic step: a script, one statement or a conditional write",
@@ -64,14 +64,14 @@ var hintByCase = map[string]string{
 	"edge/token":      "if a free key's last token is backend.MaxToken, Acquire has to return an error",
 	"edge/term":       "if the store has a largest term of its own, implement backend.TTLLimiter",
 
-	"input/key":   useValidate,
-	"input/owner": useValidate,
-	"input/ttl":   useValidate,
-	"input/token": useValidate,
+	"input/key":   validateHint,
+	"input/owner": validateHint,
+	"input/ttl":   validateHint,
+	"input/token": validateHint,
 
-	"errors/kinds":     useWrapError,
-	"errors/text":      useWrapError,
-	"lost/unavailable": useWrapError,
+	"errors/kinds":     wrapErrorHint,
+	"errors/text":      wrapErrorHint,
+	"lost/unavailable": wrapErrorHint,
 }
 
 // hintFor returns advice on a failure, or "". args are the arguments of the failure's message.

@@ -25,7 +25,7 @@ func (s slowHeading) Errorf(format string, args ...any) {
 	s.lines <- line
 }
 
-func TestNoFailureOvertakesTheHeading(t *testing.T) {
+func TestHeadingIsPrintedBeforeConcurrentFailures(t *testing.T) {
 	const goroutines = 4
 	lines := make(chan string, 2*goroutines)
 	out := newOutput(slowHeading{t, lines})

@@ -27,14 +27,14 @@ type referee struct {
 	trialNumber  int                  // counted from 1
 	stall        func() time.Duration // returns the machine's longest stall in this trial
 	earlierStall time.Duration        // the longest stall in the trials before
-	decide       sync.Once
+	excuseOnce   sync.Once
 	excuse       stall.Excuse // decided at the first failure
 
-	leaseEnd atomic.Pointer[time.Time] // the end of the lease passed to relyOn, if any
-	tooSlow  string                    // the reason why the first failure came too late to prove anything
+	leaseEnd      atomic.Pointer[time.Time] // the end of the lease passed to relyOn, if any
+	tooSlowReason string                    // the reason why the first failure came too late to prove anything
 
-	violation *history.Violation // what the history shows to be wrong
-	unjudged  report.Finding     // the reason why the case could not be judged
+	violation        *history.Violation // what the history shows to be wrong
+	uncheckedFinding report.Finding     // the reason why the case could not be judged
 }
 
 func (r *referee) Logf(format string, args ...any) {
@@ -65,8 +65,8 @@ func (r *referee) provenFatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// failureFor returns provenFatalf for a wrong answer, and Fatalf for an unknown outcome.
-func (r *referee) failureFor(err error) func(format string, args ...any) {
+// fatalfFor returns provenFatalf for a wrong answer, and Fatalf for an unknown outcome.
+func (r *referee) fatalfFor(err error) func(format string, args ...any) {
 	if err == nil || backend.IsDefinite(err) {
 		return r.provenFatalf
 	}
@@ -90,7 +90,7 @@ func (r *referee) tooLateReason() string {
 		return "the calls were so slow that a term ended"
 	}
 	if r.h.allowanceUsedUp() {
-		return noAllowanceReason
+		return timeUsedUpReason
 	}
 	return ""
 }
@@ -122,7 +122,7 @@ func (r *referee) notChecked(why string) { r.end(report.Unchecked(why)) }
 
 // end ends the case before it is judged.
 func (r *referee) end(f report.Finding) {
-	r.unjudged = f
+	r.uncheckedFinding = f
 	runtime.Goexit()
 }
 
@@ -133,14 +133,14 @@ func (r *referee) finalFinding() report.Finding {
 		return report.Finding{Result: report.Broken}
 	case r.Skipped():
 		return report.Aborted(report.SkippedByHarness)
-	case r.tooSlow != "":
-		return report.Unchecked(r.tooSlow)
+	case r.tooSlowReason != "":
+		return report.Unchecked(r.tooSlowReason)
 	case r.excuse == stall.StalledTooOften:
 		return report.Unchecked(machineStalled)
 	case r.excuse == stall.TimeIsUp:
 		return report.Aborted(report.OutOfTime)
 	}
-	return cmp.Or(r.unjudged, report.Finding{Result: report.Held})
+	return cmp.Or(r.uncheckedFinding, report.Finding{Result: report.Held})
 }
 
 // logIfExcused reports whether a failure is excused, and logs it if so.
@@ -150,7 +150,7 @@ func (r *referee) logIfExcused(format string, args ...any) bool {
 		return true // the case has its verdict
 	}
 	if r.excused() {
-		why := cmp.Or(r.tooSlow, fmt.Sprint("longest stall of the machine: ", r.stall().Round(time.Millisecond)))
+		why := cmp.Or(r.tooSlowReason, fmt.Sprint("longest stall of the machine: ", r.stall().Round(time.Millisecond)))
 		r.Logf("not counted (%s): %s", why, fmt.Sprintf(format, args...))
 	}
 	return r.excused()
@@ -159,18 +159,18 @@ func (r *referee) logIfExcused(format string, args ...any) bool {
 // excused reports whether the trial's failures are put down to the machine or to slow calls. Its
 // first failure decides, since the others may follow from it.
 func (r *referee) excused() bool {
-	r.decide.Do(func() {
+	r.excuseOnce.Do(func() {
 		r.excuse = stall.ExcuseFor(r.trialNumber, r.stall(), r.earlierStall)
 		if r.h.pastDeadline() && !r.virtual {
 			r.excuse = stall.TimeIsUp
 		} else if r.excuse == stall.NoExcuse {
-			r.tooSlow = r.tooLateReason()
+			r.tooSlowReason = r.tooLateReason()
 		}
 	})
 	return r.hasExcuse()
 }
 
-func (r *referee) hasExcuse() bool { return r.excuse != stall.NoExcuse || r.tooSlow != "" }
+func (r *referee) hasExcuse() bool { return r.excuse != stall.NoExcuse || r.tooSlowReason != "" }
 
 // brokenLaw returns the law that a failure of the case breaks.
 func (r *referee) brokenLaw() int {

@@ -106,7 +106,7 @@ func TestTokenlessGrantsAndRefusesWithoutTokens(t *testing.T) {
 	}
 }
 
-func TestOnlyALayerShowsWhatIsBelow(t *testing.T) {
+func TestOnlyLayerExposesInnerInterfaces(t *testing.T) {
 	d := backendtest.New(memory.New(nil))
 	for b, want := range map[backend.Backend]bool{d: false, backendtest.Layer{Double: d}: true} {
 		if _, found := backend.As[backend.Waiter](b); found != want {

@@ -12,19 +12,19 @@ func CompoundLoads() []Load {
 	var (
 		early = caller{pace: paceLoop, holdTime: work, slots: 2}
 		late  = caller{pace: paceLoop, holdTime: work, slots: 2, start: work / 2}
-		one   = caller{pace: paceLoop, holdTime: work, slots: 2, start: lateStart, deadline: deadline}
-		all   = caller{pace: paceLoop, holdTime: work, slots: 2, start: lateStart, deadline: deadline, weight: 2}
+		one   = caller{pace: paceLoop, holdTime: work, slots: 2, start: lateStartDelay, deadline: deadline}
+		all   = caller{pace: paceLoop, holdTime: work, slots: 2, start: lateStartDelay, deadline: deadline, weight: 2}
 
 		first  = caller{pace: paceLoop, holdTime: work, key: "a"}
 		second = caller{pace: paceLoop, holdTime: work, key: "b", start: work / 2}
-		both   = caller{pace: paceLoop, holdTime: work, key: "a", secondKey: "b", start: lateStart, deadline: deadline}
+		both   = caller{pace: paceLoop, holdTime: work, key: "a", secondKey: "b", start: lateStartDelay, deadline: deadline}
 	)
 	load := func(name string, groups ...processGroup) Load {
 		return Load{
 			Name:   name,
 			groups: groups,
 			warmUp: time.Second, length: 8 * time.Second,
-			bounds: Figures{Idle: maxBusyIdle, Share: fairShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
+			bounds: Figures{Idle: maxContendedIdleFraction, Share: fairShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 		}
 	}
 	return []Load{

@@ -68,7 +68,7 @@ func (m Miss) String() string {
 // zero if the backend promises no share under this load.
 func (l Load) Bounds(has Traits) Figures {
 	bounds := l.bounds
-	if has&l.shareNeeds != l.shareNeeds {
+	if has&l.fairnessTraits != l.fairnessTraits {
 		bounds.Share = 0
 	}
 	return bounds

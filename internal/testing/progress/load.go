@@ -16,7 +16,7 @@ type Load struct {
 	groups         []processGroup
 	warmUp, length time.Duration // the run warms up, and then measures for length
 	bounds         Figures
-	shareNeeds     Traits // without these, bounds.Share does not apply
+	fairnessTraits Traits // without these, bounds.Share does not apply
 }
 
 // MaxInFlight computes the limit that doc/limits.md recommends for each of several processes that
@@ -68,15 +68,15 @@ const (
 )
 
 const (
-	ms          = time.Millisecond
-	endlessHold = time.Hour
-	lateStart   = 500 * ms // by then, a caller that has started at once has its lock
+	ms             = time.Millisecond
+	endlessHold    = time.Hour
+	lateStartDelay = 500 * ms // by then, a caller that has started at once has its lock
 )
 
 // The bounds that most loads share.
 const (
 	// With holds of 50 ms, a hand-over may take 25 ms: a few round trips and a short poll.
-	maxBusyIdle = 1.0 / 3
+	maxContendedIdleFraction = 1.0 / 3
 
 	// In a queue all callers get the same share. Callers that give up lose their places, so their
 	// turns are a matter of luck, and only starvation is wrong.
@@ -100,20 +100,20 @@ func Named(name string) Load {
 // millisecond.
 func Loads() []Load {
 	var (
-		worker    = caller{pace: paceLoop, start: lateStart, holdTime: 50 * ms}
-		impatient = caller{pace: paceLoop, start: lateStart, holdTime: 50 * ms, deadline: 200 * ms}
-		quitter   = caller{pace: paceLoop, start: lateStart, deadline: time.Second}
-		reader    = caller{pace: paceLoop, start: lateStart, holdTime: 50 * ms, isReader: true}
+		worker    = caller{pace: paceLoop, start: lateStartDelay, holdTime: 50 * ms}
+		impatient = caller{pace: paceLoop, start: lateStartDelay, holdTime: 50 * ms, deadline: 200 * ms}
+		quitter   = caller{pace: paceLoop, start: lateStartDelay, deadline: time.Second}
+		reader    = caller{pace: paceLoop, start: lateStartDelay, holdTime: 50 * ms, isReader: true}
 
-		writes     = caller{pace: paceStream, interval: 25 * ms, start: lateStart, holdTime: ms, deadline: 500 * ms}
-		reads      = caller{pace: paceStream, interval: 25 * ms, start: lateStart, holdTime: ms, deadline: 500 * ms, isReader: true}
-		tries      = caller{pace: paceStream, interval: 50 * ms, start: lateStart, holdTime: 50 * ms, onlyTries: true}
-		overlapped = caller{pace: paceStream, interval: 100 * ms, start: lateStart, holdTime: 150 * ms, deadline: 250 * ms, isReader: true}
+		writes     = caller{pace: paceStream, interval: 25 * ms, start: lateStartDelay, holdTime: ms, deadline: 500 * ms}
+		reads      = caller{pace: paceStream, interval: 25 * ms, start: lateStartDelay, holdTime: ms, deadline: 500 * ms, isReader: true}
+		tries      = caller{pace: paceStream, interval: 50 * ms, start: lateStartDelay, holdTime: 50 * ms, onlyTries: true}
+		overlapped = caller{pace: paceStream, interval: 100 * ms, start: lateStartDelay, holdTime: 150 * ms, deadline: 250 * ms, isReader: true}
 
 		slowHold = caller{holdTime: 2 * time.Second}
 		leader   = caller{holdTime: endlessHold}
 		backup   = caller{holdTime: endlessHold, isReader: true}
-		standby  = caller{start: lateStart, holdTime: endlessHold}
+		standby  = caller{start: lateStartDelay, holdTime: endlessHold}
 
 		narrow = network{roundTrip: 20 * ms, connections: 4} // 200 requests a second
 	)
@@ -121,41 +121,41 @@ func Loads() []Load {
 		Name:   "no deadlines",
 		groups: []processGroup{groupOf(16, worker)},
 		warmUp: time.Second, length: 6 * time.Second,
-		bounds: Figures{Idle: maxBusyIdle, Share: fairShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
+		bounds: Figures{Idle: maxContendedIdleFraction, Share: fairShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
 		Name:   "deadlines",
 		groups: []processGroup{groupOf(8, impatient)},
 		warmUp: time.Second, length: 15 * time.Second,
-		bounds: Figures{Idle: maxBusyIdle, Share: nonStarvingShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
+		bounds: Figures{Idle: maxContendedIdleFraction, Share: nonStarvingShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
 		// A write takes ten times as long as a read, and a hand-over may take five writes.
 		Name:   "slow writes",
 		groups: []processGroup{groupOf(12, impatient).withNetwork(network{commit: 9 * ms})},
 		warmUp: time.Second, length: 20 * time.Second,
-		bounds: Figures{Idle: 0.5, Share: nonStarvingShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
+		bounds: Figures{Idle: 0.5, Share: nonStarvingShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
 		// A hand-over to or from a far process takes a few of its round trips.
 		Name:   "far clients",
 		groups: []processGroup{groupOf(6, worker), groupOf(2, worker).withNetwork(network{roundTrip: 50 * ms})},
 		warmUp: 2 * time.Second, length: 30 * time.Second,
-		bounds: Figures{Idle: 0.6, Share: nonStarvingShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
+		bounds: Figures{Idle: 0.6, Share: nonStarvingShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
 		// Calls pile up during the slow hold. Two seconds after it, the stream should have
 		// recovered.
 		Name:   "writes after a slow hold",
 		groups: []processGroup{groupOf(1, slowHold), groupOf(1, writes), groupOf(2, worker)},
 		warmUp: 4 * time.Second, length: 4 * time.Second,
-		bounds: Figures{Idle: maxBusyIdle, Share: streamShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
+		bounds: Figures{Idle: maxContendedIdleFraction, Share: streamShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
 		Name:   "reads after a slow hold",
 		groups: []processGroup{groupOf(1, slowHold), groupOf(1, reads), groupOf(2, worker)},
 		warmUp: 4 * time.Second, length: 4 * time.Second,
-		bounds: Figures{Idle: maxBusyIdle, Share: streamShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
+		bounds: Figures{Idle: maxContendedIdleFraction, Share: streamShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
 		Name:   "readers alone",
 		groups: []processGroup{groupOf(1, backup), groupOf(3, overlapped)},
 		warmUp: time.Second, length: 25 * time.Second,
-		bounds: Figures{Share: 1, Requests: maxBusyRequestRate}, shareNeeds: Sharing,
+		bounds: Figures{Share: 1, Requests: maxBusyRequestRate}, fairnessTraits: Sharing,
 	}, {
 		Name:   "readers of one process",
 		groups: []processGroup{groupOf(1, backup, overlapped)},
@@ -165,12 +165,12 @@ func Loads() []Load {
 		Name:   "readers and a writer",
 		groups: []processGroup{groupOf(5, reader), groupOf(1, worker)},
 		warmUp: time.Second, length: 5 * time.Second,
-		bounds: Figures{Idle: maxBusyIdle, Share: fairShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
+		bounds: Figures{Idle: maxContendedIdleFraction, Share: fairShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
 		Name:   "callers that only try",
 		groups: []processGroup{groupOf(4, tries), groupOf(4, worker)},
 		warmUp: time.Second, length: 5 * time.Second,
-		bounds: Figures{Idle: maxBusyIdle, Share: fairShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
+		bounds: Figures{Idle: maxContendedIdleFraction, Share: fairShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
 		Name:   "standbys",
 		groups: []processGroup{groupOf(1, leader), groupOf(16, standby)},
@@ -186,14 +186,14 @@ func Loads() []Load {
 			groupOf(3, caller{pace: paceLoop, start: time.Second, holdTime: 500 * ms}),
 		},
 		warmUp: 2 * time.Second, length: 20 * time.Second,
-		bounds: Figures{Idle: 0.3, Share: fairShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
+		bounds: Figures{Idle: 0.3, Share: fairShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
 		// The second process has to renew ten locks meanwhile.
 		Name:  "1000 waiters",
 		Heavy: true,
 		groups: []processGroup{
-			groupOf(1, onKeys("taken", 1000, leader)...),
-			groupOf(1, append(onKeys("own", 10, leader), onKeys("taken", 1000, standby)...)...).withNetwork(narrow),
+			groupOf(1, callersOnSeparateKeys("taken", 1000, leader)...),
+			groupOf(1, append(callersOnSeparateKeys("own", 10, leader), callersOnSeparateKeys("taken", 1000, standby)...)...).withNetwork(narrow),
 		},
 		warmUp: 10 * time.Second, length: 15 * time.Second,
 		bounds: Figures{Share: 1, Requests: maxIdleRequestRate},
@@ -202,8 +202,8 @@ func Loads() []Load {
 		Name:  "1000 waiters that give up",
 		Heavy: true,
 		groups: []processGroup{
-			groupOf(1, onKeys("taken", 1000, leader)...),
-			groupOf(1, append(onKeys("own", 10, leader), onKeys("taken", 1000, quitter)...)...).withNetwork(narrow),
+			groupOf(1, callersOnSeparateKeys("taken", 1000, leader)...),
+			groupOf(1, append(callersOnSeparateKeys("own", 10, leader), callersOnSeparateKeys("taken", 1000, quitter)...)...).withNetwork(narrow),
 		},
 		warmUp: time.Second, length: 20 * time.Second,
 		bounds: Figures{Requests: maxIdleRequestRate},
@@ -211,7 +211,7 @@ func Loads() []Load {
 		// The process can renew only a part of the locks that it asks for. The others have to wait.
 		Name:   "more locks than renewals",
 		Heavy:  true,
-		groups: []processGroup{groupOf(1, onKeys("shard", 2000, leader)...).withNetwork(narrow)},
+		groups: []processGroup{groupOf(1, callersOnSeparateKeys("shard", 2000, leader)...).withNetwork(narrow)},
 		warmUp: time.Second, length: 30 * time.Second,
 		bounds: Figures{Idle: 1, Share: 1, Requests: maxIdleRequestRate},
 	}}
@@ -226,8 +226,8 @@ func (g processGroup) withNetwork(n network) processGroup {
 	return g
 }
 
-// onKeys returns n copies of c, each with a key of its own.
-func onKeys(prefix string, n int, c caller) (all []caller) {
+// callersOnSeparateKeys returns n copies of c, each with a key of its own.
+func callersOnSeparateKeys(prefix string, n int, c caller) (all []caller) {
 	for i := range n {
 		c.key = prefix + strconv.Itoa(i)
 		all = append(all, c)

@@ -42,9 +42,9 @@ func (u *lockUsage) advance() {
 // callerStats has the results of one caller.
 type callerStats struct {
 	caller
-	process         *Process
-	locks           []*lockUsage
-	turns, failures int
+	process                *Process
+	locks                  []*lockUsage
+	acquisitions, failures int
 }
 
 func (a *callerStats) addWaiters(n int) {
@@ -105,7 +105,7 @@ func (m *meter) noteAcquired(a *callerStats) {
 	defer m.mu.Unlock()
 	a.addWaiters(-1)
 	a.addHolders(1)
-	a.turns++
+	a.acquisitions++
 	for _, u := range a.locks {
 		if u.writers > 0 && u.writers+u.readers > u.slots {
 			m.err = ErrOverlap
@@ -134,7 +134,7 @@ func (m *meter) reset() {
 	for _, a := range m.accounts {
 		a.process.resetRequests()
 		if a.pace != paceOnce { // keep the result of a caller that calls only once
-			a.turns = 0
+			a.acquisitions = 0
 			a.failures = 0
 		}
 	}
@@ -172,18 +172,18 @@ func (m *meter) worstShare() float64 {
 		switch {
 		case a.process.hasStoreDown, a.process.isKilled():
 		case a.onlyTries:
-			triedTurns += a.turns
+			triedTurns += a.acquisitions
 		case a.pace == paceLoop:
 			loops = append(loops, a)
-			loopTurns += a.turns
+			loopTurns += a.acquisitions
 		case a.pace == paceStream, a.failures > 0: // a single call may rightly be waiting still
-			worst = min(worst, ratio(a.turns, a.turns+a.failures))
+			worst = min(worst, ratio(a.acquisitions, a.acquisitions+a.failures))
 		}
 	}
 	// Turns that go to callers that only try count as missed by the callers that wait.
 	loopTurns += triedTurns
 	for _, a := range loops {
-		worst = min(worst, ratio(a.turns*len(loops), loopTurns))
+		worst = min(worst, ratio(a.acquisitions*len(loops), loopTurns))
 	}
 	return worst
 }

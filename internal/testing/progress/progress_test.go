@@ -60,7 +60,7 @@ func renewalFails(_ context.Context, p *progress.Process, c backend.Call) error 
 	return nil
 }
 
-func TestEachFigureFindsItsFault(t *testing.T) {
+func TestEachMetricDetectsItsInjectedFault(t *testing.T) {
 	const both = progress.Ordered | progress.Sharing
 	for _, c := range []struct {
 		name, load string

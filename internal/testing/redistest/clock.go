@@ -23,7 +23,7 @@ func StartClocked(tb testing.TB, f Flavour, n int, args ...string) []*Server {
 	tb.Helper()
 	shim, fixed := "", error(nil)
 	if f != Miniredis && foundServers().bins[f] != "" {
-		shim, fixed = builtShim()
+		shim, fixed = clockShimPath()
 	}
 	servers := startServers(tb, f, n, shim, args)
 	for _, s := range servers {
@@ -63,8 +63,8 @@ func (s *Server) setClock(ahead time.Duration) (err error) {
 	switch {
 	case s.fixedClockErr != nil:
 		return s.fixedClockErr
-	case s.miniAhead != nil:
-		s.miniAhead.Store(int64(ahead))
+	case s.miniredisClockOffset != nil:
+		s.miniredisClockOffset.Store(int64(ahead))
 	case s.proc != nil && s.proc.shim != "":
 		err = s.proc.setClock(ahead)
 	default:
@@ -116,9 +116,9 @@ func (p *process) setClock(ahead time.Duration) error {
 //go:embed shim/clock.c
 var shimSource []byte
 
-// builtShim returns the path of the library that sets a process's clock, and builds it if
+// clockShimPath returns the path of the library that sets a process's clock, and builds it if
 // necessary. The library is kept in the user's cache, under a name that depends on its source.
-var builtShim = sync.OnceValues(func() (path string, err error) {
+var clockShimPath = sync.OnceValues(func() (path string, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("the shim that sets a server's clock can't be built: %w", err)

@@ -38,7 +38,7 @@ func TestClockIsSetAndMoved(t *testing.T) {
 }
 
 // Keys expire by the server's clock, even if that clock is moved.
-func TestMovedClockEndsKeys(t *testing.T) {
+func TestAdvancingTheClockExpiresKeys(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.StartClocked(t, f, 1)[0]
 		if err := s.FixedClock(); err != nil {

@@ -70,8 +70,8 @@ func infoField(info, name string) string {
 	return ""
 }
 
-// borrow waits for n of the servers and gives them back when the test ends.
-func borrow(tb testing.TB, f Flavour, n int) []*Server {
+// borrowServers waits for n of the servers and gives them back when the test ends.
+func borrowServers(tb testing.TB, f Flavour, n int) []*Server {
 	tb.Helper()
 	all := foundServers().running[f]
 	lendMu.Lock()

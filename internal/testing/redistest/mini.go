@@ -10,9 +10,9 @@ import (
 	"github.com/alicebob/miniredis/v2/server"
 )
 
-// startMini starts simulated servers. Their keys expire as time passes, which
+// startMiniredis starts simulated servers. Their keys expire as time passes, which
 // miniredis leaves to its user.
-func startMini(tb testing.TB, n int) []*Server {
+func startMiniredis(tb testing.TB, n int) []*Server {
 	tb.Helper()
 	var all []*Server
 	for range n {
@@ -22,7 +22,7 @@ func startMini(tb testing.TB, n int) []*Server {
 			m.CtxCancel()
 			m.Server().Close()
 		})
-		all = append(all, &Server{Addr: m.Addr(), Flavour: Miniredis, tb: tb, miniAhead: ahead})
+		all = append(all, &Server{Addr: m.Addr(), Flavour: Miniredis, tb: tb, miniredisClockOffset: ahead})
 	}
 	return all
 }

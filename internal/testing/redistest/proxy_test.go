@@ -100,7 +100,7 @@ func TestProxyLosesOneReply(t *testing.T) {
 	})
 }
 
-func TestProxyKeepsOneReply(t *testing.T) {
+func TestProxyWithholdsOneReply(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		p, c, direct := startProxiedServer(t, f)
 		kept := p.KeepReply(1, "incr")

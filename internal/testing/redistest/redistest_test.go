@@ -42,7 +42,7 @@ func TestServersStartEmptyAndIndependent(t *testing.T) {
 	})
 }
 
-func TestServerIsOfTheFlavour(t *testing.T) {
+func TestServerMatchesRequestedFlavour(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		c := redistest.Start(t, f, 1)[0].Client()

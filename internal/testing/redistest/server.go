@@ -16,9 +16,9 @@ type Server struct {
 	Addr    string // host:port on loopback; a restart keeps it
 	Flavour Flavour
 
-	tb        testing.TB
-	proc      *process      // nil if this test did not start the process
-	miniAhead *atomic.Int64 // the clock offset of a miniredis, in nanoseconds
+	tb                   testing.TB
+	proc                 *process      // nil if this test did not start the process
+	miniredisClockOffset *atomic.Int64 // the clock offset of a miniredis, in nanoseconds
 
 	sharedClientOnce sync.Once
 	sharedClient     *goredis.Client
@@ -44,14 +44,14 @@ func startServers(tb testing.TB, f Flavour, n int, shim string, args []string) [
 	tb.Helper()
 	requireFlavour(tb, f)
 	if f == Miniredis {
-		return startMini(tb, n)
+		return startMiniredis(tb, n)
 	}
 	bin := foundServers().bins[f]
 	if bin == "" {
 		if len(args) > 0 {
 			tb.Skipf("not checked: this takes servers started with %q, and those in %s run already", args, serversEnv)
 		}
-		return borrow(tb, f, n)
+		return borrowServers(tb, f, n)
 	}
 	var ps []*process
 	for range n {

@@ -32,7 +32,7 @@ func TestClusterMovesSlots(t *testing.T) {
 	})
 }
 
-func TestSentinelsPromote(t *testing.T) {
+func TestSentinelsPromoteReplica(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.StartSentinels(t, f, 1, 3)
 		if got := s.Promoted(); got != s.Primary.Addr {

@@ -26,7 +26,7 @@ func Dir(t *testing.T, name string) string {
 	dir := cmp.Or(os.Getenv("DISTMUTEX_CONFORMANCE_DIR"), t.TempDir())
 	t.Cleanup(func() {
 		written := filepath.Join(dir, strings.ReplaceAll(t.Name(), "/", "-"))
-		if err := copyIfKept(written, filepath.Join(reports, name+".txt")); err != nil {
+		if err := copyIfPassed(written, filepath.Join(reports, name+".txt")); err != nil {
 			t.Errorf("the report of %s could not be stored: %v", name, err)
 		}
 	})
@@ -37,8 +37,8 @@ func Dir(t *testing.T, name string) string {
 // store, so the manual leaves it out.
 var durationAndSeed = regexp.MustCompile(`; [\d.]+ s, seed \d+`)
 
-// copyIfKept copies the page from.txt if from.json says that the contract is kept.
-func copyIfKept(from, to string) error {
+// copyIfPassed copies the page from.txt if from.json says that the contract is kept.
+func copyIfPassed(from, to string) error {
 	data, err := os.ReadFile(from + ".json")
 	if err != nil {
 		return err

@@ -39,7 +39,7 @@ func TestIncompleteReportIsNotStored(t *testing.T) {
 	err := errors.Join(
 		os.WriteFile("run.json", []byte(`{"verdict":"incomplete"}`), 0o644),
 		os.WriteFile("run.txt", []byte("a page"), 0o644),
-		copyIfKept("run", "store.txt"),
+		copyIfPassed("run", "store.txt"),
 	)
 	if err != nil {
 		t.Fatal(err)

@@ -37,12 +37,12 @@ type Attempt struct {
 // observations are what the backend's answers have said about the key. They guide the waiting, and
 // never decide what is released.
 type observations struct {
-	holder        backend.Token // the token of the hold that has refused the last Acquire; zero if unknown
-	rank          int64         // see backend.RankTicket; or zero
-	shared        bool          // the last grant was a shared lease, or readers have refused the last Acquire
-	contended     bool          // another owner was seen to hold the key
-	waitedInQueue bool          // Wait has granted the key, or says that it has waited in a queue
-	readersPass   bool          // Wait says that new readers overtake this waiter
+	holder          backend.Token // the token of the hold that has refused the last Acquire; zero if unknown
+	rank            int64         // see backend.RankTicket; or zero
+	shared          bool          // the last grant was a shared lease, or readers have refused the last Acquire
+	contended       bool          // another owner was seen to hold the key
+	waitedInQueue   bool          // Wait has granted the key, or says that it has waited in a queue
+	readersOvertake bool          // Wait says that new readers overtake this waiter
 }
 
 func (a *Attempt) owner() string { return a.want.Lease.Owner }
@@ -52,8 +52,8 @@ func (a *Attempt) startOver() {
 	a.want.Lease = backend.Lease{Key: a.key, TTL: a.policy.TTL, Reader: a.policy.Reader}
 }
 
-// drawOwner gives the next request a new owner. The request keeps its ticket.
-func (a *Attempt) drawOwner() {
+// assignNewOwner gives the next request a new owner. The request keeps its ticket.
+func (a *Attempt) assignNewOwner() {
 	a.want.Lease.Owner = a.client.ownerFor(a.key)
 	if a.state == stateQueuedRefused {
 		a.enter(stateQueued)
@@ -85,11 +85,11 @@ func (a *Attempt) prepare(ctx context.Context) error {
 		if err := a.unusedLease.Release(ctx); err != nil {
 			return err
 		}
-		a.takeUnused()
+		a.takeUnusedLease()
 		a.startOver()
 	}
 	if a.owner() == "" { // otherwise the Acquire follows a Wait, and keeps that Wait's owner
-		a.drawOwner()
+		a.assignNewOwner()
 	}
 	a.startTerm()
 	return nil
@@ -146,13 +146,13 @@ func (a *Attempt) termOfGrant(got backend.Lease) lease.Term {
 
 // waitAnswer is the decoded meaning of the Lease that Wait returns.
 type waitAnswer struct {
-	granted     bool // if false, the answer is only a hint that an Acquire may succeed
-	sawOthers   bool // without a grant: the waiter has been behind another owner
-	readersPass bool // with a hint: the queue does not stop new readers
+	granted         bool // if false, the answer is only a hint that an Acquire may succeed
+	sawOthers       bool // without a grant: the waiter has been behind another owner
+	readersOvertake bool // with a hint: the queue does not stop new readers
 }
 
 func waitAnswerOf(got backend.Lease) waitAnswer {
-	return waitAnswer{granted: got.TTL > 0, sawOthers: got.Key != "", readersPass: got.Shared}
+	return waitAnswer{granted: got.TTL > 0, sawOthers: got.Key != "", readersOvertake: got.Shared}
 }
 
 // noteWaitAnswer notes the answer of a Wait. Without an error or a grant, it is time for an
@@ -169,7 +169,7 @@ func (a *Attempt) noteWaitAnswer(got backend.Lease, err error) (_ lease.Term, gr
 		return lease.Term{}, false
 	case !answer.granted:
 		a.seen.waitedInQueue = a.seen.waitedInQueue || answer.sawOthers
-		a.seen.readersPass = answer.readersPass
+		a.seen.readersOvertake = answer.readersOvertake
 		a.want.Lease.Ticket = got.Ticket
 		return lease.Term{}, false
 	}
@@ -196,7 +196,7 @@ func (a *Attempt) nextVerb() verb {
 func (a *Attempt) finishAsync(ctx context.Context) *asyncRequest {
 	req := a.inFlight
 	a.inFlight = nil
-	req.ctx.endLike(ctx)
+	req.ctx.cancelWithErrorOf(ctx)
 	<-req.done
 	return req
 }
@@ -212,8 +212,8 @@ func (a *Attempt) settle() {
 		return
 	}
 	req := a.finishAsync(context.Background())
-	if req.aborted != nil {
-		a.client.cfg.Report(a.key, fail.WithHeadline(fail.PanicHeadline, req.aborted))
+	if req.panicErr != nil {
+		a.client.cfg.Report(a.key, fail.WithHeadline(fail.PanicHeadline, req.panicErr))
 	}
 	switch req.verb {
 	case waitVerb:
@@ -226,26 +226,26 @@ func (a *Attempt) settle() {
 // mayStarve reports, after a refusal, whether this is a writer that new readers could pass for
 // ever.
 func (a *Attempt) mayStarve() bool {
-	hasNoTicket := a.client.waiter == nil || a.seen.readersPass
+	hasNoTicket := a.client.waiter == nil || a.seen.readersOvertake
 	behindReaders := a.seen.shared && !a.policy.Reader
 	return behindReaders && hasNoTicket
 }
 
-// keepAsUnused gives a lease to a new manager, whose release also removes the attempt's queue
+// storeUnusedLease gives a lease to a new manager, whose release also removes the attempt's queue
 // entry. No hold uses the lease yet.
-func (a *Attempt) keepAsUnused(t lease.Term) {
-	a.setUnused(a.client.cfg.Pool.Keep(t, a.policy))
+func (a *Attempt) storeUnusedLease(t lease.Term) {
+	a.setUnusedLease(a.client.cfg.Pool.Keep(t, a.policy))
 }
 
-// setUnused makes the attempt responsible for the idle lease of m.
-func (a *Attempt) setUnused(m *lease.Manager) {
+// setUnusedLease makes the attempt responsible for the idle lease of m.
+func (a *Attempt) setUnusedLease(m *lease.Manager) {
 	a.enter(stateLeased)
 	a.unusedLease = m
 }
 
-// takeUnused ends the attempt's responsibility for its unused lease. It returns the lease, or nil
+// takeUnusedLease ends the attempt's responsibility for its unused lease. It returns the lease, or nil
 // if there is none.
-func (a *Attempt) takeUnused() *lease.Manager {
+func (a *Attempt) takeUnusedLease() *lease.Manager {
 	if a.state != stateLeased {
 		return nil
 	}
@@ -260,13 +260,13 @@ func (a *Attempt) takeUnused() *lease.Manager {
 func (a *Attempt) abandon() {
 	a.settle()
 	if a.state.unanswered() || a.state.inQueue() {
-		a.keepAsUnused(a.want)
+		a.storeUnusedLease(a.want)
 	}
 }
 
-// discardUnused has the unused lease, if there is one, released in the background.
-func (a *Attempt) discardUnused(ctx context.Context) {
-	if m := a.takeUnused(); m != nil {
+// discardUnusedLease has the unused lease, if there is one, released in the background.
+func (a *Attempt) discardUnusedLease(ctx context.Context) {
+	if m := a.takeUnusedLease(); m != nil {
 		m.Discard(ctx)
 	}
 }

@@ -70,7 +70,7 @@ func TestBatchAnswerDecidesTheNextCalls(t *testing.T) {
 	}
 }
 
-func TestLostReplyOfABatchIsRepeatedWithItsStart(t *testing.T) {
+func TestRetryAfterALostBatchReplyKeepsTheStartTime(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.inherited.Attempt = r.sendBatch(errDown)
 		time.Sleep(time.Second)

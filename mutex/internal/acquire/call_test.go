@@ -136,7 +136,7 @@ func TestYieldDelaysTheFirstAttempt(t *testing.T) {
 	})
 }
 
-func TestGrantIsGivenBackWhileAnObstacleLasts(t *testing.T) {
+func TestGrantIsReleasedIfTheCallerCannotUseItYet(t *testing.T) {
 	withRig(t, func(r *rig) {
 		gone := make(chan struct{})
 		r.obstacles = []<-chan struct{}{gone, gone}
@@ -176,7 +176,7 @@ func TestDeadlineReplacesPatience(t *testing.T) {
 	})
 }
 
-func TestPatienceEndsACallOfASilentServer(t *testing.T) {
+func TestCallToASilentServerTimesOutAfterPatience(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.server.OnRequest(func(ctx context.Context, _ backendtest.Call) error {
 			<-ctx.Done()

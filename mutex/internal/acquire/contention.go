@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	// maxReleaseGap is the longest time from a confirmed release to a call that begins with Wait.
+	// maxTimeSinceRelease is the longest time from a confirmed release to a call that begins with Wait.
 	// Only an Acquire reports an outage at once and keeps to Config.Patience. So a call skips the
 	// Acquire only if a release has just shown that the server is up. A later outage is like an
 	// outage that begins while a call waits.
-	maxReleaseGap = time.Millisecond
+	maxTimeSinceRelease = time.Millisecond
 
 	// callsPerStreakCheck says how often a call of a long streak still begins with an Acquire: once
 	// in this many calls.
@@ -46,7 +46,7 @@ func (c *contentionTable) take(key string) (length uint, waitFirst bool) {
 	defer c.mu.Unlock()
 	s := c.streaks[key]
 	delete(c.streaks, key)
-	justReleased := time.Since(s.releasedAt) <= maxReleaseGap
+	justReleased := time.Since(s.releasedAt) <= maxTimeSinceRelease
 	return s.length, justReleased && skipsAcquire(s.length)
 }
 

@@ -22,8 +22,8 @@ import (
 // lastCallTimeout limits a call that begins when Config.Patience is already used up.
 const lastCallTimeout = 5 * time.Second
 
-// deadlineLag limits the wait for a context whose deadline has passed, and whose timer is late.
-const deadlineLag = 100 * time.Millisecond
+// maxDeadlineTimerLag limits the wait for a context whose deadline has passed, and whose timer is late.
+const maxDeadlineTimerLag = 100 * time.Millisecond
 
 // knownOutagePause is the time between attempts in an outage of known length. Such an outage can
 // end early, as when an operator declares the servers new.
@@ -40,11 +40,11 @@ var (
 )
 
 // defaultWait draws the pauses if Config.Wait is nil. nextPause adds a tenth of the time for which
-// the caller has waited for the same hold, up to maxSlowDown. A pause is then at most a second in
+// the caller has waited for the same hold, up to maxExtraPollDelay. A pause is then at most a second in
 // all.
 var defaultWait = retry.FullJitter(5*time.Millisecond, 250*time.Millisecond)
 
-const maxSlowDown = 750 * time.Millisecond
+const maxExtraPollDelay = 750 * time.Millisecond
 
 // errPatienceOver ends a call of the backend when Config.Patience is over.
 var errPatienceOver = errors.New("the lock server did not answer in time")
@@ -64,9 +64,9 @@ type patience struct {
 	endsAwaited int           // pauses that lasted until the end that the backend had named for an outage
 	sent        bool          // one of the calls may have reached a server
 	unavailable error         // see Findings
-	gaveUp      error         // see Findings
+	giveUpErr   error         // see Findings
 
-	splits     int             // split votes that were retried
+	splitVotes int             // split votes that were retried
 	lateGrants int             // grants that came after their term
 	backOff    backoff.BackOff // made from Config.Wait by the first pause
 	holder     backend.Token   // the holder's token at the last pause
@@ -93,15 +93,15 @@ func (p *patience) hasDeadline() bool {
 // for the key, and so does an outage of known length: the backend answers, and the outages of other
 // keys have their own ends.
 func (p *patience) outages() []*Outage {
-	if isPartial(p.unavailable) || backend.UnavailableFor(p.unavailable) > 0 {
+	if isPartialOutage(p.unavailable) || backend.UnavailableFor(p.unavailable) > 0 {
 		return []*Outage{p.keyOutage}
 	}
 	return []*Outage{p.keyOutage, &p.client.outage}
 }
 
-// isPartial reports whether err says that other shards of the store are in service. It does not
+// isPartialOutage reports whether err says that other shards of the store are in service. It does not
 // look into the errors of a quorum's nodes, which say nothing of the quorum.
-func isPartial(err error) bool {
+func isPartialOutage(err error) bool {
 	for ; err != nil; err = errors.Unwrap(err) {
 		if e, ok := err.(*backend.Error); ok && e.Partial {
 			return true
@@ -122,9 +122,9 @@ func (p *patience) timeLeft(now time.Duration) time.Duration {
 	return began + p.limit() - now
 }
 
-// watchCall notes that a call of the backend begins. It returns a timer that cancels ctx when
+// startCallTimer notes that a call of the backend begins. It returns a timer that cancels ctx when
 // Config.Patience is over, or nil if that does not apply.
-func (p *patience) watchCall(ctx *lazy.Context) *time.Timer {
+func (p *patience) startCallTimer(ctx *lazy.Context) *time.Timer {
 	p.calledAt = p.client.cfg.Clock.Elapsed()
 	if p.hasDeadline() || p.limit() < 0 {
 		return nil
@@ -183,14 +183,14 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 
 	left := p.timeLeft(now)
 	if temporary && left <= 0 && p.hasDeadline() {
-		sleep.For(ctx, deadlineLag) // let the context end, so that the caller's error says so
+		sleep.For(ctx, maxDeadlineTimerLag) // let the context end, so that the caller's error says so
 	}
 	outOfTime := timedOut || left <= 0 || left < backend.UnavailableFor(err)
 	if !temporary || outOfTime {
 		// Tell the callers behind this one if Config.Patience is over, since it ends for them too.
 		// A deadline concerns only this caller.
 		if !p.hasDeadline() && (temporary || left <= 0) {
-			p.gaveUp = err
+			p.giveUpErr = err
 		}
 		return err
 	}
@@ -200,7 +200,7 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	return nil
 }
 
-// timeOutError returns the error of a call that the timer of watchCall has ended with err. It names
+// timeOutError returns the error of a call that the timer of startCallTimer has ended with err. It names
 // the server's last error if there is one, and does not look like the end of the caller's context.
 func (p *patience) timeOutError(err error) error {
 	cause := errmask.Context(cmp.Or(p.unavailable, err))
@@ -213,7 +213,7 @@ func (p *patience) timeOutError(err error) error {
 	} else if p.unavailable != nil {
 		unknown = fail.WithText(cause.Error(), unknown)
 	}
-	return &backend.Error{Op: "acquire", Key: p.key, Err: unknown, Partial: isPartial(p.unavailable)}
+	return &backend.Error{Op: "acquire", Key: p.key, Err: unknown, Partial: isPartialOutage(p.unavailable)}
 }
 
 // timeOutText says how long the last call has waited. It takes only the node from that call's
@@ -295,7 +295,7 @@ func (p *patience) nextPause(holder backend.Token) time.Duration {
 	var slowDown time.Duration
 	if policy == nil {
 		policy = defaultWait
-		slowDown = min(time.Since(p.heldSince)/10, maxSlowDown)
+		slowDown = min(time.Since(p.heldSince)/10, maxExtraPollDelay)
 	}
 	if p.backOff == nil {
 		p.backOff = policy()
@@ -304,10 +304,10 @@ func (p *patience) nextPause(holder backend.Token) time.Duration {
 	return p.backOff.NextBackOff() + slowDown
 }
 
-// allowLateGrant counts a grant that came after its term, and reports whether it is worth another
+// allowLateGrantRetry counts a grant that came after its term, and reports whether it is worth another
 // attempt. The first late grant is worth it, since the process or the server may have stalled. A
 // second late grant means that the term is too short.
-func (p *patience) allowLateGrant() bool {
+func (p *patience) allowLateGrantRetry() bool {
 	p.lateGrants++
 	waitsForServer := p.limit() >= 0 && p.waits != ForNothing
 	return p.lateGrants == 1 && waitsForServer
@@ -317,15 +317,15 @@ func (p *patience) allowLateGrant() bool {
 // twice as many.
 const maxSplitRetries = 4
 
-// allowSplit counts a split vote, and reports whether it is worth another attempt.
-func (p *patience) allowSplit() bool {
+// allowSplitVoteRetry counts a split vote, and reports whether it is worth another attempt.
+func (p *patience) allowSplitVoteRetry() bool {
 	most := maxSplitRetries
 	if p.waits == ForServer {
 		most *= 2
 	}
-	if p.splits == most {
+	if p.splitVotes == most {
 		return false
 	}
-	p.splits++
+	p.splitVotes++
 	return true
 }

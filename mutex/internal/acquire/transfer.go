@@ -17,7 +17,7 @@ var transferBackOff = fail.BackOff{First: 10 * time.Millisecond, Longest: 500 * 
 // lease to a new owner. It waits for no holder, and uses only Caller.BackendContext and
 // Caller.Begin.
 func (c *Call) Transfer(exported backend.Lease) error {
-	defer c.attempt.discardUnused(c.patience.ctx) // runs even if the backend panics
+	defer c.attempt.discardUnusedLease(c.patience.ctx) // runs even if the backend panics
 	ctx := c.caller.BackendContext()
 	defer ctx.Cancel(nil)
 
@@ -26,7 +26,7 @@ func (c *Call) Transfer(exported backend.Lease) error {
 		c.attempt.abandon()
 		return err
 	}
-	c.attempt.keepAsUnused(c.attempt.termOfGrant(got))
+	c.attempt.storeUnusedLease(c.attempt.termOfGrant(got))
 	return fail.WithKey("acquire", c.attempt.key, c.beginHold(ctx))
 }
 

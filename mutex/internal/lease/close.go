@@ -18,7 +18,7 @@ import (
 // maxMinHoldWait is the longest time for which Close waits for the end of a MinHold.
 const maxMinHoldWait = 10 * time.Second
 
-var errStrayPark = errors.New("an Export that failed may keep the key locked for longer than MinHold")
+var errLockedByFailedExport = errors.New("an Export that failed may keep the key locked for longer than MinHold")
 
 // Close closes Config.Work, and ends every hold as lost. It releases the leases, or leaves them
 // locked for the rest of MinHold. It waits for those calls and for Config.Work. It stops waiting
@@ -38,7 +38,7 @@ func (p *Pool) Close(ctx context.Context) error {
 
 	errs := p.closeAll(ctx, bound, managers, min(maxMinHoldWait, longestTTL))
 	running := p.cfg.Work.Wait(bound)
-	err := fail.Summarize(append(errs, p.listUnreleased()...))
+	err := fail.Summarize(append(errs, p.listReleaseErrors()...))
 	if running > 0 {
 		unfinished := fmt.Errorf("close session: %d calls under way: %w", running, cmp.Or(ctx.Err(), fail.ErrUnknown))
 		return fail.Summarize([]error{err, unfinished})
@@ -69,7 +69,7 @@ func (p *Pool) closeAll(ctx, bound context.Context, managers []*Manager, mayWait
 				defer waiting.Done()
 				_, errs[i] = managers[i].close(ctx, bound, 0)
 				if why := context.Cause(wait); errs[i] == nil && errors.Is(why, backend.ErrClientClosed) {
-					p.noteUnreleased(&backend.Error{Op: "unlock", Key: managers[i].key, Err: why})
+					p.noteReleaseError(&backend.Error{Op: "unlock", Key: managers[i].key, Err: why})
 				}
 			})
 		})
@@ -131,7 +131,7 @@ func (m *Manager) loseByClose() {
 	h := m.hold
 	defer m.unlockAndReport(h)
 	now := m.now()
-	if m.state == stateHeld && h.lasts(now) {
+	if m.state == stateHeld && h.isStillHeld(now) {
 		m.lose(now.At, reasonClosed, nil)
 	}
 
@@ -162,8 +162,8 @@ func (m *Manager) closeMinHold(ctx, bound context.Context, mayWait time.Duration
 		if end-m.elapsed() < mayWait {
 			return m.pool.cfg.Clock.Time(end), nil
 		}
-		if m.lastEnd > end+m.policy.TTL { // a park keeps the key locked, and not only an ordinary term
-			err = fail.WithKey("unlock", m.key, errStrayPark)
+		if m.latestPossibleEnd > end+m.policy.TTL { // a park keeps the key locked, and not only an ordinary term
+			err = fail.WithKey("unlock", m.key, errLockedByFailedExport)
 		}
 	}
 	m.enter(stateDone)

@@ -36,7 +36,7 @@ var processDescription = sync.OnceValue(func() backend.Holder {
 })
 
 // Anonymous reports whether the backend has turned out not to support Describe.
-func (p *Pool) Anonymous() bool { return p.anonymous.Load() }
+func (p *Pool) Anonymous() bool { return p.describeUnsupported.Load() }
 
 // planDescription sets the time at which a new hold describes itself.
 func (m *Manager) planDescription(now clock.Moment) {
@@ -47,7 +47,7 @@ func (m *Manager) planDescription(now clock.Moment) {
 	if m.tokenReservations > 0 {
 		// Describe the hold as soon as no other hold can follow it on this lease. The backend knows
 		// only the last token of the reserved range, and Revoke needs the hold's own token.
-		wait = min(wait, max(m.turnLeft(now), handOverDescribeDelay))
+		wait = min(wait, max(m.handOverTimeLeft(now), handOverDescribeDelay))
 	}
 	m.describeAt = now.At + wait
 }
@@ -56,7 +56,7 @@ func (m *Manager) planDescription(now clock.Moment) {
 // operator has to find the process, since the key may stay locked until the process ends. A park
 // carries its own description.
 func (m *Manager) planMinHoldDescription() {
-	if m.pool.Anonymous() || !m.keepsUnparked() {
+	if m.pool.Anonymous() || !m.isInMinHoldWithoutPark() {
 		return
 	}
 	now := m.now()
@@ -64,13 +64,13 @@ func (m *Manager) planMinHoldDescription() {
 	m.schedule(now)
 }
 
-// keepsUnparked reports whether the key is kept for MinHold without a park.
-func (m *Manager) keepsUnparked() bool { return m.state == stateMinHolding && !m.wasParked() }
+// isInMinHoldWithoutPark reports whether the key is kept for MinHold without a park.
+func (m *Manager) isInMinHoldWithoutPark() bool { return m.state == stateMinHolding && !m.wasParked() }
 
 // isHolder reports whether the key is locked for h without a park. A park carries its own
 // description.
 func (m *Manager) isHolder(h *Hold) bool {
-	return m.hold == h && (h.lasts(m.now()) || m.keepsUnparked())
+	return m.hold == h && (h.isStillHeld(m.now()) || m.isInMinHoldWithoutPark())
 }
 
 // stopDescription drops the description that is planned, and ends one in progress without waiting
@@ -123,7 +123,7 @@ func (h *Hold) Describe(ctx context.Context) {
 	var err error
 	m.withoutLock(func() { err = p.cfg.Stack.Describe(ctx, own, by) })
 	if errors.Is(err, errors.ErrUnsupported) {
-		p.anonymous.Store(true)
+		p.describeUnsupported.Store(true)
 		m.described = false
 		return
 	}

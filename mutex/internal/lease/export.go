@@ -17,14 +17,14 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Leas
 	m := h.manager
 	m.mu.Lock()
 	defer m.unlockAndReport(h)
-	if err := h.checkLasts("export"); err != nil {
+	if err := h.checkStillHeld("export"); err != nil {
 		return backend.Lease{}, time.Time{}, err
 	}
 	err = m.withResends(ctx, func() (err error) {
 		if err := m.awaitCallEnd(ctx); err != nil {
 			return fail.Unanswered(ctx, "export", m.key, err)
 		}
-		if err := h.checkLasts("export"); err != nil {
+		if err := h.checkStillHeld("export"); err != nil {
 			return err
 		}
 		r := m.newRenewal(max(travel, m.policy.TTL))
@@ -32,7 +32,7 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Leas
 		until, err = m.extend(ctx, ctx, r)
 		return err
 	})
-	err = cmp.Or(h.checkLasts("export"), err)
+	err = cmp.Or(h.checkStillHeld("export"), err)
 	if err != nil {
 		return backend.Lease{}, time.Time{}, err
 	}

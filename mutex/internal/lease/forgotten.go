@@ -26,7 +26,7 @@ type unlockWatch struct {
 	handle     *Handle
 	weakHandle weak.Pointer[Handle]
 
-	overdue *time.Timer // starts when the hold ends
+	overdueTimer *time.Timer // starts when the hold ends
 }
 
 // Watch tells Config.Report if the program drops handle while the hold lasts. The caller of Unlock
@@ -64,7 +64,7 @@ func (h *Hold) checkHandle() {
 	}
 	hasHandle := w.weakHandle != weak.Pointer[Handle]{}
 	if hasHandle && !h.over && w.weakHandle.Value() == nil {
-		h.reportForgotten("the program has dropped its handle, and the key stays locked")
+		h.reportMissingUnlock("the program has dropped its handle, and the key stays locked")
 	}
 }
 
@@ -76,7 +76,7 @@ func (h *Hold) expectUnlock() {
 	if h.watchEnded || h.muted || h.provisional || work.Closed() {
 		return
 	}
-	h.watch.overdue = time.AfterFunc(missingUnlockDelay, func() {
+	h.watch.overdueTimer = time.AfterFunc(missingUnlockDelay, func() {
 		if !work.Begin() {
 			return // after Close nobody waits for the key
 		}
@@ -87,12 +87,12 @@ func (h *Hold) expectUnlock() {
 		if h.loss != nil {
 			why = string(h.loss.why)
 		}
-		h.reportForgotten(fmt.Sprintf("the hold ended %v ago (%v), and other goroutines may be waiting for its Unlock", missingUnlockDelay, why))
+		h.reportMissingUnlock(fmt.Sprintf("the hold ended %v ago (%v), and other goroutines may be waiting for its Unlock", missingUnlockDelay, why))
 	})
 }
 
-// reportForgotten reports a missing Unlock, at most once.
-func (h *Hold) reportForgotten(sign string) {
+// reportMissingUnlock reports a missing Unlock, at most once.
+func (h *Hold) reportMissingUnlock(sign string) {
 	if h.watchEnded {
 		return
 	}
@@ -103,7 +103,7 @@ func (h *Hold) reportForgotten(sign string) {
 
 func (h *Hold) endWatch() {
 	h.watchEnded = true
-	if h.watch.overdue != nil {
-		h.watch.overdue.Stop()
+	if h.watch.overdueTimer != nil {
+		h.watch.overdueTimer.Stop()
 	}
 }

@@ -19,7 +19,7 @@ func (m *Manager) handOver(h *Hold, now clock.Moment) bool {
 	if !m.mayHandOver(now) {
 		return false
 	}
-	turnLeft := m.turnLeft(now)
+	turnLeft := m.handOverTimeLeft(now)
 	spareValidity := m.term.validFor(now) - m.policy.minValidity(m.term)
 	linger := min(m.policy.Linger, turnLeft, spareValidity)
 	wouldLinger := m.policy.Linger > 0 && !h.provisional
@@ -58,8 +58,8 @@ func (m *Manager) mayHandOver(now clock.Moment) bool {
 	return m.policy.WorthHolding(m.term, now)
 }
 
-// turnLeft returns the rest of Policy.HandOver, after which other processes get their turn.
-func (m *Manager) turnLeft(now clock.Moment) time.Duration {
+// handOverTimeLeft returns the rest of Policy.HandOver, after which other processes get their turn.
+func (m *Manager) handOverTimeLeft(now clock.Moment) time.Duration {
 	return m.policy.HandOver - (now.At - m.grantedAt)
 }
 

@@ -85,7 +85,7 @@ func (h *Hold) Deliver() {
 	m.mu.Lock()
 	defer m.unlockAndReport(h)
 	now := m.now()
-	if h.lasts(now) {
+	if h.isStillHeld(now) {
 		h.setLimits(now.At, now.At, m.policy)
 		m.schedule(now)
 	}
@@ -102,7 +102,7 @@ func (h *Hold) Listen(l *Listener) {
 	m := h.manager
 	m.mu.Lock()
 	defer m.unlockAndReport(h)
-	if h.lasts(m.now()) {
+	if h.isStillHeld(m.now()) {
 		h.addListener(l)
 	} else {
 		h.notify(l)
@@ -142,7 +142,7 @@ func (h *Hold) validUntil(now clock.Moment) time.Duration {
 func (h *Hold) end(at time.Duration) {
 	h.over = true
 	h.endedAt = at
-	h.manager.pool.leaps.holdEnds()
+	h.manager.pool.clockJumps.holdEnds()
 	for l := range h.listeners {
 		h.notify(l)
 	}

@@ -51,7 +51,7 @@ func TestUnlockCancelsAnUnansweredRenewalAndReleases(t *testing.T) {
 	})
 }
 
-func TestLossIsToldInTimeAndReleasedOnlyByUnlock(t *testing.T) {
+func TestLostHoldIsSignalledInTimeAndReleasedOnlyByUnlock(t *testing.T) {
 	for why, c := range map[Reason]struct {
 		cause func(*rig)
 		after time.Duration
@@ -95,7 +95,7 @@ func TestRepeatedReleaseThatFindsAnotherOwnerIsNoLoss(t *testing.T) {
 		r.mustBegin()
 		r.cutLink()
 		r.wantErr(r.unlock(), errLinkDown)
-		r.answerLost()
+		r.failCallsWithErrLost()
 		r.wantErr(r.unlock(), nil)
 		r.wantCallbacks("unlock", "repeatable", "unlock")
 	})
@@ -141,7 +141,7 @@ func (r readerCallbacks) Returned(*Hold)                { r.callbacks.note("retu
 func (r readerCallbacks) Emptied()                      { r.callbacks.note("emptied") }
 func (r readerCallbacks) Gone()                         { r.callbacks.note("gone") }
 
-func TestReadersEndSinglyAndTheLastOneReleases(t *testing.T) {
+func TestReadersExpireIndependentlyAndTheLastUnlockReleasesTheLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{HandOver: -1, Reader: true})
 		ctx := t.Context()

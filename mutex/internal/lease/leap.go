@@ -8,35 +8,35 @@ import (
 )
 
 const (
-	minLeapCheckInterval = 250 * time.Millisecond // the shortest interval between readings of the wall clock
-	minLeap              = 100 * time.Millisecond // smaller steps are ordinary corrections
+	minClockJumpCheckInterval = 250 * time.Millisecond // the shortest interval between readings of the wall clock
+	minClockJump              = 100 * time.Millisecond // smaller steps are ordinary corrections
 )
 
-// leapWatch notices when the wall clock leaps ahead. That is the only sign that a virtual machine
+// clockJumpWatcher notices when the wall clock leaps ahead. That is the only sign that a virtual machine
 // was paused by its host: all of its clocks stood still, and the wall clock is set afterwards. A
 // leap may also be a mere correction, so it ends no hold. A renewal finds out whether the lease is
 // still good.
 //
 // Its timer runs only while there are holds, so a pool that is not used needs no Close.
-type leapWatch struct {
+type clockJumpWatcher struct {
 	clock    *clock.Clock
 	interval time.Duration
-	onLeap   func()
+	onJump   func()
 
 	liveHolds atomic.Int64
 	timerSet  atomic.Bool
 	ahead     atomic.Int64 // Clock.WallAhead at the last check
 }
 
-func (w *leapWatch) holdBegins() {
+func (w *clockJumpWatcher) holdBegins() {
 	w.liveHolds.Add(1)
 	w.startTimer()
 }
 
-func (w *leapWatch) holdEnds() { w.liveHolds.Add(-1) }
+func (w *clockJumpWatcher) holdEnds() { w.liveHolds.Add(-1) }
 
 // startTimer sets the timer, unless it is set.
-func (w *leapWatch) startTimer() {
+func (w *clockJumpWatcher) startTimer() {
 	if w.timerSet.Load() { // the usual case, and cheaper than a write
 		return
 	}
@@ -45,8 +45,8 @@ func (w *leapWatch) startTimer() {
 	}
 }
 
-// check calls onLeap if the wall clock has leapt since the last check.
-func (w *leapWatch) check() {
+// check calls onJump if the wall clock has leapt since the last check.
+func (w *clockJumpWatcher) check() {
 	ahead := w.clock.WallAhead(time.Now())
 	before := time.Duration(w.ahead.Swap(int64(ahead)))
 
@@ -54,7 +54,7 @@ func (w *leapWatch) check() {
 	if w.liveHolds.Load() > 0 {
 		w.startTimer()
 	}
-	if ahead-before >= minLeap {
-		w.onLeap()
+	if ahead-before >= minClockJump {
+		w.onJump()
 	}
 }

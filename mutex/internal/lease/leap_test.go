@@ -7,10 +7,10 @@ import (
 )
 
 // stepWallClock makes the pool believe that the wall clock was set ahead by d.
-func (r *rig) stepWallClock(d time.Duration) { r.pool.leaps.ahead.Add(int64(-d)) }
+func (r *rig) stepWallClock(d time.Duration) { r.pool.clockJumps.ahead.Add(int64(-d)) }
 
 // A virtual machine was paused, and one of its two locks has ended meanwhile.
-func TestLeapOfTheWallClockRenewsAtOnce(t *testing.T) {
+func TestWallClockJumpTriggersImmediateRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{})
 		r.mustBegin()
@@ -34,14 +34,14 @@ func TestLeapOfTheWallClockRenewsAtOnce(t *testing.T) {
 
 		r.wantErr(r.unlock(), nil)
 		time.Sleep(300 * ms)
-		if r.pool.leaps.timerSet.Load() {
+		if r.pool.clockJumps.timerSet.Load() {
 			t.Error("a timer goes on though nothing is held")
 		}
 	})
 }
 
 // The holder watches only its channel, and the timer of its lease has slept with the machine.
-func TestLossIsToldSoonAfterTheMachineWakes(t *testing.T) {
+func TestLossIsSignalledSoonAfterTheMachineWakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{RenewEvery: -1})
 		r.mustBegin()

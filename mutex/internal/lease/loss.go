@@ -47,13 +47,13 @@ func (h *Hold) Lose(why Reason, cause error) {
 	m.mu.Lock()
 	defer m.unlockAndReport(h)
 	now := m.now()
-	if h.lasts(now) {
+	if h.isStillHeld(now) {
 		m.lose(now.At, why, cause)
 	}
 }
 
-// lasts calls endIfDue, and reports whether the hold still has the lock.
-func (h *Hold) lasts(now clock.Moment) bool {
+// isStillHeld calls endIfDue, and reports whether the hold still has the lock.
+func (h *Hold) isStillHeld(now clock.Moment) bool {
 	h.endIfDue(now)
 	return !h.over
 }

@@ -22,16 +22,16 @@ type Manager struct {
 	pool *Pool
 	key  string
 
-	mu           sync.Mutex // guards the fields below, and the holds of the lease
-	state        state
-	afterClose   bool           // the manager was made after Close began, so Close does not know it
-	handedOver   bool           // an earlier hold has had the lease
-	described    bool           // the backend may know who the holder is
-	hold         *Hold          // the latest hold; nil while the lease is idle
-	group        *ReaderGroup   // nil unless a reader group shares that hold
-	policy       *Policy        // the policy of the latest hold
-	renewalState                // the term, and the plan for its renewal (plan.go)
-	demand       *renewalDemand // nil unless Renew has asked for a renewal that has not begun
+	mu                sync.Mutex // guards the fields below, and the holds of the lease
+	state             state
+	createdAfterClose bool            // the manager was made after Close began, so Close does not know it
+	handedOver        bool            // an earlier hold has had the lease
+	described         bool            // the backend may know who the holder is
+	hold              *Hold           // the latest hold; nil while the lease is idle
+	group             *ReaderGroup    // nil unless a reader group shares that hold
+	policy            *Policy         // the policy of the latest hold
+	renewalState                      // the term, and the plan for its renewal (plan.go)
+	requestedRenewal  *renewalRequest // nil unless Renew has asked for a renewal that has not begun
 
 	// Hand-overs (handover.go).
 	grantedAt         time.Duration // when the grant came; Policy.HandOver counts from it
@@ -57,9 +57,9 @@ type Manager struct {
 	firstReceipt     receipt.Receipt // see newReceipt
 	releaseUnawaited bool            // Unlock has not waited, so a failure goes to Config.Report
 
-	// unlockBudget is the budget of spans of the last Unlock, for a release that comes later. It
+	// unlockSpanBudget is the budget of spans of the last Unlock, for a release that comes later. It
 	// may be nil.
-	unlockBudget *spanbudget.Budget
+	unlockSpanBudget *spanbudget.Budget
 
 	// lockCtx is the context of the Lock that began the last hold. It is nil without an observer.
 	// See backgroundContext.
@@ -127,9 +127,9 @@ func (m *Manager) Begin(ctx context.Context, h *Hold, c Claim) error {
 	if m.handedOver && !c.Policy.CanFollow(m.policy) {
 		return errOtherPolicy
 	}
-	maxHoldFrom := m.term.Start.At // read this before topUp moves the start
+	maxHoldFrom := m.term.Start.At // read this before renewToCoverMinHold moves the start
 	if c.Policy.MinHold > 0 {
-		if err := m.topUp(ctx); err != nil {
+		if err := m.renewToCoverMinHold(ctx); err != nil {
 			return err
 		}
 	}
@@ -164,7 +164,7 @@ func (m *Manager) Begin(ctx context.Context, h *Hold, c Claim) error {
 	if m.nextToken > 0 {
 		m.nextToken++
 	}
-	m.pool.leaps.holdBegins()
+	m.pool.clockJumps.holdBegins()
 	m.planRenewal(m.purpose(), now)
 	m.planDescription(now)
 	m.schedule(now)

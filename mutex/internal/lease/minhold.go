@@ -14,17 +14,17 @@ import (
 // the manager parks the lease for the rest of MinHold, so that the process may end. Usually it then
 // forgets the lease; afterRenewal has the exceptions.
 
-// maxTopUps limits the renewals of topUp. If renewals are slow, none of them leaves enough of its
+// maxMinHoldRenewals limits the renewals of renewToCoverMinHold. If renewals are slow, none of them leaves enough of its
 // term.
-const maxTopUps = 3
+const maxMinHoldRenewals = 3
 
-// minHoldDoubtHeadline is the headline of the reports that MinHold is not certain.
-const minHoldDoubtHeadline = "distmutex: a job's lock may end early"
+// minHoldAtRiskHeadline is the headline of the reports that MinHold is not certain.
+const minHoldAtRiskHeadline = "distmutex: a job's lock may end early"
 
-// topUp renews a new grant until its term covers MinHold. No caller knows of the grant yet, so
-// topUp returns the errors that an Acquire would return.
-func (m *Manager) topUp(ctx context.Context) error {
-	for range maxTopUps {
+// renewToCoverMinHold renews a new grant until its term covers MinHold. No caller knows of the grant yet, so
+// renewToCoverMinHold returns the errors that an Acquire would return.
+func (m *Manager) renewToCoverMinHold(ctx context.Context) error {
+	for range maxMinHoldRenewals {
 		if m.state != stateIdle || m.policy.CoversMinHold(m.term, m.now()) {
 			break
 		}
@@ -113,7 +113,7 @@ func (m *Manager) reportMinHold(err error) {
 	var doubt error
 	if err != nil && m.lockedUntil(m.now()) < m.hold.minHoldEnd {
 		doubt = fmt.Errorf("MinHold is not confirmed, and may end early: %w", err)
-		doubt = fail.WithHeadline(minHoldDoubtHeadline, doubt)
+		doubt = fail.WithHeadline(minHoldAtRiskHeadline, doubt)
 	}
 	if news := m.minHoldFailures.Note(doubt, m.pool.cfg.Errors.Recovered); news != nil {
 		m.report(news)
@@ -131,6 +131,6 @@ func (m *Manager) warnIfUnparked(r renewal) {
 	if !warnedBefore {
 		err := fmt.Errorf("MinHold ends at most %v after the program does, since the backend or a layer over it can't "+
 			"park (%w): keep the program running, or make the layer with backend.NewLayer", maxTTL, errors.ErrUnsupported)
-		m.report(fail.WithHeadline(minHoldDoubtHeadline, err))
+		m.report(fail.WithHeadline(minHoldAtRiskHeadline, err))
 	}
 }

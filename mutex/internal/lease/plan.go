@@ -19,9 +19,9 @@ type renewalState struct {
 	term    Term         // the confirmed term that ends last
 	parkEnd clock.Moment // the end of the last confirmed park; zero if there was none
 
-	// lastEnd is the latest end of any term or park that was asked for, with or without an answer.
+	// latestPossibleEnd is the latest end of any term or park that was asked for, with or without an answer.
 	// Only a release is certain to free the key before then.
-	lastEnd time.Duration
+	latestPossibleEnd time.Duration
 
 	renewAt      time.Duration // zero if no renewal is planned, or the planned one has started
 	failures     int           // renewals that failed in a row
@@ -55,8 +55,8 @@ type renewal struct {
 	releaseOnTime bool          // the park may end late
 }
 
-// gained returns the time for which a successful attempt keeps the key locked.
-func (r *renewal) gained() time.Duration {
+// lockedDuration returns the time for which a successful attempt keeps the key locked.
+func (r *renewal) lockedDuration() time.Duration {
 	if r.parked {
 		return r.park
 	}
@@ -67,7 +67,7 @@ func (r *renewal) gained() time.Duration {
 type renewalVerdict uint8
 
 const (
-	leaveTimer  renewalVerdict = iota // nothing new is due
+	keepTimer   renewalVerdict = iota // nothing new is due
 	setTimer                          // the next renewal, or the end of the state, has moved
 	loseHold                          // the key is not ours any more, and the holder has to be told
 	forgetLease                       // the lease needs no further call
@@ -82,13 +82,13 @@ func afterRenewal(s renewalState, n leasePurpose, r renewal, now clock.Moment) (
 	case lost && n.state == stateMinHolding:
 		return s, forgetLease
 	case r.err != nil && r.unplanned:
-		return s, leaveTimer // keep the plan: a failed extra renewal must not put off the regular renewals
+		return s, keepTimer // keep the plan: a failed extra renewal must not put off the regular renewals
 	}
 
 	s.record(r, now)
 	switch {
 	case n.state == stateIdle:
-		return s, leaveTimer // Begin plans the first renewal
+		return s, keepTimer // Begin plans the first renewal
 	case r.err != nil:
 		s.planRetry(n, now)
 	case n.state == stateHeld:
@@ -98,7 +98,7 @@ func afterRenewal(s renewalState, n leasePurpose, r renewal, now clock.Moment) (
 	case r.parked && r.repeatAfter > 0:
 		s.renewAt = r.term.Start.At + min(r.repeatAfter, backend.MaxPark/3)
 	case s.lockedUntil(now) < n.minHoldEnd: // the backend grants only a part at a time
-		every := validityOf(r.gained()) / 3
+		every := validityOf(r.lockedDuration()) / 3
 		s.renewAt = r.term.Start.At + every - s.jitter(every/10)
 	case r.parked && !s.outlastsMinHold(n) && !r.releaseOnTime:
 		return s, forgetLease // the park ends by itself, and on time
@@ -143,7 +143,7 @@ func (s *renewalState) recordSent(r renewal, now time.Duration) {
 	// A delay within the drift of the server's clock makes no difference.
 	ifPrompt := r.term.Start.At + r.longest
 	ifLate := now + validityOf(r.longest)
-	s.lastEnd = max(s.lastEnd, ifPrompt, ifLate)
+	s.latestPossibleEnd = max(s.latestPossibleEnd, ifPrompt, ifLate)
 }
 
 // planRenewal sets the time of a hold's next renewal.
@@ -206,7 +206,7 @@ func (s *renewalState) parkedUntil(now clock.Moment) time.Duration { return s.pa
 // park never shortens a term or an earlier park, since a late copy of the park could cut a live
 // term short.
 func (s *renewalState) outlastsMinHold(n leasePurpose) bool {
-	return s.lastEnd > n.minHoldEnd+backend.Drift(n.policy.TTL)
+	return s.latestPossibleEnd > n.minHoldEnd+backend.Drift(n.policy.TTL)
 }
 
 // jitter returns the next random duration below most. The owner is random, so its first bytes

@@ -41,7 +41,7 @@ func TestAfterRenewalPlansTheNextStep(t *testing.T) {
 		"renewed up to MaxHold": {need: ending, renewal: renewal{renewed: true},
 			want: setTimer, wantLockedUntil: 13 * s},
 		"renewed before a hold": {need: starting, renewal: renewal{renewed: true},
-			want: leaveTimer, wantLockedUntil: 13 * s},
+			want: keepTimer, wantLockedUntil: 13 * s},
 		"no answer": {need: holding, renewal: renewal{err: errLinkDown},
 			want: setTimer, wantLockedUntil: 10 * s, from: 4*s + validity/128, to: firstRetry, failures: 1},
 		"no answer, and a suspension has left 40 ms": {need: holding, renewal: renewal{err: errLinkDown}, slept: validity - 4040*ms,
@@ -49,7 +49,7 @@ func TestAfterRenewalPlansTheNextStep(t *testing.T) {
 		"taken": {need: holding, renewal: renewal{err: backend.ErrLost},
 			want: loseHold, wantLockedUntil: 10 * s},
 		"an Export has failed": {need: holding, renewal: renewal{park: time.Hour, unplanned: true, err: errLinkDown},
-			want: leaveTimer, wantLockedUntil: 10 * s},
+			want: keepTimer, wantLockedUntil: 10 * s},
 		"parked": {need: keeping, renewal: renewal{park: rest, parked: true}, lastEnd: 60 * s,
 			want: forgetLease, wantLockedUntil: 60 * s},
 		"parked after a longer park": {need: keeping, renewal: renewal{park: rest, parked: true}, lastEnd: time.Hour,
@@ -68,7 +68,7 @@ func TestAfterRenewalPlansTheNextStep(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			now := clock.Moment{At: 4 * s, Suspended: c.slept}
 			c.renewal.term = termAt(3*s, ttl)
-			after, got := afterRenewal(renewalState{term: termAt(0, ttl), lastEnd: c.lastEnd}, c.need, c.renewal, now)
+			after, got := afterRenewal(renewalState{term: termAt(0, ttl), latestPossibleEnd: c.lastEnd}, c.need, c.renewal, now)
 			if got != c.want {
 				t.Errorf("got verdict %d, want %d", got, c.want)
 			}

@@ -83,7 +83,7 @@ func (g *ReaderGroup) Admit(r Reader) bool {
 	m.mu.Lock()
 	defer m.unlockAndReport(nil)
 	now := m.now()
-	if g.isEmpty() || !g.sharedLease.lasts(now) {
+	if g.isEmpty() || !g.sharedLease.isStillHeld(now) {
 		return false
 	}
 	if m.failures > 0 || !r.Policy.WorthHolding(m.term, now) {
@@ -101,7 +101,7 @@ func (g *ReaderGroup) Pin() bool {
 	m := g.manager
 	m.mu.Lock()
 	defer m.unlockAndReport(nil)
-	g.pinned = !g.isEmpty() && g.sharedLease.lasts(m.now())
+	g.pinned = !g.isEmpty() && g.sharedLease.isStillHeld(m.now())
 	return g.pinned
 }
 
@@ -140,7 +140,7 @@ func (h *Hold) Nest(r Reader) bool {
 	m := h.manager
 	m.mu.Lock()
 	defer m.unlockAndReport(nil)
-	if !h.lasts(m.now()) {
+	if !h.isStillHeld(m.now()) {
 		return false
 	}
 	h.group.add(r)
@@ -154,7 +154,7 @@ func (g *ReaderGroup) add(r Reader) {
 	*h = Hold{manager: m, group: g}
 	now := m.elapsed()
 	h.setLimits(now, now, r.Policy)
-	m.pool.leaps.holdBegins()
+	m.pool.clockJumps.holdBegins()
 
 	// Give the reader its own timer for MaxHold, since the manager's timer knows only the shared
 	// lease. Status ends a hold whose time is over.
@@ -186,7 +186,7 @@ func (g *ReaderGroup) unlock(ctx context.Context, h *Hold, begun time.Time) erro
 // remove takes a reader that unlocks out of the reader group.
 func (g *ReaderGroup) remove(h *Hold) {
 	now := g.manager.now()
-	if h.lasts(now) {
+	if h.isStillHeld(now) {
 		g.end(h, now.At)
 	} else {
 		g.callbacks.Returned(h)
@@ -215,7 +215,7 @@ func (g *ReaderGroup) endIfDue(h *Hold, now clock.Moment) {
 // stopIfAllOverdue lets the lease run out if only readers past their MaxHold are left. The lease is
 // not released before those readers unlock, since they may still be at work.
 func (g *ReaderGroup) stopIfAllOverdue(now clock.Moment) {
-	if g.live == 0 && len(g.readers) > 0 && g.sharedLease.lasts(now) {
+	if g.live == 0 && len(g.readers) > 0 && g.sharedLease.isStillHeld(now) {
 		g.manager.lose(now.At, reasonMaxHold, nil)
 	}
 }

@@ -40,7 +40,7 @@ func (m *Manager) renew() (confirmed bool) {
 	}
 	now := m.now()
 	switch {
-	case m.state == stateHeld && h.lasts(now):
+	case m.state == stateHeld && h.isStillHeld(now):
 		_, err := m.extend(context.Background(), h.backgroundContext(), m.newRenewal(noPark)) // extend deals with a failure itself
 		return err == nil
 	case m.state == stateMinHolding:
@@ -50,8 +50,8 @@ func (m *Manager) renew() (confirmed bool) {
 	return false
 }
 
-// renewalDemand is a renewal for which callers of Renew wait.
-type renewalDemand struct {
+// renewalRequest is a renewal for which callers of Renew wait.
+type renewalRequest struct {
 	done chan struct{} // closed when err is set
 	err  error
 
@@ -68,12 +68,12 @@ func (h *Hold) Renew(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.unlockAndReport(h)
 	err := m.withResends(ctx, func() error {
-		if err := h.checkLasts("renew"); err != nil {
+		if err := h.checkStillHeld("renew"); err != nil {
 			return err
 		}
 		return m.awaitRenewal(ctx)
 	})
-	return cmp.Or(h.checkLasts("renew"), err)
+	return cmp.Or(h.checkStillHeld("renew"), err)
 }
 
 // awaitRenewal waits for a renewal on demand. It joins a requested renewal that has not begun yet,
@@ -82,11 +82,11 @@ func (m *Manager) awaitRenewal(ctx context.Context) (err error) {
 	if err := ctx.Err(); err != nil {
 		return fail.WithKey("renew", m.key, err)
 	}
-	if m.demand == nil {
-		m.demand = &renewalDemand{done: make(chan struct{}), budget: spanbudget.From(ctx)}
+	if m.requestedRenewal == nil {
+		m.requestedRenewal = &renewalRequest{done: make(chan struct{}), budget: spanbudget.From(ctx)}
 		m.pool.Requests.Go(limit.Renewal, m.renewOnDemand)
 	}
-	d := m.demand
+	d := m.requestedRenewal
 	m.withoutLock(func() {
 		select {
 		case <-d.done:
@@ -104,10 +104,10 @@ func (m *Manager) renewOnDemand() (confirmed bool) {
 	_ = m.awaitCallEnd(context.Background())
 	h := m.hold
 	defer m.unlockAndReport(h)
-	d := m.demand
-	m.demand = nil
+	d := m.requestedRenewal
+	m.requestedRenewal = nil
 	defer close(d.done)
-	if m.state != stateHeld || !h.lasts(m.now()) {
+	if m.state != stateHeld || !h.isStillHeld(m.now()) {
 		return false // each caller finds that its hold has ended
 	}
 	r := m.newRenewal(noPark)
@@ -117,10 +117,10 @@ func (m *Manager) renewOnDemand() (confirmed bool) {
 	return d.err == nil
 }
 
-// checkLasts returns an error if the hold has ended, as it may have during any wait.
-func (h *Hold) checkLasts(verb string) error {
+// checkStillHeld returns an error if the hold has ended, as it may have during any wait.
+func (h *Hold) checkStillHeld(verb string) error {
 	m := h.manager
-	if h.lasts(m.now()) {
+	if h.isStillHeld(m.now()) {
 		return nil
 	}
 	return cmp.Or(h.lossError(), fail.WithKey(verb, m.key, m.pool.cfg.Errors.NotLocked))
@@ -164,7 +164,7 @@ func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time
 		}
 	}()
 	r.err = m.call(ctx, bound, opRenew, m.hold, send)
-	return r.term.Lease.Start.Add(validityOf(r.gained())), r.err
+	return r.term.Lease.Start.Add(validityOf(r.lockedDuration())), r.err
 }
 
 // newRenewal returns an attempt that counts from now, before anything is sent.
@@ -183,7 +183,7 @@ func (m *Manager) newRenewal(park time.Duration) renewal {
 // applyRenewal does what afterRenewal decides.
 func (m *Manager) applyRenewal(r renewal) {
 	now := m.now()
-	if m.state == stateHeld && !m.hold.lasts(now) {
+	if m.state == stateHeld && !m.hold.isStillHeld(now) {
 		return // the answer came after validity had ended, and a lost hold stays lost
 	}
 	if r.err == nil {

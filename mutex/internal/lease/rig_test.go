@@ -94,9 +94,9 @@ func (r *rig) mustBegin() {
 
 func (r *rig) unlock() error { return r.hold.Unlock(r.Context(), time.Now()) }
 
-func (r *rig) restoreLink() { r.server.OnRequest(nil) }
-func (r *rig) cutLink()     { r.failAllCalls(errLinkDown) }
-func (r *rig) answerLost()  { r.failAllCalls(backend.ErrLost) }
+func (r *rig) restoreLink()          { r.server.OnRequest(nil) }
+func (r *rig) cutLink()              { r.failAllCalls(errLinkDown) }
+func (r *rig) failCallsWithErrLost() { r.failAllCalls(backend.ErrLost) }
 
 func (r *rig) failAllCalls(err error) {
 	r.server.OnRequest(func(context.Context, backendtest.Call) error { return err })

@@ -28,7 +28,7 @@ func TestManagerFollowsItsStateMachine(t *testing.T) {
 	var (
 		begin, unlock, export   = (*rig).mustBegin, (*rig).unlockIgnoringError, (*rig).export
 		closing, giveUp, retry  = (*rig).closePool, (*rig).giveUp, (*rig).retryRelease
-		cutOff, restore, takeIt = (*rig).cutLink, (*rig).restoreLink, (*rig).answerLost
+		cutOff, restore, takeIt = (*rig).cutLink, (*rig).restoreLink, (*rig).failCallsWithErrLost
 		minHold, linger         = Policy{MinHold: time.Minute}, Policy{Linger: time.Millisecond}
 		second                  = time.Second
 	)

@@ -40,10 +40,10 @@ func (h *Hold) Unlock(ctx context.Context, begun time.Time) error {
 // unlock implements Unlock for a hold that is not a member of a reader group.
 func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err error) {
 	if m.hold == h {
-		m.unlockBudget = spanbudget.From(ctx)
+		m.unlockSpanBudget = spanbudget.From(ctx)
 	}
 	now := m.now()
-	endsNow := h.lasts(now) // otherwise it was lost, exported or unlocked before
+	endsNow := h.isStillHeld(now) // otherwise it was lost, exported or unlocked before
 	if endsNow {
 		h.end(now.At)
 		m.afterHold(h, now)

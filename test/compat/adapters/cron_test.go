@@ -43,7 +43,7 @@ func TestCronRunsAJobOnOneOfThreeHosts(t *testing.T) {
 	})
 }
 
-func TestCronLogsALossAndARunThatWasSkipped(t *testing.T) {
+func TestCronLogsALostLockAndASkippedRun(t *testing.T) {
 	s := newSession(t, memory.New(nil), nil)
 	var log reportLog
 	job := cronlock.Wrapper[cron.Job](t.Context(), s.Mutex("report"), &log)(cron.FuncJob(func() {

@@ -133,7 +133,7 @@ func TestGocronLeaderMissesNoTickAfterMaxHold(t *testing.T) {
 }
 
 // Hosts that started at different times tick at different times.
-func TestGocronRunsADurationJobOnceAnInterval(t *testing.T) {
+func TestGocronRunsADurationJobOncePerInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
 		var runs atomic.Int32

@@ -152,7 +152,7 @@ func (f *forgetfulBackend) Renew(ctx context.Context, l backend.Lease) error {
 
 // Up returns ErrLost if the lock is lost during any migration, and succeeds when it is called
 // again. This test can't run in a synctest bubble, since Migrate leaks a goroutine after an error.
-func TestMigrateGoesOnAfterALoss(t *testing.T) {
+func TestMigrateCanBeRetriedAfterTheLockIsLost(t *testing.T) {
 	t.Parallel()
 	for version := 1; version <= len(migrateFiles); version++ {
 		var r reportLog

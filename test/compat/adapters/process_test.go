@@ -59,11 +59,11 @@ func onThreeHosts(t *testing.T, f func(h host)) {
 		})
 	}
 	all.Wait()
-	host{t: t, dir: dir}.wantNotes("ended", hostCount)
+	host{t: t, dir: dir}.wantListLength("ended", hostCount)
 }
 
-// note appends a word to a list that all hosts see.
-func (h host) note(list string, word any) {
+// appendToList appends a word to a list that all hosts see.
+func (h host) appendToList(list string, word any) {
 	f, err := os.OpenFile(filepath.Join(h.dir, list), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err == nil {
 		_, err = fmt.Fprintln(f, word)
@@ -74,7 +74,7 @@ func (h host) note(list string, word any) {
 	}
 }
 
-func (h host) notes(list string) []string {
+func (h host) readList(list string) []string {
 	text, err := os.ReadFile(filepath.Join(h.dir, list))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		h.t.Error(err)
@@ -82,17 +82,17 @@ func (h host) notes(list string) []string {
 	return strings.Fields(string(text))
 }
 
-func (h host) wantNotes(list string, n int) {
+func (h host) wantListLength(list string, n int) {
 	h.t.Helper()
-	if got := h.notes(list); len(got) != n {
+	if got := h.readList(list); len(got) != n {
 		h.t.Errorf("%s: got %v, want %d of them", list, got, n)
 	}
 }
 
 // awaitBarrier returns when all hosts have come to this point.
 func (h host) awaitBarrier(point string) {
-	h.note(point, h.number)
-	for len(h.notes(point)) < hostCount {
+	h.appendToList(point, h.number)
+	for len(h.readList(point)) < hostCount {
 		time.Sleep(5 * time.Millisecond)
 	}
 }

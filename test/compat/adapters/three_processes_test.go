@@ -27,7 +27,7 @@ import (
 // work is the job that a host does under the lock. It takes long enough for the other hosts to
 // begin it too, if the lock does not keep them out.
 func (h host) work() {
-	h.note("runs", h.number)
+	h.appendToList("runs", h.number)
 	time.Sleep(200 * time.Millisecond)
 }
 
@@ -37,11 +37,11 @@ func (h host) wantOneRunPerTick(tick func(job func())) {
 	for n := 1; n <= 3; n++ {
 		tried := sync.OnceFunc(func() { h.awaitBarrier(fmt.Sprint("tried", n)) })
 		tick(func() {
-			h.note("runs", h.number)
+			h.appendToList("runs", h.number)
 			tried()
 		})
 		tried()
-		h.wantNotes("runs", n)
+		h.wantListLength("runs", n)
 		h.awaitBarrier(fmt.Sprint("unlocked", n))
 	}
 }
@@ -90,13 +90,13 @@ func TestCertmagicInThreeProcesses(t *testing.T) {
 		if err := manageCert(t.Context(), s, &fakeIssuer{h.work}); err != nil {
 			t.Error(err)
 		}
-		h.wantNotes("runs", 1)
+		h.wantListLength("runs", 1)
 	})
 }
 
 // versions returns the migrations that the hosts have recorded as done.
 func (h host) versions() (all []int64) {
-	for _, word := range h.notes("versions") {
+	for _, word := range h.readList("versions") {
 		v, err := strconv.ParseInt(word, 10, 64)
 		if err != nil {
 			h.t.Error(err)
@@ -125,7 +125,7 @@ func (s sharedMigrateDB) Version() (int, bool, error) {
 
 func (s sharedMigrateDB) SetVersion(version int, dirty bool) error {
 	if !dirty {
-		s.h.note("versions", version)
+		s.h.appendToList("versions", version)
 	}
 	return nil
 }
@@ -139,26 +139,26 @@ func TestMigrateInThreeProcesses(t *testing.T) {
 		if err != nil && !errors.Is(err, migrate.ErrNoChange) {
 			t.Error(err)
 		}
-		h.wantNotes("runs", len(migrateFiles))
+		h.wantListLength("runs", len(migrateFiles))
 	})
 }
 
 func TestGooseInThreeProcesses(t *testing.T) {
 	onThreeHosts(t, func(h host) {
-		db := &gooseDB{duringMigration: h.work, readVersions: h.versions, insertVersion: func(v int64) error { h.note("versions", v); return nil }}
+		db := &gooseDB{duringMigration: h.work, readVersions: h.versions, insertVersion: func(v int64) error { h.appendToList("versions", v); return nil }}
 		if _, err := newGooseProvider(t, db, goose.WithLocker(gooselock.New(h.locks.Mutex("migrations")))).Up(t.Context()); err != nil {
 			t.Error(err)
 		}
-		h.wantNotes("runs", len(gooseFiles))
+		h.wantListLength("runs", len(gooseFiles))
 	})
 }
 
 func TestTusdInThreeProcesses(t *testing.T) {
 	onThreeHosts(t, func(h host) {
-		h.note("servers", startTusd(t, h.dir, h.locks, time.Minute))
+		h.appendToList("servers", startTusd(t, h.dir, h.locks, time.Minute))
 		h.awaitBarrier("listening")
 		if h.number == "0" {
-			checkResumeOnServers(t, h.notes("servers"))
+			checkResumeOnServers(t, h.readList("servers"))
 		}
 	})
 }

@@ -164,7 +164,7 @@ func TestTusdStopsAnUploadAfterALoss(t *testing.T) {
 }
 
 // The client learns nothing about the backend.
-func TestTusdAnswersWhenAnUploadStaysLocked(t *testing.T) {
+func TestTusdReturnsLockTimeoutForALockedUpload(t *testing.T) {
 	t.Parallel()
 	b := memory.New(nil)
 	holder, s := newSession(t, b, nil), newSession(t, b, nil)
@@ -202,7 +202,7 @@ func TestTusdIDsDoNotCollideWithOtherLocks(t *testing.T) {
 }
 
 // Servers that run a released version use the ID as the key, without a prefix.
-func TestTusdNewLocksTheIDWithoutAPrefix(t *testing.T) {
+func TestDeprecatedTusdConstructorUsesUnprefixedKeys(t *testing.T) {
 	t.Parallel()
 	s := newSession(t, memory.New(nil), nil)
 	defer s.Close(t.Context())
@@ -216,7 +216,7 @@ func TestTusdNewLocksTheIDWithoutAPrefix(t *testing.T) {
 	}
 }
 
-func TestTusdReportsALossAndAnOutageButNoBadID(t *testing.T) {
+func TestTusdReportsLockLossAndOutagesButNotInvalidIDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r reportLog
 		b := newFlakyBackend(memory.New(nil))

@@ -29,13 +29,13 @@ func TestAdaptersExportTheWholeOriginalAPI(t *testing.T) {
 		"github.com/go-redsync/redsync/v4/redis/redigo",
 		"github.com/bsm/redislock",
 	} {
-		got := exportedAPI(must(packages.Import(changeImports.Replace(path))))
+		got := exportedAPI(must(packages.Import(importRewriter.Replace(path))))
 		want := exportedAPI(must(packages.Import(path)))
 		if len(want) < 2 {
 			t.Errorf("%s exports only %v", path, want)
 		}
 		for _, declaration := range want {
-			if !slices.Contains(got, changeImports.Replace(declaration)) {
+			if !slices.Contains(got, importRewriter.Replace(declaration)) {
 				t.Errorf("missing: %s", declaration)
 			}
 		}

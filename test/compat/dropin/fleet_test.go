@@ -37,16 +37,16 @@ func newRedsync(servers []*redistest.Server) *redsync.Redsync {
 	return redsync.New(pools...)
 }
 
-// lockedRunner calls work under the lock, unless it gives up waiting. It returns the error of the
+// runUnderLockFunc calls work under the lock, unless it gives up waiting. It returns the error of the
 // release.
-type lockedRunner func(ctx context.Context, work func()) error
+type runUnderLockFunc func(ctx context.Context, work func()) error
 
 type anyMutex interface {
 	LockContext(context.Context) error
 	Unlock() (bool, error)
 }
 
-func redsyncRunner(m anyMutex) lockedRunner {
+func redsyncRunner(m anyMutex) runUnderLockFunc {
 	return func(ctx context.Context, work func()) error {
 		if m.LockContext(ctx) != nil {
 			return nil
@@ -57,7 +57,7 @@ func redsyncRunner(m anyMutex) lockedRunner {
 	}
 }
 
-func redislockRunner[O any, L interface{ Release(context.Context) error }](obtain func(context.Context, string, time.Duration, O) (L, error), options O) lockedRunner {
+func redislockRunner[O any, L interface{ Release(context.Context) error }](obtain func(context.Context, string, time.Duration, O) (L, error), options O) runUnderLockFunc {
 	return func(ctx context.Context, work func()) error {
 		l, err := obtain(ctx, "k", time.Minute, options)
 		if err != nil {
@@ -77,11 +77,11 @@ func (randomPause) NextBackoff() time.Duration {
 
 func TestOldAndNewProcessesTakeTurns(t *testing.T) {
 	t.Parallel()
-	redsyncs := func(servers []*redistest.Server) (old, changed lockedRunner) {
+	redsyncs := func(servers []*redistest.Server) (old, changed runUnderLockFunc) {
 		return redsyncRunner(oldRedsync(servers).NewMutex("k", oldsync.WithExpiry(time.Minute))),
 			redsyncRunner(newRedsync(servers).NewMutex("k", redsync.WithExpiry(time.Minute)))
 	}
-	redislocks := func(servers []*redistest.Server) (old, changed lockedRunner) {
+	redislocks := func(servers []*redistest.Server) (old, changed runUnderLockFunc) {
 		pause := randomPause{}
 		return redislockRunner(oldlock.New(servers[0].Client()).Obtain, &oldlock.Options{RetryStrategy: pause}),
 			redislockRunner(redislock.New(servers[0].Client()).Obtain, &redislock.Options{RetryStrategy: pause})
@@ -89,7 +89,7 @@ func TestOldAndNewProcessesTakeTurns(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		servers int
-		pair    func([]*redistest.Server) (old, changed lockedRunner)
+		pair    func([]*redistest.Server) (old, changed runUnderLockFunc)
 	}{
 		{name: "redsync", servers: 1, pair: redsyncs},
 		{name: "redsync on a quorum", servers: 3, pair: redsyncs},
@@ -99,20 +99,20 @@ func TestOldAndNewProcessesTakeTurns(t *testing.T) {
 			t.Parallel()
 			redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 				servers := redistest.Start(t, f, c.servers)
-				takeTurns(t, func() (old, changed lockedRunner) { return c.pair(servers) })
+				checkFairContention(t, func() (old, changed runUnderLockFunc) { return c.pair(servers) })
 			})
 		})
 	}
 }
 
-// takeTurns lets four processes with the original library and four with our adapter contend for one
+// checkFairContention lets four processes with the original library and four with our adapter contend for one
 // lock, so that some of each kind always wait.
-func takeTurns(t *testing.T, pair func() (old, changed lockedRunner)) {
+func checkFairContention(t *testing.T, pair func() (old, changed runUnderLockFunc)) {
 	const total = 200
 	ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer stop()
 	var holders, oldTurns, newTurns atomic.Int32
-	contend := func(p lockedRunner, turns *atomic.Int32) {
+	contend := func(p runUnderLockFunc, turns *atomic.Int32) {
 		for ctx.Err() == nil {
 			err := p(ctx, func() {
 				if holders.Add(1) > 1 {

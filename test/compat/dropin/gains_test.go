@@ -130,14 +130,14 @@ func TestFrozenServerDelaysNoCall(t *testing.T) {
 	})
 }
 
-func TestUserWithoutChannelsStillWaitsAndReleases(t *testing.T) {
+func TestLockingWorksWithoutPubSubPermission(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		client := redistest.Start(t, f, 1)[0].Client()
 		must(client.Do(ctx, "acl", "setuser", "default", "resetchannels", "-@pubsub").Result())
-		for name, p := range map[string]lockedRunner{
+		for name, p := range map[string]runUnderLockFunc{
 			"redsync":   redsyncRunner(redsync.New(pool.NewPool(client)).NewMutex("k", redsync.WithExpiry(time.Hour))),
 			"redislock": redislockRunner(redislock.New(client).Obtain, &redislock.Options{RetryStrategy: redislock.LinearBackoff(50 * time.Millisecond)}),
 		} {
@@ -163,7 +163,7 @@ func TestNothingIsPublishedOrSubscribedOnACluster(t *testing.T) {
 		cluster := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: redistest.Addrs(primaries)})
 		defer cluster.Close()
 		for _, client := range []goredis.UniversalClient{cluster, wrapper{cluster}, must(cluster.AutoPipeline())} {
-			for name, p := range map[string]lockedRunner{
+			for name, p := range map[string]runUnderLockFunc{
 				"redsync":   redsyncRunner(redsync.New(pool.NewPool(client)).NewMutex("k", redsync.WithExpiry(time.Hour))),
 				"redislock": redislockRunner(redislock.New(client).Obtain, &redislock.Options{RetryStrategy: randomPause{}}),
 			} {

@@ -18,10 +18,10 @@ type pollingClient struct{ hiddenClient }
 
 type hiddenClient interface{ goredis.UniversalClient }
 
-// lockBehindProxy calls Lock through a proxy that holds back the first request that contains match.
+// lockWithDelayedRequest calls Lock through a proxy that holds back the first request that contains match.
 // Another mutex holds the key during the first try. After that try the key is freed, and
 // afterFirstTry is called with a function that delivers the held-back request.
-func lockBehindProxy(t *testing.T, s *redistest.Server, match string, afterFirstTry func(deliver func() bool)) *redsync.Mutex {
+func lockWithDelayedRequest(t *testing.T, s *redistest.Server, match string, afterFirstTry func(deliver func() bool)) *redsync.Mutex {
 	t.Helper()
 	holder := newRedsync([]*redistest.Server{s}).NewMutex("k", redsync.WithExpiry(time.Hour))
 	if err := holder.Lock(); err != nil {
@@ -44,10 +44,10 @@ func lockBehindProxy(t *testing.T, s *redistest.Server, match string, afterFirst
 	return m
 }
 
-func TestLateUndoSparesALaterTry(t *testing.T) {
+func TestDelayedRollbackDoesNotFreeALaterAttemptsLock(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		var deliverUndo func() bool
-		m := lockBehindProxy(t, redistest.Start(t, f, 1)[0], "evalsha", func(deliver func() bool) { deliverUndo = deliver })
+		m := lockWithDelayedRequest(t, redistest.Start(t, f, 1)[0], "evalsha", func(deliver func() bool) { deliverUndo = deliver })
 		if !deliverUndo() {
 			t.Fatal("no undo was kept back")
 		}
@@ -58,10 +58,10 @@ func TestLateUndoSparesALaterTry(t *testing.T) {
 }
 
 // If the late grant stayed, it would block the Lock's own later tries until it expired.
-func TestUndoRemovesTheLateGrantOfAnEarlierTry(t *testing.T) {
+func TestRollbackRemovesADelayedGrantOfAnEarlierAttempt(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.Start(t, f, 1)[0]
-		m := lockBehindProxy(t, s, "\r\nnx\r\n", func(deliver func() bool) {
+		m := lockWithDelayedRequest(t, s, "\r\nnx\r\n", func(deliver func() bool) {
 			if !deliver() {
 				t.Error("no try was kept back")
 			}
@@ -78,7 +78,7 @@ func TestExtendReplacesTheValueOfAnEarlierTry(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.Start(t, f, 1)[0]
 		var deliverTry func() bool
-		m := lockBehindProxy(t, s, "\r\nnx\r\n", func(deliver func() bool) { deliverTry = deliver })
+		m := lockWithDelayedRequest(t, s, "\r\nnx\r\n", func(deliver func() bool) { deliverTry = deliver })
 		s.Look().Del(t.Context(), "k")
 		if !deliverTry() {
 			t.Fatal("no try was kept back")

@@ -36,23 +36,23 @@ func TestBurstIsNoWorseThanWithTheOriginals(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		refusal      string // the raw reply of the library's scripts if the key is held
-		old, changed func(*goredis.Client) lockedRunner
+		old, changed func(*goredis.Client) runUnderLockFunc
 	}{
 		"redsync": {
 			refusal: ":0\r\n",
-			old: func(c *goredis.Client) lockedRunner {
+			old: func(c *goredis.Client) runUnderLockFunc {
 				return redsyncRunner(oldsync.New(oldpool.NewPool(c)).NewMutex("k"))
 			},
-			changed: func(c *goredis.Client) lockedRunner {
+			changed: func(c *goredis.Client) runUnderLockFunc {
 				return redsyncRunner(redsync.New(pool.NewPool(c)).NewMutex("k"))
 			},
 		},
 		"redislock": {
 			refusal: "$-1\r\n",
-			old: func(c *goredis.Client) lockedRunner {
+			old: func(c *goredis.Client) runUnderLockFunc {
 				return redislockRunner(oldlock.New(c).Obtain, &oldlock.Options{RetryStrategy: oldlock.LimitRetry(randomPause{}, 63)})
 			},
-			changed: func(c *goredis.Client) lockedRunner {
+			changed: func(c *goredis.Client) runUnderLockFunc {
 				return redislockRunner(redislock.New(c).Obtain, &redislock.Options{RetryStrategy: redislock.LimitRetry(randomPause{}, 63)})
 			},
 		},
@@ -77,7 +77,7 @@ func (r burstResult) String() string {
 }
 
 // runBurst lets the goroutines of one process ask for one lock at the same moment.
-func runBurst(t *testing.T, refusal string, newCaller func(*goredis.Client) lockedRunner) burstResult {
+func runBurst(t *testing.T, refusal string, newCaller func(*goredis.Client) runUnderLockFunc) burstResult {
 	// Let the subscription and the background requests end.
 	defer time.Sleep(time.Minute)
 	server := miniredis.NewMiniRedis()

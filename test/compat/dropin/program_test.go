@@ -16,9 +16,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// changeImports rewrites import paths, which is the only change that doc/migrating.md requires of a
+// importRewriter rewrites import paths, which is the only change that doc/migrating.md requires of a
 // program.
-var changeImports = strings.NewReplacer(
+var importRewriter = strings.NewReplacer(
 	"github.com/go-redsync/redsync/v4/redis/goredis/v8", "github.com/distmutex/distmutex/adapters/redsync/redis/goredisv8",
 	"github.com/go-redsync/redsync/v4", "github.com/distmutex/distmutex/adapters/redsync",
 	"github.com/bsm/redislock", "github.com/distmutex/distmutex/adapters/redislock",
@@ -80,14 +80,14 @@ func buildProgram(t *testing.T, edit func(name, text string) string) (executable
 func TestProgramBehavesAsWithTheOriginals(t *testing.T) {
 	t.Parallel()
 	original := buildProgram(t, func(_, text string) string { return text })
-	ours := buildProgram(t, func(_, text string) string { return changeImports.Replace(text) })
+	ours := buildProgram(t, func(_, text string) string { return importRewriter.Replace(text) })
 	onSessions := buildProgram(t, func(name, text string) string {
 		if name == "connect.go" {
 			return string(must(os.ReadFile("testdata/connect.go")))
 		}
-		return changeImports.Replace(text)
+		return importRewriter.Replace(text)
 	})
-	if modules := commandOutput(t, "go", "version", "-m", ours); changeImports.Replace(modules) != modules {
+	if modules := commandOutput(t, "go", "version", "-m", ours); importRewriter.Replace(modules) != modules {
 		t.Fatalf("the changed program still contains an original:\n%s", modules)
 	}
 	scenarios := strings.Fields(commandOutput(t, original))

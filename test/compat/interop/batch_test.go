@@ -18,7 +18,7 @@ import (
 
 // Batch calls and the clients of each released version exclude each other, share one token counter,
 // and pass the lock on to a waiter.
-func TestBatchesAmongReleasedAndTodaysClients(t *testing.T) {
+func TestBatchCallsInteroperateWithOldAndCurrentClients(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	programs := buildClients(t)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -27,14 +27,14 @@ func TestBatchesAmongReleasedAndTodaysClients(t *testing.T) {
 			for side, program := range programs {
 				t.Run(fmt.Sprintf("%d/%s", nodes, side), func(t *testing.T) {
 					t.Parallel()
-					alternateWithBatches(t, side, program, startServers(t, f, nodes))
+					checkClientAgainstBatchCalls(t, side, program, startServers(t, f, nodes))
 				})
 			}
 		}
 	})
 }
 
-func alternateWithBatches(t *testing.T, side, program string, servers []*redistest.Server) {
+func checkClientAgainstBatchCalls(t *testing.T, side, program string, servers []*redistest.Server) {
 	ctx := t.Context()
 	raiseTokensAboveClocks(t, servers)
 	// With CounterLife, Release never uses a native command, so concurrent releases share a script.
@@ -58,12 +58,12 @@ func alternateWithBatches(t *testing.T, side, program string, servers []*rediste
 	answers := make(chan workerAnswer)
 	other := startClient(t, answers, side, program, "default", servers)[0]
 
-	other.tell("lock")
+	other.sendCommand("lock")
 	first, _ := wantAnswer(t, answers, "held")
 	if results := batch(); results[0].Err != nil || !errors.Is(results[len(results)-1].Err, backend.ErrHeld) {
 		t.Fatalf("got %v for a free lock, and %v for the client's", results[0].Err, results[len(results)-1].Err)
 	}
-	other.tell("unlock")
+	other.sendCommand("unlock")
 	var results []backend.Result
 	waitUntil(t, "a batch gets the lock", func() bool {
 		results = batch()
@@ -71,7 +71,7 @@ func alternateWithBatches(t *testing.T, side, program string, servers []*rediste
 	})
 	token := int64(results[len(results)-1].Lease.Token)
 
-	other.tell("lock")
+	other.sendCommand("lock")
 	waitUntil(t, "the client waits, and has removed the mark", func() bool {
 		for _, s := range servers {
 			if value := s.Look().Get(ctx, lockKey).Val(); value != "" && !strings.HasPrefix(value, "\x00") {
@@ -97,7 +97,7 @@ func alternateWithBatches(t *testing.T, side, program string, servers []*rediste
 	if waited := at.Sub(released); waited > 20*time.Second {
 		t.Errorf("the client waited for %v, until the term was nearly over", waited)
 	}
-	other.tell("unlock")
+	other.sendCommand("unlock")
 	if a := <-answers; a.verb != "free" {
 		t.Errorf("%s client: %s", side, a.line)
 	}

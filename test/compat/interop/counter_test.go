@@ -13,7 +13,7 @@ import (
 
 // A released client continues a token counter whose expiry the current client has shortened. It
 // also restores the full expiry, by which Inspect recognizes the token.
-func TestReleasedClientContinuesAShortenedCounter(t *testing.T) {
+func TestOldClientReusesATokenCounterWithAShortExpiry(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	f := redistest.Flavours()[0]
 	redistest.NeedsReal(t, f)
@@ -38,13 +38,13 @@ func TestReleasedClientContinuesAShortenedCounter(t *testing.T) {
 		}
 		answers := make(chan workerAnswer)
 		w := startClient(t, answers, side, program, "default", servers)[0]
-		w.tell("lock")
+		w.sendCommand("lock")
 		got, _ := wantAnswer(t, answers, "held")
 		seen, err := backend.Resolve(b).Inspect(t.Context(), lockKey)
 		if token := backend.Token(got.token); token <= held.Token || err != nil || seen.Token != token || life() != 24*time.Hour {
 			t.Errorf("%s client: token %d after %d, inspected as %d (%v), and kept for %v", side, token, held.Token, seen.Token, err, life())
 		}
-		w.tell("unlock")
+		w.sendCommand("unlock")
 		if a := <-answers; a.verb != "free" {
 			t.Fatalf("%s client: %s", side, a.line)
 		}

@@ -189,7 +189,7 @@ func TestLibrariesExcludeEachOther(t *testing.T) {
 
 // A bare script releases without notifying waiters. Our waiter still gets the lock soon after, not
 // at the end of the term.
-func TestWaiterDoesNotStallOnABareRelease(t *testing.T) {
+func TestWaiterNoticesAReleaseWithoutNotification(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for _, nodes := range []int{1, 5} {
 			t.Run(fmt.Sprint(nodes), func(t *testing.T) {

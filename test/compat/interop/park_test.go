@@ -82,7 +82,7 @@ func TestReleasedClientOperatesOnAParkedLock(t *testing.T) {
 
 // Clients of all releases wait for a parked lock. None gets it at the end of the holder's term,
 // and each does when the park has ended or was revoked.
-func TestReleasedAndTodaysClientsWaitForAPark(t *testing.T) {
+func TestOldAndCurrentClientsWaitForAParkedLock(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	programs := buildClients(t)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -95,7 +95,7 @@ func TestReleasedAndTodaysClientsWaitForAPark(t *testing.T) {
 					earliest := time.Now().Add(d - backend.Drift(d))
 					b, held := acquireAndPark(t, servers, lockKey, d)
 					for side, program := range programs {
-						startClient(t, answers, side, program, "brief", servers)[0].tell("lock")
+						startClient(t, answers, side, program, "brief", servers)[0].sendCommand("lock")
 					}
 					if how == "revoked" {
 						time.Sleep(time.Second) // let the clients begin to wait
@@ -111,7 +111,7 @@ func TestReleasedAndTodaysClientsWaitForAPark(t *testing.T) {
 							t.Errorf("%s client: token %d after %d, %v too early", a.from.side, a.token, last, earliest.Sub(at))
 						}
 						last = a.token
-						a.from.tell("unlock")
+						a.from.sendCommand("unlock")
 					}
 				})
 			}

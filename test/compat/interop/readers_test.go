@@ -49,7 +49,7 @@ func TestReleasedWritersTakeTurnsWithReaders(t *testing.T) {
 		} {
 			for side, program := range programs {
 				t.Run(fmt.Sprintf("%d/%s/%s", setup.nodes, setup.mode, side), func(t *testing.T) {
-					writeAmongReaders(t, side, program, setup.mode, startServers(t, f, setup.nodes))
+					checkOldWriterAmongReaders(t, side, program, setup.mode, startServers(t, f, setup.nodes))
 				})
 			}
 		}
@@ -86,13 +86,13 @@ func waitWithinTTL(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redistest.Server) {
+func checkOldWriterAmongReaders(t *testing.T, side, program, mode string, servers []*redistest.Server) {
 	ctx, answers := t.Context(), make(chan workerAnswer)
 	b, read := openReader(t, mode, servers)
 	first, err := read()
 	must(t, err)
 	writer := startClient(t, answers, side, program, mode, servers)[0]
-	writer.tell("lock")
+	writer.sendCommand("lock")
 	waitWithinTTL(t, "the waiting writer stops new readers", func() bool {
 		got, err := read()
 		if err == nil {
@@ -130,7 +130,7 @@ func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redi
 	if len(entered) > 0 {
 		t.Fatalf("RLock has returned %v while the writer holds the lock", <-entered)
 	}
-	writer.tell("unlock")
+	writer.sendCommand("unlock")
 	waitWithinTTL(t, "all readers are inside", func() bool { return len(entered) == readers })
 	for _, m := range all {
 		must(t, <-entered)
@@ -140,7 +140,7 @@ func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redi
 
 // A client of dd2b8bc, the last release without read locks, sees all readers as one holder. Its
 // Revoke ends all of their holds.
-func TestReleasedOperatorRevokesReaders(t *testing.T) {
+func TestOldClientCanRevokeReadLocks(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	program := compile(t, commandOutput(t, ".", "../../../scripts/released.sh", "dd2b8bc"), "verb")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {

@@ -145,7 +145,7 @@ func contend(t *testing.T, programs map[string]string, mode string, urls ...stri
 		}
 	}
 	for _, w := range all {
-		w.tell("lock")
+		w.sendCommand("lock")
 	}
 	gapLimit := 1000                                                 // without a queue, the fastest client gets the lock
 	if mode == "default" && strings.HasPrefix(urls[0], "redis://") { // all sides queue
@@ -166,13 +166,13 @@ func contend(t *testing.T, programs map[string]string, mode string, urls ...stri
 			case a.verb != "free":
 				t.Fatalf("%s: %s", a.from.side, a.line)
 			case r.fewestHolds() < *turnsPerSide:
-				a.from.tell("lock")
+				a.from.sendCommand("lock")
 			default:
 				left--
 			}
 		case <-unlock:
 			r.recordUnlock()
-			holder.tell("unlock")
+			holder.sendCommand("unlock")
 		case <-time.After(time.Minute):
 			t.Fatalf("nobody has the lock for a minute, after %d holds", r.holds)
 		}

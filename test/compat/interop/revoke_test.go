@@ -57,10 +57,10 @@ func checkRevoke(t *testing.T, programs map[string]string, side string, servers 
 		return wantAnswer(t, answers, verb)
 	}
 	holder := startClient(t, answers, side, programs[side], "brief", servers)[0]
-	holder.tell("lock")
+	holder.sendCommand("lock")
 	held, _ := next("held")
 	for side, program := range programs {
-		startClient(t, answers, side, program, "brief", servers)[0].tell("lock")
+		startClient(t, answers, side, program, "brief", servers)[0].sendCommand("lock")
 	}
 	operator := newSession(t, servers)
 	var seen backend.Inspection
@@ -84,12 +84,12 @@ func checkRevoke(t *testing.T, programs map[string]string, side string, servers 
 			t.Errorf("turn %d: token %d after %d, and %v before the revoked term is over", turn, a.token, last, over.Sub(at))
 		}
 		last = a.token
-		a.from.tell("unlock")
+		a.from.sendCommand("unlock")
 	}
 	if err := <-done; err != nil {
 		t.Errorf("Revoke: %v", err)
 	}
-	holder.tell("unlock")
+	holder.sendCommand("unlock")
 	next("failed")
 }
 

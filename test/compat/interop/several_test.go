@@ -41,7 +41,7 @@ func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 						}
 					}
 				}
-				old, fresh := doJobs(t, released, c.released, servers), doJobs(t, today, c.today, servers)
+				old, fresh := startJobLoop(t, released, c.released, servers), startJobLoop(t, today, c.today, servers)
 				await := func(turns int64) {
 					for deadline := time.Now().Add(time.Minute); min(old.Load(), fresh.Load()) < turns; time.Sleep(10 * time.Millisecond) {
 						if t.Failed() || time.Now().After(deadline) {
@@ -59,8 +59,8 @@ func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 	})
 }
 
-// doJobs runs the program built from ./several until the test ends, and counts its jobs.
-func doJobs(t *testing.T, program, job string, servers []*redistest.Server) *atomic.Int64 {
+// startJobLoop runs the program built from ./several until the test ends, and counts its jobs.
+func startJobLoop(t *testing.T, program, job string, servers []*redistest.Server) *atomic.Int64 {
 	cmd := exec.Command(program, append([]string{job}, serverURLs(servers)...)...)
 	cmd.Stderr = t.Output()
 	in, err := cmd.StdinPipe()

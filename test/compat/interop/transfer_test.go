@@ -33,7 +33,7 @@ func checkTransfer(t *testing.T, programs map[string]string, servers []*redistes
 	}
 	answers := make(chan workerAnswer)
 	for side, program := range programs {
-		startClient(t, answers, side, program, "brief", servers)[0].tell("lock")
+		startClient(t, answers, side, program, "brief", servers)[0].sendCommand("lock")
 	}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
 		seen, err := worker.Inspect(t.Context(), lockKey)
@@ -69,6 +69,6 @@ func checkTransfer(t *testing.T, programs map[string]string, servers []*redistes
 			t.Errorf("%s client: token %d after %d", a.from.side, a.token, last)
 		}
 		last = a.token
-		a.from.tell("unlock")
+		a.from.sendCommand("unlock")
 	}
 }

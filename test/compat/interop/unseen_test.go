@@ -21,7 +21,7 @@ var unseenWriterSetups = map[string]unseenWriterSetup{
 // These released writers store nothing while they wait. They get turns among readers of commit
 // 8b9103b, so they must also get turns among current readers. Writers that only poll need
 // Options.Gaps for that.
-func TestReleasedWritersGetTurnsThoughReadersCannotSeeThem(t *testing.T) {
+func TestReadersDoNotStarveOldWritersThatDoNotQueue(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	released := func(commit string) string { return commandOutput(t, ".", "../../../scripts/released.sh", commit) }
 	readers := map[string]string{"today's": "../../.."}
@@ -53,10 +53,10 @@ func checkUnseenWriter(t *testing.T, f redistest.Flavour, readerProgram, writerP
 
 	reads, writes := make(chan workerAnswer), make(chan workerAnswer, 1)
 	reader := startClient(t, reads, "reading", readerProgram, setup.readerMode, servers)[0]
-	reader.tell("read")
+	reader.sendCommand("read")
 	wantAnswer(t, reads, "admitted")
 	writer := startClient(t, writes, "writing", writerProgram, setup.writerMode, servers)[0]
-	writer.tell("lock")
+	writer.sendCommand("lock")
 
 	// The test advances the server's clock while readers are admitted, and lets it run normally
 	// while they leave a gap for writers. A poll may miss a gap, so the limit allows for many gaps.
@@ -64,7 +64,7 @@ func checkUnseenWriter(t *testing.T, f redistest.Flavour, readerProgram, writerP
 		if read > 30*time.Minute {
 			t.Fatalf("the writer has no turn in %v of reading", read)
 		}
-		reader.tell("read")
+		reader.sendCommand("read")
 		select {
 		case a := <-reads:
 			if a.verb == "admitted" {
@@ -78,6 +78,6 @@ func checkUnseenWriter(t *testing.T, f redistest.Flavour, readerProgram, writerP
 		}
 	}
 	wantAnswer(t, writes, "held")
-	reader.tell("read")
+	reader.sendCommand("read")
 	wantAnswer(t, reads, "refused")
 }

@@ -17,7 +17,7 @@ type worker struct {
 	in   io.Writer
 }
 
-func (w *worker) tell(verb string) { fmt.Fprintln(w.in, w.id, verb) }
+func (w *worker) sendCommand(verb string) { fmt.Fprintln(w.in, w.id, verb) }
 
 // workerAnswer is a line that a worker prints: "held" with a token, "free", or a failure.
 type workerAnswer struct {

@@ -137,7 +137,7 @@ func callAll(t *testing.T, b backend.Backend) {
 		if err := v.call(t.Context(), d); !errors.Is(err, v.want) && !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("%s: got %v, want %v", v.name, err, v.want)
 		}
-		d.wantBuffersFree(t, v.name)
+		d.wantBuffersUnreferenced(t, v.name)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestBackendKeepsNoBuffer(t *testing.T) {
 		},
 		"cas": func(t *testing.T) (backend.Backend, error) {
 			var r request
-			defer r.wantBuffersFree(t, "New")
+			defer r.wantBuffersUnreferenced(t, "New")
 			return cas.New(&mapStore{byKey: map[string]cas.Entry{}}, &cas.Options{Name: r.lendString("records")})
 		},
 		"move": func(*testing.T) (backend.Backend, error) { return move.New(memory.New(nil), memory.New(nil)) },
@@ -228,7 +228,7 @@ func TestMoveKeepsNoBufferOfAFailedAttempt(t *testing.T) {
 		if _, err := b.Acquire(t.Context(), r.lendLease(leaseOf(key, "first"))); !errors.Is(err, backend.ErrUnavailable) {
 			t.Errorf("got %v, want the error of the undo", err)
 		}
-		r.wantBuffersFree(t, "Acquire")
+		r.wantBuffersUnreferenced(t, "Acquire")
 	})
 }
 
@@ -243,7 +243,7 @@ func openRedis(t *testing.T, servers []*redistest.Server) backend.Backend {
 	b, err := redis.Open(t.Context(), o, r.lendStrings(urls...)...)
 	must(t, err)
 	t.Cleanup(func() { b.Close(context.Background()) })
-	r.wantBuffersFree(t, "Open")
+	r.wantBuffersUnreferenced(t, "Open")
 	return b
 }
 
@@ -264,7 +264,7 @@ func TestAbandonedRequestKeepsNoBuffer(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			_ = v.call(ctx, d) // some calls report the deadline in their results, not as an error
-			d.wantBuffersFree(t, v.name)
+			d.wantBuffersUnreferenced(t, v.name)
 			runtime.KeepAlive(d)
 		})
 	}

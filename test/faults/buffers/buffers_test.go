@@ -75,8 +75,8 @@ func (r *request) overwrite() (loans []lentBuffer) {
 	return loans
 }
 
-// wantBuffersFree overwrites the buffers, and fails the test if one is still in use.
-func (r *request) wantBuffersFree(t *testing.T, after string) {
+// wantBuffersUnreferenced overwrites the buffers, and fails the test if one is still in use.
+func (r *request) wantBuffersUnreferenced(t *testing.T, after string) {
 	t.Helper()
 	loans := r.overwrite()
 	if len(loans) == 0 {

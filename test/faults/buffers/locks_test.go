@@ -157,7 +157,7 @@ func TestLockOutlastsTheCallersBuffers(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCaller(t)
 				unlock := row.lock(c)
-				c.wantBuffersFree(t, row.name)
+				c.wantBuffersUnreferenced(t, row.name)
 
 				time.Sleep(time.Minute) // several TTLs
 				for _, key := range row.locked {
@@ -206,7 +206,7 @@ func TestFailedCallKeepsNoBuffer(t *testing.T) {
 				defer cancel()
 				c.ctx = ctx
 				err := call(c)
-				c.wantBuffersFree(t, name)
+				c.wantBuffersUnreferenced(t, name)
 				if failed, ok := errors.AsType[*backend.Error](err); !ok || failed.Key != key {
 					t.Errorf("got %v, want an error about %q", err, key)
 				}
@@ -251,7 +251,7 @@ func TestLockOnRedisOutlastsTheCallersBuffers(t *testing.T) {
 			must(t, client.FlushAll(t.Context()).Err())
 			c := &caller{t: t, ctx: t.Context()}
 			unlock := lock(c)
-			c.wantBuffersFree(t, name)
+			c.wantBuffersUnreferenced(t, name)
 			must(t, unlock(c.ctx))
 			if left, err := client.Keys(c.ctx, "*").Result(); err != nil || len(left) > 0 {
 				t.Errorf("after the unlock: got %q, %v; want no key", left, err)

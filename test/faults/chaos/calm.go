@@ -11,16 +11,16 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
-// minCalmTurns is how many turns each worker must get after the faults have ended.
-const minCalmTurns = 3
+// minHoldsAfterFaults is how many turns each worker must get after the faults have ended.
+const minHoldsAfterFaults = 3
 
 // checkProgress checks that every key is acquired again soon after the faults and the quarantines
 // have ended. Except on a quorum, it also checks that every waiter gets its turns.
 func (w *world) checkProgress(calm int64) (problems []string) {
-	before := w.resource.turnsByWorker()
+	before := w.resource.holdsByWorker()
 	if w.hasQueue() {
 		for _, s := range w.clients {
-			if err := s.announceCalm(); err != nil {
+			if err := s.announceFaultsOver(); err != nil {
 				problems = append(problems, err.Error())
 			}
 		}
@@ -54,11 +54,11 @@ func (w *world) unacquiredKeys(since int64) (waiting []string) {
 }
 
 func (w *world) starvingWorkers(before map[string]int) (waiting []string) {
-	now := w.resource.turnsByWorker()
+	now := w.resource.holdsByWorker()
 	for _, s := range w.clients {
 		for i := range w.Workers {
 			name := fmt.Sprintf("%s/%d", s.id(), i)
-			if n := now[name] - before[name]; n < minCalmTurns {
+			if n := now[name] - before[name]; n < minHoldsAfterFaults {
 				waiting = append(waiting, fmt.Sprintf("%s had only %d turns", name, n))
 			}
 		}
@@ -75,21 +75,21 @@ func isPermanent(key string) bool {
 	return key == "distmutex:1:node\x00" || strings.HasPrefix(key, "distmutex:1:tenures\x00")
 }
 
-// checkResidue looks for keys that remain after all clients have ended: locks, once those that the
+// checkLeftoverKeys looks for keys that remain after all clients have ended: locks, once those that the
 // faults left have expired; queues that were used after the faults; and keys that never expire.
-func (w *world) checkResidue(calm int64) (problems []string) {
+func (w *world) checkLeftoverKeys(calm int64) (problems []string) {
 	if !w.usesDistmutex() {
 		return nil
 	}
 	longer := time.Duration(0)
-	if w.Nodes == 1 && w.Mode == modeBeyond {
+	if w.Nodes == 1 && w.Mode == modeBeyondGuarantees {
 		longer = 8 * w.TTL // a clock that was set back prolongs existing keys by up to this time
 	}
 	// A late message to a node that has since lost or replaced its data creates a lock that nobody
 	// releases.
 	faulty := time.Duration(calm-w.clock.Now()) + network.MaxHoldBack + w.TTL
 	time.Sleep(max(w.TTL/4, faulty) + longer)
-	for _, i := range w.nodesIn(primary) {
+	for _, i := range w.nodesWithRole(primary) {
 		left, err := withClient(w.host(i), keyTTLs)
 		if err != nil {
 			problems = append(problems, fmt.Sprintf("node %d at the end: %v", i, err))

@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// This tests the harness: checkResidue tolerates the legal remains of a queue, and nothing else.
-func TestResidueIsFound(t *testing.T) {
+// This tests the harness: checkLeftoverKeys tolerates the legal remains of a queue, and nothing else.
+func TestLeftoverKeysAreFound(t *testing.T) {
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	c := smallConfig(t, f)
@@ -32,7 +32,7 @@ func TestResidueIsFound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := w.checkResidue(w.clock.Now() - int64(5*time.Second))
+	found := w.checkLeftoverKeys(w.clock.Now() - int64(5*time.Second))
 	for _, key := range []string{"lock", "endless", "new"} {
 		if !slices.ContainsFunc(found, func(s string) bool { return strings.Contains(s, key) }) {
 			t.Errorf("%q was not found: %q", key, found)
@@ -44,13 +44,13 @@ func TestResidueIsFound(t *testing.T) {
 }
 
 // This tests the harness: starvingWorkers names a worker that gets too few turns.
-func TestStarvingIsFound(t *testing.T) {
+func TestStarvingWorkerIsFound(t *testing.T) {
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	c := smallConfig(t, f)
 	c.Nodes, c.Clients, c.Workers = 1, 1, 2
 	w := newWorld(t, c)
-	for n := range minCalmTurns {
+	for n := range minHoldsAfterFaults {
 		for _, hold := range []string{"c0.0/0.", "c0.0/1."} {
 			key := "k0"
 			if hold == "c0.0/1." && n == 0 {

@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 func smallConfig(t *testing.T, f redistest.Flavour) config {
 	redistest.NeedsControl(t, f)
 	return config{
-		Flavour: f, Nodes: 5, Make: makeOurs, Mode: modeMinority, Seed: 1, Acquisitions: 20, Least: 5 * time.Second, Limit: 2 * time.Minute,
+		Flavour: f, Nodes: 5, Make: implOurs, Mode: modeMinority, Seed: 1, Acquisitions: 20, Least: 5 * time.Second, Limit: 2 * time.Minute,
 		Clients: 4, Workers: 2, Keys: 3, Long: 20, TTL: 2 * time.Second, Dir: t.TempDir() + "/out",
 	}
 }
@@ -59,7 +59,7 @@ func TestLawsHoldUnderFaults(t *testing.T) {
 func TestLawsHoldWithFailoverOptions(t *testing.T) {
 	effort.Long(t, "chaos")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		for make, nodes := range map[string]string{makeQuarantine: "1", makeReplicas: "sentinels"} {
+		for make, nodes := range map[string]string{implQuarantine: "1", implReplicas: "sentinels"} {
 			t.Run(make, func(t *testing.T) {
 				t.Parallel()
 				c := smallConfig(t, f)

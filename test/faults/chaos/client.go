@@ -75,7 +75,7 @@ func clientMain(text string) error {
 	}
 	var all sync.WaitGroup
 	for i := range c.Workers {
-		w := &worker{c: c, name: fmt.Sprint(i), calm: calm, l: l, log: history.NewLog(file, history.NewClock()), rng: rand.New(rand.NewPCG(c.Seed, uint64(i)))}
+		w := &worker{c: c, name: fmt.Sprint(i), faultsOver: calm, l: l, log: history.NewLog(file, history.NewClock()), rng: rand.New(rand.NewPCG(c.Seed, uint64(i)))}
 		if w.resource, err = dialResource(c.Resource); err != nil {
 			return err
 		}
@@ -107,13 +107,13 @@ const uncontendedPrefix = "own:"
 
 // worker takes locks, one after the other, and uses the resource under them.
 type worker struct {
-	c        clientConfig
-	name     string
-	calm     <-chan struct{}
-	l        locker
-	resource *resourceConn
-	log      *history.Log
-	rng      *rand.Rand
+	c          clientConfig
+	name       string
+	faultsOver <-chan struct{}
+	l          locker
+	resource   *resourceConn
+	log        *history.Log
+	rng        *rand.Rand
 }
 
 func (w *worker) work(ctx context.Context) {
@@ -139,7 +139,7 @@ func (w *worker) work(ctx context.Context) {
 
 // waitLimit returns a context that limits how long the worker waits for a lock.
 func (w *worker) waitLimit(ctx context.Context) (context.Context, context.CancelFunc) {
-	if w.isCalm() {
+	if w.faultsAreOver() {
 		return context.WithCancel(ctx)
 	}
 	if w.c.Hold > 0 && w.rng.IntN(8) > 0 {
@@ -150,10 +150,10 @@ func (w *worker) waitLimit(ctx context.Context) (context.Context, context.Cancel
 	return context.WithTimeout(ctx, 4*w.c.TTL)
 }
 
-// isCalm reports whether the worker was told that the faults are over.
-func (w *worker) isCalm() bool {
+// faultsAreOver reports whether the worker was told that the faults are over.
+func (w *worker) faultsAreOver() bool {
 	select {
-	case <-w.calm:
+	case <-w.faultsOver:
 		return true
 	default:
 		return false
@@ -194,7 +194,7 @@ func (w *worker) hold(id, key string, h hold) {
 func (w *worker) pickHoldTime() time.Duration {
 	longest := time.Millisecond
 	switch at := w.rng.IntN(100); {
-	case w.c.Hold > 0 && !w.isCalm():
+	case w.c.Hold > 0 && !w.faultsAreOver():
 		longest = w.c.Hold
 	case at < w.c.Long && isOurs(w.c.Make) && w.rng.IntN(20) == 0:
 		longest = 15 * w.c.TTL // dozens of renewals, during which nodes forget the lock

@@ -119,9 +119,9 @@ func (s *clientSlot) signal(sig syscall.Signal) {
 	}
 }
 
-// announceCalm tells the process that the faults are over, so that its workers wait for each lock
+// announceFaultsOver tells the process that the faults are over, so that its workers wait for each lock
 // until they get it.
-func (s *clientSlot) announceCalm() error {
+func (s *clientSlot) announceFaultsOver() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.cmd == nil {

@@ -18,7 +18,7 @@ func TestTwoHoldersAreFound(t *testing.T) {
 	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
-	for make, want := range map[string]bool{makeRedlock: true, makeUnguarded: true, makeOurs: false} {
+	for make, want := range map[string]bool{implRedlock: true, implUnguarded: true, implOurs: false} {
 		t.Run(make, func(t *testing.T) {
 			t.Parallel()
 			found := false
@@ -28,10 +28,10 @@ func TestTwoHoldersAreFound(t *testing.T) {
 				var lost int
 				found, lost = flushSharedNode(t, newWorld(t, c))
 				t.Logf("TTL %v: two in %v, updates lost %d", ttl, found, lost)
-				if found && make == makeRedlock && lost == 0 {
+				if found && make == implRedlock && lost == 0 {
 					t.Error("the resource saw no lost update")
 				}
-				if found && make != makeRedlock && lost > 0 {
+				if found && make != implRedlock && lost > 0 {
 					t.Errorf("%d updates were lost in spite of tokens", lost)
 				}
 				if !want {

@@ -19,15 +19,15 @@ type incident struct {
 }
 
 var incidents = []incident{
-	{"server restarts empty", "1", restartEmpty, []string{makeOurs}, []string{makeQuarantine}},
-	{"server restarts from an older log", "1", restartFromOlderLog, []string{makeOurs}, []string{makeQuarantine}},
-	{"address moves to a lagging replica", "1", moveAddress, []string{makeOurs}, []string{makeQuarantine}},
-	{"primary restarts from an older snapshot", "sentinels", restartFromOlderSnapshot, []string{makeOurs}, []string{makeQuarantine, makeReplicas}},
-	{"primary crashes", "sentinels", crashPrimary, []string{makeOurs}, []string{makeQuarantine, makeReplicas}},
-	{"primary is cut off", "sentinels", cutOffPrimary, []string{makeOurs, makeQuarantine}, []string{makeReplicas}},
-	{"failover without a pause", "sentinels", failOverUnpaused, []string{makeOurs}, []string{makeReplicas}},
-	{"failover after a pause", "sentinels", pauseThenFailOver, nil, []string{makeOurs}},
-	{"shards crash", "cluster", crashShards, []string{makeOurs}, []string{makeQuarantine}},
+	{"server restarts empty", "1", restartEmpty, []string{implOurs}, []string{implQuarantine}},
+	{"server restarts from an older log", "1", restartFromOlderLog, []string{implOurs}, []string{implQuarantine}},
+	{"address moves to a lagging replica", "1", moveAddress, []string{implOurs}, []string{implQuarantine}},
+	{"primary restarts from an older snapshot", "sentinels", restartFromOlderSnapshot, []string{implOurs}, []string{implQuarantine, implReplicas}},
+	{"primary crashes", "sentinels", crashPrimary, []string{implOurs}, []string{implQuarantine, implReplicas}},
+	{"primary is cut off", "sentinels", cutOffPrimary, []string{implOurs, implQuarantine}, []string{implReplicas}},
+	{"failover without a pause", "sentinels", failOverUnpaused, []string{implOurs}, []string{implReplicas}},
+	{"failover after a pause", "sentinels", pauseThenFailOver, nil, []string{implOurs}},
+	{"shards crash", "cluster", crashShards, []string{implOurs}, []string{implQuarantine}},
 }
 
 const incidentTTL = 4 * time.Second
@@ -90,7 +90,7 @@ func (in incident) run(t *testing.T, f redistest.Flavour, make string, ttl time.
 	w.startClients()
 	begun := time.Now()
 	w.await("each client has had a lock", func() bool {
-		return !slices.ContainsFunc(w.clients, func(s *clientSlot) bool { return w.resource.turnsOfClient(s.number) == 0 })
+		return !slices.ContainsFunc(w.clients, func(s *clientSlot) bool { return w.resource.holdCountOfClient(s.number) == 0 })
 	})
 
 	s := &injection{Fault: in.name, Client: -1, From: w.clock.Now()}
@@ -108,8 +108,8 @@ func (w *world) must(err error) {
 	}
 }
 
-// silenceHalf holds back all messages between half of the clients and some nodes.
-func (w *world) silenceHalf(nodes []int) (heal func()) {
+// cutOffHalfOfClients holds back all messages between half of the clients and some nodes.
+func (w *world) cutOffHalfOfClients(nodes []int) (heal func()) {
 	set := func(on bool) {
 		for _, s := range w.clients[:len(w.clients)/2] {
 			for _, node := range nodes {
@@ -124,7 +124,7 @@ func (w *world) silenceHalf(nodes []int) (heal func()) {
 // hideDataLoss hides a loss of data from half of the clients. No renewal tells them, so they rely
 // on their locks for the whole term.
 func (w *world) hideDataLoss(lose func()) {
-	heal := w.silenceHalf(w.nodesIn(anyRole))
+	heal := w.cutOffHalfOfClients(w.nodesWithRole(anyRole))
 	lose()
 	time.Sleep(w.TTL)
 	heal()
@@ -177,7 +177,7 @@ func moveAddress(w *world) {
 // restartFromOlderSnapshot restarts the primary before the sentinels notice, so the replicas copy
 // its older data. Unlike a log, a snapshot has the old replication ID.
 func restartFromOlderSnapshot(w *world) {
-	h := w.hostsIn(primary)[0]
+	h := w.hostsWithRole(primary)[0]
 	w.await("a snapshot is saved", func() bool { return h.do("save") == nil })
 	w.waitUntilStale()
 	w.hideDataLoss(h.Restart)
@@ -185,8 +185,8 @@ func restartFromOlderSnapshot(w *world) {
 
 // crashPrimary promotes a lagging replica, although the other one has confirmed every write.
 func crashPrimary(w *world) {
-	old := w.hostsIn(primary)[0]
-	lagging := w.hostsIn(replica)[0]
+	old := w.hostsWithRole(primary)[0]
+	lagging := w.hostsWithRole(replica)[0]
 	w.must(lagging.do("config", "set", "replica-priority", 1))
 	w.makeReplicasLag(lagging)
 	w.hideDataLoss(func() {
@@ -197,8 +197,8 @@ func crashPrimary(w *world) {
 
 // crashShards crashes two of the three shards, so that most locks are affected.
 func crashShards(w *world) {
-	old := w.hostsIn(primary)[:2]
-	lagging := w.hostsIn(replica)[:2]
+	old := w.hostsWithRole(primary)[:2]
+	lagging := w.hostsWithRole(replica)[:2]
 	w.makeReplicasLag(lagging...)
 	w.hideDataLoss(func() {
 		for i, next := range lagging {
@@ -213,8 +213,8 @@ func crashShards(w *world) {
 // quarantine. The servers have no proxies between them, so the primary refuses its replicas and its
 // demotion instead.
 func cutOffPrimary(w *world) {
-	old := w.hostsIn(primary)[0]
-	heal := w.silenceHalf(slices.Concat(w.nodesIn(replica), w.nodesIn(sentinel)))
+	old := w.hostsWithRole(primary)[0]
+	heal := w.cutOffHalfOfClients(slices.Concat(w.nodesWithRole(replica), w.nodesWithRole(sentinel)))
 	w.must(old.do("acl", "setuser", "default", "-psync", "-sync", "-replicaof", "-slaveof"))
 	w.must(old.do("client", "kill", "type", "replica"))
 	next := w.promoteReplica()
@@ -225,15 +225,15 @@ func cutOffPrimary(w *world) {
 }
 
 func failOverUnpaused(w *world) {
-	w.useDefaultPeriods()
+	w.useDefaultFailoverTiming()
 	w.failOverBySentinels()
 }
 
 // pauseThenFailOver is the manual's procedure. The operator waits for no replica, and leaves the
 // pause to run out.
 func pauseThenFailOver(w *world) {
-	w.useDefaultPeriods()
-	w.must(w.hostsIn(primary)[0].do("CLIENT", "PAUSE", "20000", "WRITE"))
+	w.useDefaultFailoverTiming()
+	w.must(w.hostsWithRole(primary)[0].do("CLIENT", "PAUSE", "20000", "WRITE"))
 	w.failOverBySentinels()
 }
 
@@ -242,22 +242,22 @@ func pauseThenFailOver(w *world) {
 // made late here.
 func (w *world) failOverBySentinels() {
 	const late = 6 * time.Second
-	old := w.hostsIn(primary)[0]
-	heal := w.silenceHalf(w.nodesIn(sentinel))
+	old := w.hostsWithRole(primary)[0]
+	heal := w.cutOffHalfOfClients(w.nodesWithRole(sentinel))
 	next := w.promoteReplica()
 	time.Sleep(late)
 	heal()
 	w.awaitDemotion(old, next)
 }
 
-// useDefaultPeriods undoes the settings with which package redistest changes the pace of a
+// useDefaultFailoverTiming undoes the settings with which package redistest changes the pace of a
 // failover.
-func (w *world) useDefaultPeriods() {
-	for _, h := range w.hostsIn(sentinel) {
+func (w *world) useDefaultFailoverTiming() {
+	for _, h := range w.hostsWithRole(sentinel) {
 		w.must(h.do("sentinel", "debug", "publish-period", 2000, "info-period", 10_000))
 		w.must(h.do("sentinel", "set", redistest.Watched, "down-after-milliseconds", 30_000))
 	}
-	for _, h := range slices.Concat(w.hostsIn(primary), w.hostsIn(replica)) {
+	for _, h := range slices.Concat(w.hostsWithRole(primary), w.hostsWithRole(replica)) {
 		w.must(h.do("config", "set", "repl-diskless-sync-delay", 5))
 	}
 }

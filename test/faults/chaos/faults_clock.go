@@ -6,7 +6,7 @@ import "time"
 // go unnoticed. When a node's clock is set back, its locks last that much longer.
 func clockAhead(n *nemesis, s *injection) {
 	by := n.TTL + time.Duration(s.rng.Int64N(int64(5*n.TTL)))
-	if n.Mode == modeBeyond && n.Nodes > 1 && s.rng.IntN(2) == 0 {
+	if n.Mode == modeBeyondGuarantees && n.Nodes > 1 && s.rng.IntN(2) == 0 {
 		by = time.Hour
 	}
 	n.setClocks(s, by)

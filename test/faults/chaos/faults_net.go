@@ -107,9 +107,9 @@ func bridgePartition(n *nemesis, s *injection) {
 	n.silence(s, true, true, n.partitionProxies(s.rng.IntN(n.Nodes)))
 }
 
-// bridgeAnd returns a fault that partitions the nodes. Once a holder has its lock on the one node
+// duringBridgePartition returns a fault that partitions the nodes. Once a holder has its lock on the one node
 // that both sides share, the fault calls forget to wipe that node.
-func bridgeAnd(forget func(*nemesis, *injection)) func(*nemesis, *injection) {
+func duringBridgePartition(forget func(*nemesis, *injection)) func(*nemesis, *injection) {
 	return func(n *nemesis, s *injection) {
 		s.Client = -1
 		cut := n.partitionProxies(s.Nodes[0])
@@ -136,7 +136,7 @@ func pauseClient(n *nemesis, s *injection) {
 // one TTL if no such message comes.
 func (n *nemesis) atRandomMessage(s *injection, act func()) {
 	hit := make(chan struct{})
-	primaries := n.nodesIn(primary)
+	primaries := n.nodesWithRole(primary)
 	p := n.client(s).proxies[primaries[s.rng.IntN(len(primaries))]]
 	at := network.Moment(s.rng.IntN(network.Moments))
 	p.Trap(at, 1+s.rng.IntN(10), func() {

@@ -48,7 +48,7 @@ func runLoad(tb testing.TB, c config, holds int) {
 	for i := range c.Nodes {
 		hosts = append(hosts, newHost(tb, c.Flavour, filepath.Join(dir, fmt.Sprint(i))))
 	}
-	q, session := openLoad(tb, c, hosts)
+	q, session := openLoadTestSession(tb, c, hosts)
 	all := holdMany(tb, session, holds)
 	fmt.Printf("%s: %d holds of TTL %v on %d nodes, one killed and restarted every %v\n", c.Flavour, len(all), c.TTL, c.Nodes, killInterval)
 	fmt.Println("| after | lost | renewals/s | failed/s | CPU | RSS | heap | goroutines |\n|--:|--:|--:|--:|--:|--:|--:|--:|")
@@ -79,7 +79,7 @@ func runLoad(tb testing.TB, c config, holds int) {
 	}
 }
 
-func openLoad(tb testing.TB, c config, hosts []*host) (*renewalCounter, *mutex.Session) {
+func openLoadTestSession(tb testing.TB, c config, hosts []*host) (*renewalCounter, *mutex.Session) {
 	tb.Helper()
 	var urls []string
 	for _, h := range hosts {

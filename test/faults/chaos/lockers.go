@@ -39,35 +39,37 @@ type hold interface {
 
 // The makes: the implementations of a lock that a run can test.
 const (
-	makeOurs       = "ours"
-	makeQuarantine = "quarantine" // distmutex with Options.Quarantine
-	makeReplicas   = "replicas"   // distmutex with Options.Replicas of 1
-	makeUnguarded  = "unguarded"  // a quorum of distmutex without its quarantine
-	makeEager      = "eager"      // distmutex with the bug that lateStartBackend plants
-	makeRedlock    = "redlock"
-	makeRedsync    = "redsync"
+	implOurs       = "ours"
+	implQuarantine = "quarantine" // distmutex with Options.Quarantine
+	implReplicas   = "replicas"   // distmutex with Options.Replicas of 1
+	implUnguarded  = "unguarded"  // a quorum of distmutex without its quarantine
+	implEager      = "eager"      // distmutex with the bug that lateStartBackend plants
+	implRedlock    = "redlock"
+	implRedsync    = "redsync"
 )
 
 // isOurs reports whether an implementation is distmutex, with or without a planted mistake.
-func isOurs(make string) bool { return isSound(make) || make == makeUnguarded || make == makeEager }
+func isOurs(make string) bool {
+	return isUnmodifiedDistmutex(make) || make == implUnguarded || make == implEager
+}
 
-// isSound reports whether an implementation is distmutex with no planted mistake.
-func isSound(make string) bool {
-	return make == makeOurs || make == makeQuarantine || make == makeReplicas
+// isUnmodifiedDistmutex reports whether an implementation is distmutex with no planted mistake.
+func isUnmodifiedDistmutex(make string) bool {
+	return make == implOurs || make == implQuarantine || make == implReplicas
 }
 
 // newLocker connects one implementation to servers. The harness sets the times, and all other
 // options keep their defaults.
 func newLocker(c clientConfig) (locker, error) {
 	switch c.Make {
-	case makeOurs, makeQuarantine, makeReplicas, makeUnguarded, makeEager:
+	case implOurs, implQuarantine, implReplicas, implUnguarded, implEager:
 		return newOurLocker(c)
-	case makeRedlock:
+	case implRedlock:
 		nodes := clientsOf(c, func(o *goredis.UniversalOptions) {
 			o.DialTimeout, o.ReadTimeout, o.WriteTimeout, o.MaxRetries = c.TTL/20, c.TTL/20, c.TTL/20, -1
 		})
 		return &redlockLocker{nodes, c.TTL}, nil
-	case makeRedsync:
+	case implRedsync:
 		var pools []rsredis.Pool
 		for _, n := range clientsOf(c, nil) {
 			pools = append(pools, rsgoredis.NewPool(n))
@@ -133,13 +135,13 @@ func serverOptions(ttl time.Duration) *redis.Options {
 // earlier release.
 func newOurLocker(c clientConfig) (locker, error) {
 	o := serverOptions(c.TTL)
-	o.Unguarded, o.Unordered = c.Make == makeUnguarded, len(c.Nodes) > 1 && c.Seed/100%10 == 5
+	o.Unguarded, o.Unordered = c.Make == implUnguarded, len(c.Nodes) > 1 && c.Seed/100%10 == 5
 	nodes, s, err := connect(c, o)
 	if err != nil {
 		return nil, err
 	}
 	var b backend.Backend = s
-	if c.Make == makeEager {
+	if c.Make == implEager {
 		b = backend.Wrap(b, plantLateStart)
 	}
 	if c.Seed%2 == 1 {
@@ -160,9 +162,9 @@ func connect(c clientConfig, o *redis.Options) ([]goredis.UniversalClient, closa
 	if c.Seed/100%3 > 0 {
 		query := fmt.Sprintf("?protocol=%d&dial_timeout=%[2]v&read_timeout=%[2]v&write_timeout=%[2]v", version, c.TTL/2)
 		switch c.Make {
-		case makeQuarantine:
+		case implQuarantine:
 			query += "&quarantine=true"
-		case makeReplicas:
+		case implReplicas:
 			query += "&replicas=1"
 		}
 		s, err := redis.Open(context.Background(), o, urlsOf(c, query)...)
@@ -177,9 +179,9 @@ func connect(c clientConfig, o *redis.Options) ([]goredis.UniversalClient, closa
 		o.DialTimeout, o.ReadTimeout, o.WriteTimeout, o.Protocol = c.TTL/2, c.TTL/2, c.TTL/2, version
 	})
 	switch c.Make {
-	case makeQuarantine:
+	case implQuarantine:
 		o.Quarantine = true
-	case makeReplicas:
+	case implReplicas:
 		o.Replicas = 1
 	}
 	if len(nodes) == 1 {

@@ -50,8 +50,8 @@ func main() {
 // commandLine is what the command line asks for.
 type commandLine struct {
 	config
-	flavours, nodes, makes, modes, only string
-	load                                int
+	flavours, nodes, implementations, modes, only string
+	load                                          int
 }
 
 func parseFlags() *commandLine {
@@ -59,7 +59,7 @@ func parseFlags() *commandLine {
 	c := &r.config
 	flag.StringVar(&r.flavours, "flavour", "all", "redis7, redis8, valkey9, several with commas, or all")
 	flag.StringVar(&r.nodes, "nodes", "5", "servers: 5 or 3, a quorum; 1, with a queue of waiters; sentinels; cluster; or several with commas")
-	flag.StringVar(&r.makes, "client", makeOurs, "ours, quarantine, replicas, unguarded, eager, redlock, redsync, or several with commas")
+	flag.StringVar(&r.implementations, "client", implOurs, "ours, quarantine, replicas, unguarded, eager, redlock, redsync, or several with commas")
 	flag.StringVar(&r.modes, "mode", modeMinority, "minority: faults under which exclusion is promised; beyond: more; or both with a comma")
 	flag.StringVar(&r.only, "only", "", "names of `faults`, with commas; empty: all")
 	flag.Uint64Var(&c.Seed, "seed", 1, "what the faults are drawn from")
@@ -114,11 +114,11 @@ func (r *commandLine) runFlavour(all *commandTB) {
 		return
 	}
 	for mode := range strings.SplitSeq(r.modes, ",") {
-		if mode == modeBeyond && r.Topology != independent {
-			all.Logf("not checked: -nodes %s has no faults of mode %s", r.Topology, modeBeyond)
+		if mode == modeBeyondGuarantees && r.Topology != independent {
+			all.Logf("not checked: -nodes %s has no faults of mode %s", r.Topology, modeBeyondGuarantees)
 			continue
 		}
-		for client := range strings.SplitSeq(r.makes, ",") {
+		for client := range strings.SplitSeq(r.implementations, ",") {
 			c := r.config
 			c.Make, c.Mode = client, mode
 			c.Dir = filepath.Join(c.Dir, c.name())

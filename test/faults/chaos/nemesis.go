@@ -10,8 +10,8 @@ import (
 
 // The modes of a run.
 const (
-	modeMinority = "minority" // faults under which doc/guarantees.md promises exclusion
-	modeBeyond   = "beyond"   // worse faults: only tokens and the resource stay correct
+	modeMinority         = "minority" // faults under which doc/guarantees.md promises exclusion
+	modeBeyondGuarantees = "beyond"   // worse faults: only tokens and the resource stay correct
 )
 
 // fault is one kind of fault.
@@ -28,14 +28,14 @@ type fault struct {
 	// locks have expired.
 	mayLoseLocks bool
 
-	keepsData          bool // the nodes have forgotten nothing, but a quorum can't know that
-	newTenure          bool // the nodes restart or are promoted, which Options.Quarantine notices
-	needsOthersHealthy bool // all other nodes must be healthy
-	hitsClients        bool
-	needsSteadyClients bool // the clients must have been running before, and keep running
-	setsClock          bool // the fault sets a server's clock
-	suspendsClient     bool
-	beyondGuarantees   bool
+	keepsData               bool // the nodes have forgotten nothing, but a quorum can't know that
+	restartsOrPromotes      bool // the nodes restart or are promoted, which Options.Quarantine notices
+	needsOthersHealthy      bool // all other nodes must be healthy
+	hitsClients             bool
+	needsUndisturbedClients bool // the clients must have been running before, and keep running
+	setsClock               bool // the fault sets a server's clock
+	suspendsClient          bool
+	beyondGuarantees        bool
 
 	inject func(*nemesis, *injection)
 }
@@ -72,12 +72,12 @@ type nemesis struct {
 	wg      sync.WaitGroup
 	spareMu sync.Mutex // allows one promotion at a time, since there is only one spare server
 
-	lock           sync.Mutex
-	nodeReserved   []bool // for each node, whether a fault affects it now
-	unhealthyNodes int
-	steadyFaults   int // injections in progress that need steady clients
-	clientFaults   int // injections in progress that affect clients
-	started        []*injection
+	lock                 sync.Mutex
+	nodeReserved         []bool // for each node, whether a fault affects it now
+	unhealthyNodes       int
+	faultsNeedingClients int // injections in progress that need steady clients
+	clientFaults         int // injections in progress that affect clients
+	started              []*injection
 }
 
 func newNemesis(w *world) *nemesis {
@@ -112,13 +112,13 @@ func (w *world) supports(f fault) bool {
 // fitsMode reports whether a fault belongs to the run's mode. Nothing is guaranteed for a single
 // node that loses data or whose clock is set, except for what Options.Quarantine covers.
 //
-// In modeBeyond tokens still rise, unless a clock that is far ahead has raised the counters and the
+// In modeBeyondGuarantees tokens still rise, unless a clock that is far ahead has raised the counters and the
 // counters are then lost. So such a run either sets clocks or loses data, never both.
 func (n *nemesis) fitsMode(f fault) bool {
 	one := n.Nodes == 1
 	forgets := f.mayLoseLocks && !(one && f.keepsData)
 	switch {
-	case n.Mode == modeMinority && n.Make == makeQuarantine && f.newTenure:
+	case n.Mode == modeMinority && n.Make == implQuarantine && f.restartsOrPromotes:
 		return true
 	case n.Mode == modeMinority:
 		return !f.beyondGuarantees && !(one && forgets)
@@ -183,7 +183,7 @@ func (n *nemesis) begin(ctx context.Context, f fault, seed uint64) *injection {
 	n.lock.Lock()
 	defer n.lock.Unlock()
 	s := &injection{Fault: f.name, Client: -1, kind: f, rng: rand.New(rand.NewPCG(seed, 3)), ctx: ctx}
-	suitable := n.nodesIn(f.role)
+	suitable := n.nodesWithRole(f.role)
 	for _, node := range s.rng.Perm(n.Nodes) {
 		if len(s.Nodes) < f.nodes && !n.nodeReserved[node] && slices.Contains(suitable, node) {
 			s.Nodes = append(s.Nodes, node)
@@ -194,8 +194,8 @@ func (n *nemesis) begin(ctx context.Context, f fault, seed uint64) *injection {
 	case len(s.Nodes) < f.nodes,
 		f.unhealthy && !f.needsOthersHealthy && n.unhealthyNodes+f.nodes > n.maxUnhealthy(),
 		f.needsOthersHealthy && n.unhealthyNodes > 0,
-		inside && f.hitsClients && n.steadyFaults > 0,
-		inside && f.needsSteadyClients && n.clientFaults > 0:
+		inside && f.hitsClients && n.faultsNeedingClients > 0,
+		inside && f.needsUndisturbedClients && n.clientFaults > 0:
 		return nil
 	}
 	n.reserve(f, s, 1)
@@ -212,8 +212,8 @@ func (n *nemesis) reserve(f fault, s *injection, by int) {
 	if f.unhealthy {
 		n.unhealthyNodes += by * f.nodes
 	}
-	if f.needsSteadyClients {
-		n.steadyFaults += by
+	if f.needsUndisturbedClients {
+		n.faultsNeedingClients += by
 	}
 	if f.hitsClients {
 		n.clientFaults += by
@@ -230,7 +230,7 @@ func (n *nemesis) inject(s *injection) {
 	n.lock.Lock()
 	s.To = n.world.clock.Now()
 	n.lock.Unlock()
-	if f.mayLoseLocks && (n.Nodes > 1 || n.Make == makeQuarantine) {
+	if f.mayLoseLocks && (n.Nodes > 1 || n.Make == implQuarantine) {
 		select {
 		case <-s.ctx.Done():
 		case <-time.After(n.quarantineTime()):

@@ -20,11 +20,11 @@ type resource struct {
 	log *history.Log
 	wg  sync.WaitGroup
 
-	mu        sync.Mutex
-	rows      map[string]*row
-	seenHolds map[string]bool // the IDs of the holds that have accessed the resource
-	turns     map[string]int  // each worker's number of holds of contended keys
-	counts    accessCounts
+	mu         sync.Mutex
+	rows       map[string]*row
+	seenHolds  map[string]bool // the IDs of the holds that have accessed the resource
+	holdCounts map[string]int  // each worker's number of holds of contended keys
+	counts     accessCounts
 }
 
 // row is the counter of one key.
@@ -50,7 +50,7 @@ func newResource(log *history.Log) (*resource, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &resource{ln: ln, log: log, rows: make(map[string]*row), seenHolds: make(map[string]bool), turns: make(map[string]int)}
+	r := &resource{ln: ln, log: log, rows: make(map[string]*row), seenHolds: make(map[string]bool), holdCounts: make(map[string]int)}
 	r.wg.Go(func() {
 		for {
 			c, err := ln.Accept()
@@ -113,7 +113,7 @@ func (r *resource) access(verb, key, hold string, token int64, base int) string 
 		r.counts.Holds++
 		w.lastHoldAt = r.log.Now()
 		if !strings.HasPrefix(key, uncontendedPrefix) {
-			r.turns[hold[:strings.LastIndexByte(hold, '.')]]++
+			r.holdCounts[hold[:strings.LastIndexByte(hold, '.')]]++
 		}
 	}
 	if verb == "read" {
@@ -148,19 +148,19 @@ func (r *resource) lastHoldTimes() map[string]int64 {
 	return at
 }
 
-// turnsByWorker returns how many holds each worker has had.
-func (r *resource) turnsByWorker() map[string]int {
+// holdsByWorker returns how many holds each worker has had.
+func (r *resource) holdsByWorker() map[string]int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return maps.Clone(r.turns)
+	return maps.Clone(r.holdCounts)
 }
 
-// turnsOfClient returns how many holds a client has had, in all its incarnations.
-func (r *resource) turnsOfClient(client int) (n int) {
+// holdCountOfClient returns how many holds a client has had, in all its incarnations.
+func (r *resource) holdCountOfClient(client int) (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	prefix := fmt.Sprintf("c%d.", client)
-	for worker, turns := range r.turns {
+	for worker, turns := range r.holdCounts {
 		if strings.HasPrefix(worker, prefix) {
 			n += turns
 		}

@@ -18,18 +18,18 @@ import (
 // result is what a run found.
 type result struct {
 	config
-	took            time.Duration
-	accesses        accessCounts
-	faults          map[string]int // how often each fault happened
-	attempts        int
-	granted         int
-	refused         map[string]int
-	maxLossDelay    time.Duration // the longest delay of a loss notice after the end of validity
-	latency         []time.Duration
-	faultsEndedAt   int64
-	longestWait     time.Duration // only callers that got the lock count
-	longestCalmWait time.Duration // like longestWait, for calls that began after the faults
-	windows         int
+	took                   time.Duration
+	accesses               accessCounts
+	faults                 map[string]int // how often each fault happened
+	attempts               int
+	granted                int
+	refused                map[string]int
+	maxLossDelay           time.Duration // the longest delay of a loss notice after the end of validity
+	latency                []time.Duration
+	faultsEndedAt          int64
+	longestWait            time.Duration // only callers that got the lock count
+	longestWaitAfterFaults time.Duration // like longestWait, for calls that began after the faults
+	windows                int
 
 	overlaps        []history.Violation
 	allowedOverlaps []history.Violation // two holders where the guarantees allow that
@@ -76,7 +76,7 @@ func (r *result) countHolds() {
 			r.granted++
 			wait := time.Duration(h.Returned - h.Invoked)
 			if r.longestWait = max(r.longestWait, wait); h.Invoked >= r.faultsEndedAt {
-				r.longestCalmWait = max(r.longestCalmWait, wait)
+				r.longestWaitAfterFaults = max(r.longestWaitAfterFaults, wait)
 			}
 			if strings.HasPrefix(h.Key, uncontendedPrefix) { // nobody contends
 				r.latency = append(r.latency, wait)
@@ -145,7 +145,7 @@ func (r *result) failures() (all []string) {
 	if !r.usesDistmutex() {
 		return nil
 	}
-	if isSound(r.Make) {
+	if isUnmodifiedDistmutex(r.Make) {
 		for _, v := range r.overlaps {
 			all = append(all, v.String())
 		}
@@ -183,7 +183,7 @@ func (r *result) summary() summary {
 		TwoIn: len(r.overlaps), TwoInUnpromised: len(r.allowedOverlaps), Problems: r.problems,
 		Faults: r.faults, Unsuccessful: r.refused, Windows: r.windows,
 		P50: r.percentile(50), P99: r.percentile(99), LatestLoss: r.maxLossDelay.String(),
-		LongestWait: r.longestWait.String(), LongestCalmWait: r.longestCalmWait.String(), Jain: r.fairness(),
+		LongestWait: r.longestWait.String(), LongestCalmWait: r.longestWaitAfterFaults.String(), Jain: r.fairness(),
 	}
 	var longest int64
 	for _, v := range slices.Concat(r.overlaps, r.allowedOverlaps) {

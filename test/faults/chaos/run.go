@@ -47,7 +47,7 @@ func (w *world) finish(begun time.Time, injections []*injection) result {
 	r.faultsEndedAt = w.clock.Now()
 	r.problems = append(r.problems, w.checkProgress(r.faultsEndedAt)...)
 	r.problems = append(r.problems, w.stopClients()...)
-	r.problems = append(r.problems, w.checkResidue(r.faultsEndedAt)...)
+	r.problems = append(r.problems, w.checkLeftoverKeys(r.faultsEndedAt)...)
 	r.accesses = w.resource.count()
 	var all []history.Hold
 	for _, s := range w.clients {

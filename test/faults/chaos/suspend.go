@@ -67,8 +67,8 @@ func suspendClient(n *nemesis, s *injection) { n.suspend(s, n.pickSuspendable(s)
 // lock.
 func suspendHolder(n *nemesis, s *injection) {
 	c := n.pickSuspendable(s)
-	before := n.resource.turnsOfClient(c.number)
-	for begun := time.Now(); n.resource.turnsOfClient(c.number) == before; time.Sleep(ms) {
+	before := n.resource.holdCountOfClient(c.number)
+	for begun := time.Now(); n.resource.holdCountOfClient(c.number) == before; time.Sleep(ms) {
 		if s.ctx.Err() != nil || time.Since(begun) > 4*n.TTL {
 			s.failed(context.DeadlineExceeded)
 			return

@@ -14,7 +14,7 @@ import (
 func TestSuspendedHolderIsFound(t *testing.T) {
 	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
-	for make, want := range map[string]bool{makeRedlock: true, makeOurs: false} {
+	for make, want := range map[string]bool{implRedlock: true, implOurs: false} {
 		t.Run(make, func(t *testing.T) {
 			t.Parallel()
 			found, strikes := false, 0

@@ -88,8 +88,8 @@ func (w *world) addNodes(r role, servers ...*redistest.Server) {
 	}
 }
 
-// nodesIn returns the nodes that currently have role r.
-func (w *world) nodesIn(r role) (nodes []int) {
+// nodesWithRole returns the nodes that currently have role r.
+func (w *world) nodesWithRole(r role) (nodes []int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for node, h := range w.hosts {
@@ -100,9 +100,9 @@ func (w *world) nodesIn(r role) (nodes []int) {
 	return nodes
 }
 
-// hostsIn returns the servers that currently have role r.
-func (w *world) hostsIn(r role) (hosts []*host) {
-	for _, node := range w.nodesIn(r) {
+// hostsWithRole returns the servers that currently have role r.
+func (w *world) hostsWithRole(r role) (hosts []*host) {
+	for _, node := range w.nodesWithRole(r) {
 		hosts = append(hosts, w.host(node))
 	}
 	return hosts
@@ -125,13 +125,13 @@ func (w *world) recordFailover(old, next *redistest.Server) {
 // seedNodes returns the nodes whose addresses a client is configured with.
 func (w *world) seedNodes() []int {
 	if w.Topology == sentinels {
-		return w.nodesIn(sentinel)
+		return w.nodesWithRole(sentinel)
 	}
-	return w.nodesIn(primary)
+	return w.nodesWithRole(primary)
 }
 
-// hideServers makes a client learn the addresses of its own proxies in place of the servers'.
-func (w *world) hideServers(s *clientSlot) {
+// advertiseProxyAddresses makes a client learn the addresses of its own proxies in place of the servers'.
+func (w *world) advertiseProxyAddresses(s *clientSlot) {
 	var servers []string
 	for _, h := range w.hosts {
 		servers = append(servers, h.Addr)
@@ -152,7 +152,7 @@ func (w *world) await(what string, done func() bool) {
 
 // awaitEach calls await for each server that has role r.
 func (w *world) awaitEach(r role, what string, done func(*host) bool) {
-	for _, h := range w.hostsIn(r) {
+	for _, h := range w.hostsWithRole(r) {
 		w.await(what, func() bool { return done(h) })
 	}
 }

@@ -48,7 +48,7 @@ func (c *clusterFaults) failOver(n *nemesis, s *injection) {
 		s.aborted = true
 		return
 	}
-	n.awaitAgreement()
+	n.awaitHealthyCluster()
 	c.FailOver(shard)
 	c.lastFailover[shard] = time.Now()
 	n.recordFailover(c.Replicas[shard], c.Masters[shard])
@@ -57,7 +57,7 @@ func (c *clusterFaults) failOver(n *nemesis, s *injection) {
 // moveKeys moves the slot of a contended lock slowly, so that the lock, its counter and its queue
 // are on different servers for a while.
 func (c *clusterFaults) moveKeys(n *nemesis, s *injection) {
-	n.awaitAgreement()
+	n.awaitHealthyCluster()
 	key := n.contendedKey(s)
 	m := c.Migrate(key)
 	s.pause(0, n.TTL)
@@ -70,7 +70,7 @@ func (c *clusterFaults) moveKeys(n *nemesis, s *injection) {
 }
 
 func (c *clusterFaults) moveAtomically(n *nemesis, s *injection) {
-	n.awaitAgreement()
+	n.awaitHealthyCluster()
 	key := n.contendedKey(s)
 	c.awaitOwner(n, key, c.MigrateAtomically(key))
 }
@@ -81,9 +81,9 @@ func (c *clusterFaults) awaitOwner(n *nemesis, key string, owner *redistest.Serv
 	n.awaitEach(anyRole, "a server knows the slot's new owner", func(h *host) bool { return c.OwnerBy(h.Server, key) == owner })
 }
 
-// awaitAgreement waits until a cluster has got over earlier faults, as an operator does before a
+// awaitHealthyCluster waits until a cluster has got over earlier faults, as an operator does before a
 // change.
-func (w *world) awaitAgreement() {
+func (w *world) awaitHealthyCluster() {
 	epoch := func(h *host) string { return h.infoField("cluster_current_epoch", "cluster", "info") }
 	w.awaitEach(replica, "a replica is linked", (*host).linked)
 	w.awaitEach(anyRole, "the cluster is up, and has one epoch", func(h *host) bool {

@@ -16,17 +16,17 @@ func (w *world) startSentinels() {
 	w.addNodes(replica, s.Replicas...)
 	w.addNodes(sentinel, s.Sentinels...)
 	w.topologyFaults = []fault{
-		{name: "planned failover", weight: 4, nodes: len(w.hosts), role: anyRole, inject: failOverPaused},
+		{name: "planned failover", weight: 4, nodes: len(w.hosts), role: anyRole, inject: failOverWithWritesPaused},
 		{name: "sentinel frozen", weight: 4, nodes: 1, role: sentinel, unhealthy: true, inject: freezeNodes},
 		{name: "sentinel cut off", weight: 4, nodes: 1, role: sentinel, unhealthy: true, inject: cutNode},
 	}
 }
 
-// failOverPaused causes a failover that loses no data: it pauses the primary's writes from before
+// failOverWithWritesPaused causes a failover that loses no data: it pauses the primary's writes from before
 // the promotion until the primary is a replica. SENTINEL FAILOVER alone would leave two primaries
 // for some seconds.
-func failOverPaused(n *nemesis, _ *injection) {
-	old := n.hostsIn(primary)[0]
+func failOverWithWritesPaused(n *nemesis, _ *injection) {
+	old := n.hostsWithRole(primary)[0]
 	n.awaitEach(replica, "a replica is linked", (*host).linked)
 	old.doUntilOK("client", "pause", time.Hour.Milliseconds(), "write")
 	n.awaitEach(replica, "a replica has all writes", func(h *host) bool {
@@ -48,11 +48,11 @@ func failOverPaused(n *nemesis, _ *injection) {
 
 // promoteReplica asks a sentinel for a failover, and returns the new primary.
 func (w *world) promoteReplica() *host {
-	leader := w.hostsIn(sentinel)[0]
+	leader := w.hostsWithRole(sentinel)[0]
 	w.await("a sentinel begins the failover", func() bool {
 		return leader.do("sentinel", "failover", redistest.Watched) == nil
 	})
-	replicas := w.hostsIn(replica)
+	replicas := w.hostsWithRole(replica)
 	var promoted int
 	w.await("a replica is promoted", func() bool {
 		promoted = slices.IndexFunc(replicas, func(h *host) bool { return h.replication("role") == "master" })

@@ -42,10 +42,10 @@ func TestClientsDialOnlyTheirProxies(t *testing.T) {
 			}
 
 			write()
-			before := w.nodesIn(primary)
+			before := w.nodesWithRole(primary)
 			n := newNemesis(w)
 			n.inject(n.begin(t.Context(), n.pickFault(), 1))
-			if slices.Equal(w.nodesIn(primary), before) {
+			if slices.Equal(w.nodesWithRole(primary), before) {
 				t.Errorf("the primaries are still %v after a failover", before)
 			}
 			write()

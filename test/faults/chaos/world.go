@@ -124,7 +124,7 @@ func (w *world) newSlot(number int) *clientSlot {
 		s.config.Nodes = append(s.config.Nodes, s.proxies[node].Addr)
 	}
 	if w.Topology != independent {
-		w.hideServers(s)
+		w.advertiseProxyAddresses(s)
 	}
 	w.tb.Cleanup(s.kill) // runs before the client's proxies and the resource close
 	return s

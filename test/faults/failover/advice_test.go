@@ -41,7 +41,7 @@ func TestAdviceOnNewServersWorks(t *testing.T) {
 
 // A server that was in use needs its quarantine, so nothing may make its operator think of
 // DeclareNew.
-func TestNoAdviceToDeclareAUsedServerNew(t *testing.T) {
+func TestUsedServerErrorDoesNotSuggestDeclareNew(t *testing.T) {
 	for name, c := range map[string]struct {
 		declared  bool
 		locks     bool

@@ -77,7 +77,7 @@ func TestQuarantineBeginsAtStartOrAtFirstAttempt(t *testing.T) {
 	}
 }
 
-func TestReplicasThatComeAndGoQuarantineAPromotedServer(t *testing.T) {
+func TestPromotedServerIsQuarantinedWhenReplicasJoinOrLeave(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		s := startServers(t, f, 2)
 		promote(t, s[0])
@@ -95,7 +95,7 @@ func TestReplicasThatComeAndGoQuarantineAPromotedServer(t *testing.T) {
 	})
 }
 
-func TestPromotedServerWithACopyKeepsItsTenureWhenAReplicaConnects(t *testing.T) {
+func TestSyncedPromotedServerIsNotQuarantinedByNewReplica(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		s := startServers(t, f, 2)
 		attachReplicas(t, s[0], s[1])

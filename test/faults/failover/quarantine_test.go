@@ -61,7 +61,7 @@ func TestQuarantineOutlastsAForgottenLock(t *testing.T) {
 	})
 }
 
-func TestUptimeCountsOnlyWithoutAPromotion(t *testing.T) {
+func TestUptimeShortensQuarantineUnlessServerWasPromoted(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		s := startServers(t, f, 2)
 		replicaOf(t, s[1], redistest.Unused(t))

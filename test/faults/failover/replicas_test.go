@@ -13,7 +13,7 @@ import (
 
 const oneReplicaQuery = "?replicas=1&max_ttl=10m"
 
-func TestCutOffPrimaryPromisesNothing(t *testing.T) {
+func TestPrimaryCutOffFromReplicasIsUnavailable(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		s, ctx := startServers(t, f, 3), t.Context()
 		attachReplicas(t, s[0], s[1], s[2])
@@ -47,7 +47,7 @@ func TestCutOffPrimaryPromisesNothing(t *testing.T) {
 	})
 }
 
-func TestQuarantineBeginsWithAMajority(t *testing.T) {
+func TestQuarantineStartsOnlyOnceAMajorityIsConnected(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		s := startServers(t, f, 3)
 		attachReplicas(t, s[0], s[1], s[2])
@@ -88,7 +88,7 @@ func announcePortOf(t *testing.T, replica, as *redistest.Server) {
 	mustDo(t, replica, "config", "set", "replica-announce-port", port)
 }
 
-func TestThirdReplicaIsAnOutage(t *testing.T) {
+func TestTooManyReplicasMakeBackendUnavailable(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		s := startServers(t, f, 4)
 		attachReplicas(t, s[0], s[1], s[2])
@@ -111,7 +111,7 @@ func TestThirdReplicaIsAnOutage(t *testing.T) {
 	})
 }
 
-func TestOpenCountsAnAddressOnce(t *testing.T) {
+func TestOpenCountsReplicasWithSameAddressOnce(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		s := startServers(t, f, 4)
 		announcePortOf(t, s[3], s[2])

@@ -36,7 +36,7 @@ func tryEachLockKind(ctx context.Context, s *mutex.Session) map[string]error {
 	return errs
 }
 
-func TestSessionGetsNoForgottenLock(t *testing.T) {
+func TestSessionCannotAcquireLocksLostInRestart(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		s := startServers(t, f, 1)[0]
 		first := newSession(t, openAndDeclareNew(t, urlOf(s)+longQuarantine), mutex.Options{TTL: time.Minute})

@@ -64,7 +64,7 @@ func tryWithCommonRecord(t *testing.T, url, key string) (err error) {
 	return err
 }
 
-func TestDeclaredShardNeedsNoOtherShard(t *testing.T) {
+func TestShardDeclaredNewWorksWhileAnotherIsDown(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		c, common, key := startTwoShards(t, f)
 		openAndDeclareNew(t, c.URL()+longQuarantine)
@@ -74,7 +74,7 @@ func TestDeclaredShardNeedsNoOtherShard(t *testing.T) {
 	})
 }
 
-func TestShardTakesOverTheRecordOfAnEarlierRelease(t *testing.T) {
+func TestShardAdoptsRecordWrittenByEarlierVersion(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		c, common, key := startTwoShards(t, f)
 		recordInOldFormat(t, common, c.Owner(key))

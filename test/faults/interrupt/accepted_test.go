@@ -24,7 +24,7 @@ var acceptedGaps = []acceptedGap{
 	// release, since it sends nothing for a hold after its Unlock (law 7), and nothing after Close.
 	// It happens on cas and wherever else the client gives up a request at its deadline.
 	{"an Unlock or Close returns an error", func(r *run) bool {
-		return slices.Contains(r.unconfirmed, "Unlock") || slices.Contains(r.unconfirmed, "Close")
+		return slices.Contains(r.unconfirmedCalls, "Unlock") || slices.Contains(r.unconfirmedCalls, "Close")
 	}},
 
 	// Redis can't refuse an owner for ever: tombstones expire, and a lease whose term or park runs

@@ -163,7 +163,7 @@ func (r *run) workBriefly() {
 	end := time.Now().Add(2 * shortWork)
 	c := claimUntil(func() time.Time { return end }, map[string]backend.Token{key: 0})
 	c.shared = r.row.lock.reader == theProgram
-	r.work(context.Background(), r.enter("the program", c), shortWork)
+	r.work(context.Background(), r.enterCriticalSection("the program", c), shortWork)
 }
 
 func (r *run) workUnderTryLock(try func() bool, unlock func()) {
@@ -206,7 +206,7 @@ func (r *run) playRedsync(rs *redsync.Redsync, options ...redsync.Option) {
 		return
 	}
 	term := newKnownExpiry(m.Until())
-	c := r.enter("the program", claimUntil(term.end, map[string]backend.Token{key: m.FencingToken()}))
+	c := r.enterCriticalSection("the program", claimUntil(term.end, map[string]backend.Token{key: m.FencingToken()}))
 	time.Sleep(shortWork / 2)
 	if r.call("Extend", uncheckedResult, func() error { return errorUnless(m.ExtendContext(r.ctx)) }) == nil {
 		term.set(m.Until())
@@ -241,7 +241,7 @@ func (r *run) playRedislock(client *redislock.Client) {
 	}
 	believes := claimUntil(term.end, tokens)
 	believes.renewed = tokens[keys[0]] != 0 // only a session gives tokens
-	c := r.enter("the program", believes)
+	c := r.enterCriticalSection("the program", believes)
 	time.Sleep(shortWork / 2)
 	asked := time.Now()
 	if r.call("Refresh", uncheckedResult, func() error { return l.Refresh(r.ctx, ttl, nil) }) == nil {

@@ -47,7 +47,7 @@ var withoutRow = map[string][]string{
 
 // Each exported function and method of package mutex and the adapters has a row, and so has each
 // function of the root module that makes a backend or a layer.
-func TestEachEntryPointHasARow(t *testing.T) {
+func TestEachEntryPointHasATestProgram(t *testing.T) {
 	effort.Full(t, "the list of entry points")
 	api := loadAPI(t)
 	used := api.usedIn(t, rowFiles)

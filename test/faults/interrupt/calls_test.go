@@ -24,9 +24,9 @@ type row struct {
 	onlyStores  []string      // if set, the search plays the row on exactly these stores
 	contentions []contention  // if set, the search uses these instead of its default contentions
 
-	// collectsKeys means that the call waits for some keys while it holds others. Such a row also
+	// waitsWhileHolding means that the call waits for some keys while it holds others. Such a row also
 	// runs behind a hung goroutine.
-	collectsKeys bool
+	waitsWhileHolding bool
 
 	usesBatches bool // the call uses batches if the backend offers them
 	usesPark    bool // the call uses Park even without MinHold
@@ -35,9 +35,9 @@ type row struct {
 	// function runs.
 	leads bool
 
-	ownOptions bool // MinHold comes from With, not from the session
-	noHold     bool // the call holds nothing, so MinHold makes no difference
-	imports    bool // the program imports the lock from another process
+	usesPerLockOptions bool // MinHold comes from With, not from the session
+	noHold             bool // the call holds nothing, so MinHold makes no difference
+	imports            bool // the program imports the lock from another process
 }
 
 // rows has at least one row for each public call of package mutex that reaches the backend.
@@ -51,7 +51,7 @@ var rows = []row{
 		r.hold("TryHold", failsIfHeld, func() (handle, error) { return r.s.Mutex(key).TryHold(r.ctx) })
 	}},
 	{name: "Unlock", lock: singleLock, prepare: prepareHold(nil, leaveAndUnlock)},
-	{name: "Unlock-during-renewal", lock: singleLock, prepare: prepareHold(untilRenewal, leaveAndUnlock)},
+	{name: "Unlock-during-renewal", lock: singleLock, prepare: prepareHold(awaitRenewalInFlight, leaveAndUnlock)},
 	{name: "Do", lock: singleLock, program: func(r *run) {
 		r.do("Do", waitsForBackend, shortWork, func(f func(context.Context) error) error { return r.s.Mutex(key).Do(r.ctx, f) })
 	}},
@@ -62,11 +62,11 @@ var rows = []row{
 		r.do("TryDo", failsIfHeld|waitsForBackend, shortWork, func(f func(context.Context) error) error { return r.s.Mutex(key).TryDo(r.ctx, f) })
 	}},
 	{name: "Lead", lock: singleLock, leads: true, program: func(r *run) {
-		m := r.s.Mutex(key).With(mutex.LockOptions{MinHold: r.ownOptions().MinHold})
+		m := r.s.Mutex(key).With(mutex.LockOptions{MinHold: r.perLockOptions().MinHold})
 		r.do("Lead", waitsForBackend, longWork, func(f func(context.Context) error) error { return m.Lead(r.ctx, f) })
 	}},
 
-	{name: "All.Hold", lock: groupLock, collectsKeys: true, usesBatches: true, program: func(r *run) {
+	{name: "All.Hold", lock: groupLock, waitsWhileHolding: true, usesBatches: true, program: func(r *run) {
 		r.hold("Hold", waitsForBackend, func() (handle, error) { return r.s.All(groupKeys...).Hold(r.ctx) })
 	}},
 	{name: "All.TryHold", lock: groupLock, usesBatches: true, program: func(r *run) {
@@ -92,14 +92,14 @@ var rows = []row{
 		r.do("Do", waitsForBackend, shortWork, func(f func(context.Context) error) error { return r.s.Semaphore(semaphoreKey, 2).Do(r.ctx, 2, f) })
 	}},
 
-	{name: "Renew", lock: singleLock, prepare: prepareHold(untilRenewalIsNear, renewAndUnlock)},
+	{name: "Renew", lock: singleLock, prepare: prepareHold(sleepUntilBeforeRenewal, renewAndUnlock)},
 	{name: "Export", lock: singleLock, usesPark: true, prepare: prepareHold(nil, exportAndImport)},
-	{name: "Export-before-renewal", lock: singleLock, usesPark: true, prepare: prepareHold(untilRenewalIsNear, exportAndImport)},
-	{name: "Export-during-renewal", lock: singleLock, usesPark: true, prepare: prepareHold(untilRenewal, exportAndImport)},
+	{name: "Export-before-renewal", lock: singleLock, usesPark: true, prepare: prepareHold(sleepUntilBeforeRenewal, exportAndImport)},
+	{name: "Export-during-renewal", lock: singleLock, usesPark: true, prepare: prepareHold(awaitRenewalInFlight, exportAndImport)},
 	{name: "Import", lock: singleLock, usesPark: true, imports: true, prepare: prepareImport},
 	{name: "Revoke", lock: singleLock, noHold: true, prepare: prepareRevoke},
 	{name: "Close", lock: singleLock, prepare: prepareHold(nil, closeSession)},
-	{name: "Close-during-renewal", lock: singleLock, prepare: prepareHold(untilRenewal, closeSession)},
+	{name: "Close-during-renewal", lock: singleLock, prepare: prepareHold(awaitRenewalInFlight, closeSession)},
 	{name: "Wanted", lock: singleLock, noHold: true, prepare: prepareHold(nil, func(r *run, h *mutex.Hold, c *claim) {
 		r.call("Wanted", 0, func() error { _, err := h.Wanted(r.ctx); return err })
 		leaveAndUnlock(r, h, c)
@@ -122,21 +122,23 @@ var rows = []row{
 		return len(seen.Held) == 2, err
 	})},
 
-	{name: "With", lock: singleLock, ownOptions: true, program: func(r *run) {
+	{name: "With", lock: singleLock, usesPerLockOptions: true, program: func(r *run) {
 		r.do("TryDo", failsIfHeld|waitsForBackend, shortWork, func(f func(context.Context) error) error {
-			return r.s.Mutex(key).With(r.ownOptions()).TryDo(r.ctx, f)
+			return r.s.Mutex(key).With(r.perLockOptions()).TryDo(r.ctx, f)
 		})
 	}},
-	{name: "All.With", lock: groupLock, ownOptions: true, program: func(r *run) {
-		r.hold("Hold", waitsForBackend, func() (handle, error) { return r.s.All(groupKeys...).With(r.ownOptions()).Hold(r.ctx) })
+	{name: "All.With", lock: groupLock, usesPerLockOptions: true, program: func(r *run) {
+		r.hold("Hold", waitsForBackend, func() (handle, error) { return r.s.All(groupKeys...).With(r.perLockOptions()).Hold(r.ctx) })
 	}},
-	{name: "Semaphore.With", lock: semaphoreLock(2, 2), ownOptions: true, program: func(r *run) {
-		r.hold("Acquire", waitsForBackend, func() (handle, error) { return r.s.Semaphore(semaphoreKey, 2).With(r.ownOptions()).Acquire(r.ctx, 2) })
+	{name: "Semaphore.With", lock: semaphoreLock(2, 2), usesPerLockOptions: true, program: func(r *run) {
+		r.hold("Acquire", waitsForBackend, func() (handle, error) {
+			return r.s.Semaphore(semaphoreKey, 2).With(r.perLockOptions()).Acquire(r.ctx, 2)
+		})
 	}},
 }
 
-// ownOptions returns options that differ from those of the session.
-func (r *run) ownOptions() mutex.LockOptions {
+// perLockOptions returns options that differ from those of the session.
+func (r *run) perLockOptions() mutex.LockOptions {
 	o := mutex.LockOptions{TTL: ttl / 2, Label: "own"}
 	if r.sc.minHold {
 		o.MinHold = minHold
@@ -211,7 +213,7 @@ func lockAndUnlock(r *run, name string, m callKind, lock func(*mutex.Leased, con
 }
 
 func acquireRow(name string, weight, n int) row {
-	return row{name: name, lock: semaphoreLock(weight, n), collectsKeys: true, usesBatches: n == probedSemaphoreSize, program: func(r *run) {
+	return row{name: name, lock: semaphoreLock(weight, n), waitsWhileHolding: true, usesBatches: n == probedSemaphoreSize, program: func(r *run) {
 		r.hold("Acquire", waitsForBackend, func() (handle, error) { return r.s.Semaphore(semaphoreKey, n).Acquire(r.ctx, weight) })
 	}}
 }
@@ -231,8 +233,8 @@ func prepareHold(wait func(*run), end func(*run, *mutex.Hold, *claim)) func(*run
 	}
 }
 
-// untilRenewal returns while the first renewal is on its way.
-func untilRenewal(r *run) {
+// awaitRenewalInFlight returns while the first renewal is on its way.
+func awaitRenewalInFlight(r *run) {
 	select {
 	case <-r.renewing:
 		time.Sleep(oneWayLatency / 2)
@@ -240,18 +242,18 @@ func untilRenewal(r *run) {
 	}
 }
 
-// untilRenewalIsNear sleeps until just before the first renewal, so that the renewal becomes due
+// sleepUntilBeforeRenewal sleeps until just before the first renewal, so that the renewal becomes due
 // while the next call waits for a lost message.
-func untilRenewalIsNear(*run) { time.Sleep(ttl/3 - readTimeout + shortWork) }
+func sleepUntilBeforeRenewal(*run) { time.Sleep(ttl/3 - readTimeout + shortWork) }
 
 func leaveAndUnlock(r *run, h *mutex.Hold, c *claim) {
-	r.leave(c)
+	r.leaveCriticalSection(c)
 	r.unlock(h)
 }
 
 func closeSession(r *run, h *mutex.Hold, c *claim) {
-	r.leave(c)
-	r.noteEvent(&r.closed, "the program closes the session")
+	r.leaveCriticalSection(c)
+	r.noteEvent(&r.closedAt, "the program closes the session")
 	if r.call("Close", 0, func() error { return r.s.Close(r.ctx) }) == nil && h.Err() == nil {
 		r.failf("Close returned nil, but the hold goes on")
 	}
@@ -272,19 +274,19 @@ func exportAndImport(r *run, h *mutex.Hold, c *claim) {
 	asked := time.Now()
 	err := r.call("Export", 0, func() (err error) { credential, until, err = h.Export(r.ctx, exportTime); return err })
 	if err != nil {
-		if h.Err() != nil && !r.happened(&r.closed, &r.cut) {
+		if h.Err() != nil && !r.happened(&r.closedAt, &r.outageAt) {
 			r.failf("the hold did not go on after a failed Export: %v", h.Err())
 		}
-		r.leave(c)
+		r.leaveCriticalSection(c)
 		// The key may be parked. Only a release ends that, and MinHold sends none.
-		if r.unlock(h) != nil && r.happened(&r.dropped, &r.cut, &r.panicked, &r.exited) || r.sc.minHold {
-			r.allowKeeping(time.Now().Add(exportTime))
+		if r.unlock(h) != nil && r.happened(&r.messageFaultAt, &r.outageAt, &r.panickedAt, &r.goexitAt) || r.sc.minHold {
+			r.allowLockedUntil(time.Now().Add(exportTime))
 		}
 		return
 	}
-	r.noteEvent(&r.exported, "the hold is exported")
-	r.noteUse(until)
-	r.forget(c)
+	r.noteEvent(&r.exportedAt, "the hold is exported")
+	r.markInUseUntil(until)
+	r.dropClaim(c)
 	r.unlock(h)
 	want := min(exportTime, maxTTL)
 	if r.sc.park {
@@ -303,7 +305,7 @@ func exportAndImport(r *run, h *mutex.Hold, c *claim) {
 }
 
 func prepareImport(r *run) func(*run) {
-	giver := must(r.oneSidedProcess().Mutex(key).Hold(r.ctx))
+	giver := must(r.singleStoreProcess().Mutex(key).Hold(r.ctx))
 	credential, until, err := giver.Export(r.ctx, exportTime)
 	must(0, err)
 	must(0, giver.Unlock(r.ctx))
@@ -312,7 +314,7 @@ func prepareImport(r *run) func(*run) {
 			imported := false
 			defer func() {
 				if !imported {
-					r.allowKeeping(until.Add(timingSlack))
+					r.allowLockedUntil(until.Add(timingSlack))
 				}
 			}()
 			h, err := r.s.Import(r.ctx, credential)
@@ -326,17 +328,17 @@ func prepareImport(r *run) func(*run) {
 
 func prepareRevoke(r *run) func(*run) {
 	victim := must(r.otherProcess().Mutex(key).Hold(r.ctx))
-	c := r.enter("the victim", singleLock.claim(victim))
+	c := r.enterCriticalSection("the victim", singleLock.claim(victim))
 	return func(r *run) {
-		r.noteUse(victim.Until())
+		r.markInUseUntil(victim.Until())
 		err := r.call("Revoke", 0, func() error { return r.s.Revoke(r.ctx, key, victim.Token()) })
 		if err == nil && victim.Err() == nil {
 			r.failf("Revoke returned nil, but the victim still relies on its hold")
 		}
 		if err != nil { // the key may have been revoked anyway, for the rest of its term
-			r.allowKeeping(time.Now().Add(ttl))
+			r.allowLockedUntil(time.Now().Add(ttl))
 		}
-		r.forget(c)
+		r.dropClaim(c)
 		_ = victim.Unlock(context.Background())
 	}
 }

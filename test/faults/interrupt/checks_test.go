@@ -15,18 +15,18 @@ const timingSlack = 500 * time.Millisecond
 
 // checkState is what the checks remember. run.mu guards it.
 type checkState struct {
-	callByOwner   map[string]string      // the name of each owner's call in progress
-	claims        []*claim               // the critical sections in progress
-	lastGrantAt   time.Time              // when the program last got a grant
-	mayKeepUntil  time.Time              // until when MinHold or Export was asked to keep the lock
-	mustKeep      map[string]func() bool // reports for each key whether MinHold still has to keep it
-	entered       bool                   // the program has had the lock
-	maxTokenByKey map[string]backend.Token
-	inUseUntil    time.Time // until when somebody had a reason to keep the lock
-	unconfirmed   []string  // the public calls whose error has left the outcome unknown
+	callByOwner      map[string]string      // the name of each owner's call in progress
+	claims           []*claim               // the critical sections in progress
+	lastGrantAt      time.Time              // when the program last got a grant
+	mayKeepUntil     time.Time              // until when MinHold or Export was asked to keep the lock
+	mustKeep         map[string]func() bool // reports for each key whether MinHold still has to keep it
+	entered          bool                   // the program has had the lock
+	maxTokenByKey    map[string]backend.Token
+	inUseUntil       time.Time // until when somebody had a reason to keep the lock
+	unconfirmedCalls []string  // the public calls whose error has left the outcome unknown
 
 	// longestGap is the longest time for which a key stayed locked although nobody used it. Only
-	// gaps over longGap count.
+	// gaps over maxUnusedLockTime count.
 	longestGap time.Duration
 
 	holderAfterGap string // who got the lock at the end of that gap
@@ -67,7 +67,7 @@ const (
 // call makes a public call, and checks that its error names the right cause and comes in time.
 // It returns errPanic if the call panicked.
 func (r *run) call(name string, m callKind, f func() error) (err error) {
-	began, panicked := time.Now(), r.happened(&r.panicked)
+	began, panicked := time.Now(), r.happened(&r.panickedAt)
 	r.logf("%s is called", name)
 	r.setCalling(name)
 	defer r.setCalling("")
@@ -83,13 +83,13 @@ func (r *run) call(name string, m callKind, f func() error) (err error) {
 		case p != nil && p != error(errPanic):
 			r.failf("%s panics: %v", name, p)
 		case !returned: // the call has passed the panic or the Goexit on
-		case !panicked && r.happened(&r.panicked):
+		case !panicked && r.happened(&r.panickedAt):
 			r.failf("%s swallowed a panic, and returned %v", name, err)
 		case m&uncheckedResult == 0:
-			if wrong := r.wrongCause(m, err); wrong != "" && !r.importLostTwoNodes(name, err) {
+			if wrong := r.describeWrongError(m, err); wrong != "" && !r.importLostTwoNodes(name, err) {
 				r.failf("%s returned %q, %s", name, err, wrong)
 			}
-			r.checkPrompt(name, m, began)
+			r.checkReturnedPromptly(name, m, began)
 		}
 	}()
 	err = f()
@@ -107,12 +107,12 @@ func (r *run) noteResult(name string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil && !backend.IsDefinite(err) {
-		r.unconfirmed = append(r.unconfirmed, name)
+		r.unconfirmedCalls = append(r.unconfirmedCalls, name)
 	}
 }
 
-// wrongCause says what is wrong with the error of a call, or returns "".
-func (r *run) wrongCause(m callKind, err error) string {
+// describeWrongError says what is wrong with the error of a call, or returns "".
+func (r *run) describeWrongError(m callKind, err error) string {
 	if err == nil {
 		return ""
 	}
@@ -124,28 +124,28 @@ func (r *run) wrongCause(m callKind, err error) string {
 		lost        = errors.Is(err, mutex.ErrLost)
 		unavailable = errors.Is(err, backend.ErrUnavailable)
 		closed      = errors.Is(err, mutex.ErrClosed)
-		faultyNet   = !r.dropped.IsZero() || !r.cut.IsZero() || !r.exited.IsZero()
+		faultyNet   = !r.messageFaultAt.IsZero() || !r.outageAt.IsZero() || !r.goexitAt.IsZero()
 	)
 	if e, ok := errors.AsType[*mutex.LostError](err); ok && e.Reason == mutex.Closed {
 		closed, lost = true, false
 	}
 	switch {
-	case cancelled && r.cancelled.IsZero():
+	case cancelled && r.cancelledAt.IsZero():
 		return "but its context has not ended"
-	case closed && r.closed.IsZero():
+	case closed && r.closedAt.IsZero():
 		return "but the session is open"
 	case held && r.sc.contention == noContender:
 		return "but nobody else wants the lock"
 	case held && m&failsIfHeld == 0 && !cancelled && !closed:
 		return "but it should wait for the lock"
-	case lost && !r.doubled.IsZero(): // the client can't know that a copy of its release has freed the key
-	case lost && r.cut.IsZero() && r.panicked.IsZero():
+	case lost && !r.duplicatedAt.IsZero(): // the client can't know that a copy of its release has freed the key
+	case lost && r.outageAt.IsZero() && r.panickedAt.IsZero():
 		return "but the backend was never unavailable for a term"
 	case errors.Is(err, context.DeadlineExceeded):
 		return "but its context has no deadline"
 	case unavailable && !faultyNet:
 		return "but the backend always answered"
-	case m&waitsForBackend != 0 && r.exited.IsZero() && !r.entered && !held && !cancelled && !closed:
+	case m&waitsForBackend != 0 && r.goexitAt.IsZero() && !r.entered && !held && !cancelled && !closed:
 		return "but it should wait for the backend, or name what ended the wait"
 	case !cancelled && !closed && !held && !lost && !faultyNet: // any other error means that no answer came
 		return "which names no known cause"
@@ -153,18 +153,18 @@ func (r *run) wrongCause(m callKind, err error) string {
 	return ""
 }
 
-// checkPrompt checks that a call returned soon after its context ended. One that asks for a lock
+// checkReturnedPromptly checks that a call returned soon after its context ended. One that asks for a lock
 // must also do so when its session is closed. During an outage, or behind a silent request on
 // the wire, a release may wait one more second for its answer.
-func (r *run) checkPrompt(name string, m callKind, began time.Time) {
+func (r *run) checkReturnedPromptly(name string, m callKind, began time.Time) {
 	limit := timingSlack
-	if r.happened(&r.cut) || r.wire != nil {
+	if r.happened(&r.outageAt) || r.wire != nil {
 		limit += time.Second
 	}
 	r.mu.Lock()
-	stopped := r.cancelled
+	stopped := r.cancelledAt
 	if m != 0 {
-		stopped = latest(stopped, r.closed)
+		stopped = latest(stopped, r.closedAt)
 	}
 	r.mu.Unlock()
 	if took := time.Since(latest(stopped, began)); !stopped.IsZero() && took > limit {
@@ -200,8 +200,8 @@ func claimUntil(until func() time.Time, tokens map[string]backend.Token) claim {
 	return claim{keysWanted: len(tokens), tokens: tokens, err: err, until: until}
 }
 
-// enter begins a critical section.
-func (r *run) enter(who string, c claim) *claim {
+// enterCriticalSection begins a critical section.
+func (r *run) enterCriticalSection(who string, c claim) *claim {
 	c.who = who
 	r.logf("%s has %v", who, c.tokens)
 	r.checkClaim(&c)
@@ -209,7 +209,7 @@ func (r *run) enter(who string, c claim) *claim {
 	if valid {
 		r.checkTokens(&c)
 	}
-	r.checkNoLongGap(who)
+	r.recordLongGap(who)
 	r.mu.Lock()
 	r.claims = append(r.claims, &c)
 	var kept []func() bool
@@ -236,17 +236,17 @@ func (r *run) checkTokens(c *claim) {
 	}
 }
 
-// leave ends a critical section.
-func (r *run) leave(c *claim) {
+// leaveCriticalSection ends a critical section.
+func (r *run) leaveCriticalSection(c *claim) {
 	if err := c.err(); r.wire != nil && errors.Is(err, mutex.ErrLost) && !r.expiredInAnOutage(err) {
 		r.failf("%s has lost its hold, although the wire has no outages: %v", c.who, err)
 	}
 	r.checkClaim(c)
-	r.forget(c)
+	r.dropClaim(c)
 }
 
-// forget ends a critical section whose lock has been given or taken away.
-func (r *run) forget(c *claim) {
+// dropClaim ends a critical section whose lock has been given or taken away.
+func (r *run) dropClaim(c *claim) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.claims = slices.DeleteFunc(r.claims, func(other *claim) bool { return other == c })
@@ -286,7 +286,7 @@ func (r *run) checkClaim(c *claim) {
 			hasToken := i.Token >= token || r.wire != nil // on the wire, not every store has tokens
 			return i.Held && hasToken && (i.Left >= validity || c.renewed)
 		}
-		if n := r.storesWhere(key, keeps); n == 0 || n < len(r.views) && !c.oneSided {
+		if n := r.countStoresWhere(key, keeps); n == 0 || n < len(r.views) && !c.oneSided {
 			r.failf("%s relies on %s with token %d for another %v, but the backend does not keep it that long", c.who, key, token, validity)
 		}
 	}
@@ -296,13 +296,13 @@ func (r *run) checkClaim(c *claim) {
 func (r *run) expectMinHold(c claim, since time.Time) {
 	withoutRenewal := since.Add(maxTTL - timingSlack)
 	for key := range c.tokens {
-		r.allowKeeping(since.Add(minHold))
+		r.allowLockedUntil(since.Add(minHold))
 		if c.err() != nil {
 			continue
 		}
-		r.expectKeeping(key, since.Add(minHold-timingSlack), func() bool {
+		r.expectLockedUntil(key, since.Add(minHold-timingSlack), func() bool {
 			// A closed session renews nothing, so without Park it can keep a key for one term only.
-			return r.happened(&r.cut, &r.panicked, &r.exited, &r.exported) || !r.sc.park && r.happened(&r.closed) && !time.Now().Before(withoutRenewal)
+			return r.happened(&r.outageAt, &r.panickedAt, &r.goexitAt, &r.exportedAt) || !r.sc.park && r.happened(&r.closedAt) && !time.Now().Before(withoutRenewal)
 		})
 	}
 }
@@ -310,23 +310,23 @@ func (r *run) expectMinHold(c claim, since time.Time) {
 // noteGrant is called when the backend grants a lease to the program.
 func (r *run) noteGrant() {
 	if r.row.leads && r.sc.minHold {
-		r.allowKeeping(time.Now().Add(minHold))
+		r.allowLockedUntil(time.Now().Add(minHold))
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.lastGrantAt = time.Now()
 }
 
-// allowKeeping lets the lock stay locked until the given time.
-func (r *run) allowKeeping(until time.Time) {
+// allowLockedUntil lets the lock stay locked until the given time.
+func (r *run) allowLockedUntil(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mayKeepUntil = latest(r.mayKeepUntil, until)
 }
 
-// expectKeeping checks that key stays locked, and that nobody gets it, until the given time or
+// expectLockedUntil checks that key stays locked, and that nobody gets it, until the given time or
 // until excused returns true.
-func (r *run) expectKeeping(key string, until time.Time, excused func() bool) {
+func (r *run) expectLockedUntil(key string, until time.Time, excused func() bool) {
 	promised := func() bool { return !time.Now().After(until) && !excused() }
 	r.mu.Lock()
 	r.mustKeep[key] = promised
@@ -342,9 +342,9 @@ func (r *run) expectKeeping(key string, until time.Time, excused func() bool) {
 	})
 }
 
-// checkOthersGetIn checks that a hung goroutine blocks other processes for a limited time only,
+// checkOthersCanLock checks that a hung goroutine blocks other processes for a limited time only,
 // although the program has collected some keys and waits for the rest behind it.
-func (r *run) checkOthersGetIn() {
+func (r *run) checkOthersCanLock() {
 	time.Sleep(time.Second)
 	const limit = 2*maxHold + outageLength + 2*ttl
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -357,26 +357,26 @@ func (r *run) checkOthersGetIn() {
 	_ = h.Unlock(ctx)
 }
 
-// longGap is how long an unused key may stay locked. It is more than a timeout, a retry and a dead
+// maxUnusedLockTime is how long an unused key may stay locked. It is more than a timeout, a retry and a dead
 // waiter's turn can explain.
-const longGap = ttl / 2
+const maxUnusedLockTime = ttl / 2
 
-// noteUse records that the lock is kept on purpose until the given time, although no caller is in a
+// markInUseUntil records that the lock is kept on purpose until the given time, although no caller is in a
 // critical section.
-func (r *run) noteUse(until time.Time) {
+func (r *run) markInUseUntil(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.inUseUntil = latest(r.inUseUntil, until)
 }
 
-// checkNoLongGap notes if a caller that gets the lock now has waited for a key that nobody used.
+// recordLongGap notes if a caller that gets the lock now has waited for a key that nobody used.
 // That is no failure by itself: the search decides whether the faults excuse it.
-func (r *run) checkNoLongGap(who string) {
+func (r *run) recordLongGap(who string) {
 	r.mu.Lock()
 	gap := time.Since(latest(r.runStart, latest(r.inUseUntil, r.mayKeepUntil)))
 	unused := len(r.claims) == 0
 	r.mu.Unlock()
-	if !unused || gap <= longGap {
+	if !unused || gap <= maxUnusedLockTime {
 		return
 	}
 	r.logf("BLOCKED: the lock was unused for %v before %s got it", gap, who)
@@ -387,10 +387,10 @@ func (r *run) checkNoLongGap(who string) {
 	}
 }
 
-// checkNextCallerGetsIn lets the last late requests arrive when all is quiet. A new process then
+// checkNextCallerCanLock lets the last late requests arrive when all is quiet. A new process then
 // has to get the whole lock, with larger tokens.
-func (r *run) checkNextCallerGetsIn() {
-	if !r.finishes("a contender", r.others.Wait) {
+func (r *run) checkNextCallerCanLock() {
+	if !r.returnsInTime("a contender", r.others.Wait) {
 		return
 	}
 	r.mu.Lock()
@@ -400,7 +400,7 @@ func (r *run) checkNextCallerGetsIn() {
 	r.stopFaults()
 	r.wire.flush()
 	if len(r.lockedKeys(r.row.lock.keys)) == 0 {
-		r.noteUse(time.Now()) // only the wait that follows counts as a gap
+		r.markInUseUntil(time.Now()) // only the wait that follows counts as a gap
 	}
 
 	limit := ttl + r.wire.slowestArrival().delay + timingSlack // a late park counts from its arrival
@@ -411,7 +411,7 @@ func (r *run) checkNextCallerGetsIn() {
 		r.failf("the next caller is blocked for more than a term: %v", err)
 		return
 	}
-	r.leave(r.enter("the next caller", r.claimOf(h)))
+	r.leaveCriticalSection(r.enterCriticalSection("the next caller", r.claimOf(h)))
 	_ = h.Unlock(ctx)
 }
 
@@ -419,11 +419,11 @@ func (r *run) checkNextCallerGetsIn() {
 // kept a release from the backend, they do so at once, and otherwise within a term.
 func (r *run) checkNothingLeft() {
 	for { // a fault may strike a background step meanwhile, and move the deadline
-		if !r.finishes("a contender", r.others.Wait) {
+		if !r.returnsInTime("a contender", r.others.Wait) {
 			return
 		}
 		before := r.wasInjected()
-		time.Sleep(time.Until(r.freeDeadline()))
+		time.Sleep(time.Until(r.keysFreeBy()))
 		if before == r.wasInjected() {
 			break
 		}
@@ -444,13 +444,13 @@ func (r *run) wasInjected() bool {
 	return r.injected
 }
 
-// freeDeadline is when all keys must be free, given that all callers are done and the backend
+// keysFreeBy is when all keys must be free, given that all callers are done and the backend
 // answers.
-func (r *run) freeDeadline() time.Time {
+func (r *run) keysFreeBy() time.Time {
 	deadline := time.Now()
 	// After Close, nobody releases the contender's lease when its short MinHold ends.
-	abandoned := r.sc.minHold && r.sc.contention == otherGoroutineContends && r.happened(&r.closed)
-	if abandoned || r.happened(&r.dropped, &r.cut, &r.panicked, &r.exited) {
+	abandoned := r.sc.minHold && r.sc.contention == otherGoroutineContends && r.happened(&r.closedAt)
+	if abandoned || r.happened(&r.messageFaultAt, &r.outageAt, &r.panickedAt, &r.goexitAt) {
 		deadline = deadline.Add(ttl)
 	}
 	r.mu.Lock()
@@ -466,12 +466,12 @@ func (r *run) freeDeadline() time.Time {
 func (r *run) lockedKeys(keys []string) []string {
 	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
 		isFree := func(i backend.Inspection) bool { return !i.Held && !i.Revoked && !i.Parked }
-		return r.storesWhere(key, isFree) == len(r.views)
+		return r.countStoresWhere(key, isFree) == len(r.views)
 	})
 }
 
-// storesWhere counts the stores in which ok is true of key.
-func (r *run) storesWhere(key string, ok func(backend.Inspection) bool) (n int) {
+// countStoresWhere counts the stores in which ok is true of key.
+func (r *run) countStoresWhere(key string, ok func(backend.Inspection) bool) (n int) {
 	for _, v := range r.views {
 		if v.majority(key, ok) {
 			n++

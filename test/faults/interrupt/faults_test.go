@@ -93,29 +93,29 @@ var errPanic = errors.New("injected panic")
 func letOthersRun() { time.Sleep(time.Microsecond) }
 
 func (r *run) endContext() {
-	r.noteEvent(&r.cancelled, "the context ends")
+	r.noteEvent(&r.cancelledAt, "the context ends")
 	r.cancel()
 	letOthersRun()
 }
 
 func (r *run) closeSession() {
-	r.noteEvent(&r.closed, "the session is closed")
+	r.noteEvent(&r.closedAt, "the session is closed")
 	r.others.Go(func() { _ = r.s.Close(context.Background()) })
 	letOthersRun()
 }
 
 func (r *run) panicNow() {
-	r.noteEvent(&r.panicked, "panic")
+	r.noteEvent(&r.panickedAt, "panic")
 	panic(errPanic)
 }
 
 func (r *run) exitNow() {
-	r.noteEvent(&r.exited, "runtime.Goexit")
+	r.noteEvent(&r.goexitAt, "runtime.Goexit")
 	runtime.Goexit()
 }
 
 func (r *run) startOutage() {
-	r.noteEvent(&r.cut, "an outage begins")
+	r.noteEvent(&r.outageAt, "an outage begins")
 	r.net.cut()
 	r.others.Go(func() {
 		time.Sleep(outageLength)
@@ -137,7 +137,7 @@ func (r *run) startOutageAndGiveUp() {
 func (r *run) step(verb string, l backend.Lease, do func() error) (drop bool) {
 	s, f := r.nextStep(verb)
 	if f.fate != delivered {
-		r.noteEvent(&r.dropped, f.name)
+		r.noteEvent(&r.messageFaultAt, f.name)
 		defer r.net.setFate(l.Key, l.Owner, f.fate)()
 	}
 	if f.inject != nil && f.when == beforeStep {

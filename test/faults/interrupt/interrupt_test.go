@@ -68,7 +68,7 @@ func scenariosFor(row row) (list []scenario) {
 				list = append(list, scenario{nodes: nodes, contention: c, minHold: true, park: true}, scenario{nodes: nodes, contention: c, minHold: true})
 			}
 		}
-		if row.collectsKeys {
+		if row.waitsWhileHolding {
 			list = append(list, scenario{nodes: nodes, contention: contenderHangs, park: true})
 		}
 	}
@@ -124,12 +124,12 @@ func runWithFault(t *testing.T, row row, sc scenario, s step, f fault) {
 // executeAndReport executes r, and reports its problems.
 func executeAndReport(t *testing.T, r *run) {
 	if inBubble(t, r); len(r.problems) > 0 {
-		t.Errorf("%s\nto repeat it: go test ./test/faults/interrupt -all -run '%s'", r.report(), patternOf(t.Name()))
+		t.Errorf("%s\nto repeat it: go test ./test/faults/interrupt -all -run '%s'", r.report(), runPatternFor(t.Name()))
 	}
 }
 
-// patternOf returns the value of -run that selects one test.
-func patternOf(name string) string {
+// runPatternFor returns the value of -run that selects one test.
+func runPatternFor(name string) string {
 	return "^" + strings.ReplaceAll(regexp.QuoteMeta(name), "/", "$/^") + "$"
 }
 

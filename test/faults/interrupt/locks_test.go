@@ -122,7 +122,7 @@ func (r *run) enterAsProgram(h handle) *claim {
 		since = r.lastGrantAt
 	}
 	r.mu.Unlock()
-	entered := r.enter("the program", c)
+	entered := r.enterCriticalSection("the program", c)
 	if r.sc.minHold {
 		r.expectMinHold(c, since)
 	}
@@ -131,7 +131,7 @@ func (r *run) enterAsProgram(h handle) *claim {
 
 // work is the program's critical section. It stops early when ctx ends.
 func (r *run) work(ctx context.Context, c *claim, d time.Duration) {
-	defer r.leave(c)
+	defer r.leaveCriticalSection(c)
 	sleep.For(ctx, d)
 }
 
@@ -157,7 +157,7 @@ func (r *run) do(name string, m callKind, d time.Duration, call func(f func(cont
 	f := func(ctx context.Context) error {
 		ran = true
 		c := r.enterAsProgram(handleOf(ctx))
-		defer r.leave(c)
+		defer r.leaveCriticalSection(c)
 		r.step(functionStep, backend.Lease{}, func() error { sleep.For(ctx, d); return nil })
 		return nil
 	}

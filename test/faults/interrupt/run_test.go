@@ -107,7 +107,7 @@ type run struct {
 	checkState
 
 	// When each thing happened to the session; zero if it did not.
-	cancelled, closed, panicked, exited, dropped, doubled, cut, exported time.Time
+	cancelledAt, closedAt, panickedAt, goexitAt, messageFaultAt, duplicatedAt, outageAt, exportedAt time.Time
 }
 
 // logLine is formatted only if the run fails.
@@ -138,7 +138,7 @@ func (r *run) execute() {
 	if isPause(r.target) {
 		r.others.Go(r.injectInPause)
 	}
-	if !r.finishes("the program", func() { program(r) }) {
+	if !r.returnsInTime("the program", func() { program(r) }) {
 		return
 	}
 	r.mu.Lock()
@@ -146,7 +146,7 @@ func (r *run) execute() {
 	r.mu.Unlock()
 	r.cancel() // as callers do; background work must not depend on it
 	if r.wire != nil {
-		r.checkNextCallerGetsIn()
+		r.checkNextCallerCanLock()
 	}
 	r.checkNothingLeft()
 }
@@ -165,8 +165,8 @@ func (r *run) startStores() {
 	r.views = []storeView{all}
 }
 
-// finishes reports whether f returns, and fails the run if it does not.
-func (r *run) finishes(what string, f func()) bool {
+// returnsInTime reports whether f returns, and fails the run if it does not.
+func (r *run) returnsInTime(what string, f func()) bool {
 	done, finish := context.WithCancel(context.Background())
 	go func() {
 		defer finish()
@@ -187,7 +187,7 @@ func (r *run) shutDown() {
 	r.mu.Unlock()
 	r.cancel()
 	for _, closeIt := range closers {
-		r.finishes("Close", func() { _ = closeIt(context.Background()) })
+		r.returnsInTime("Close", func() { _ = closeIt(context.Background()) })
 	}
 	if r.wire != nil {
 		r.wire.close()
@@ -203,7 +203,7 @@ func (r *run) stopFaults() {
 
 func (r *run) sessionUnderTest() *mutex.Session {
 	o := r.row.options
-	if r.sc.minHold && !r.row.ownOptions {
+	if r.sc.minHold && !r.row.usesPerLockOptions {
 		o.MinHold = minHold
 	}
 	if r.sc.contention == contenderHangs {
@@ -237,8 +237,8 @@ func (r *run) otherProcess() *mutex.Session {
 	})
 }
 
-// oneSidedProcess is otherProcess, except that it may use only one of the two stores of a move.
-func (r *run) oneSidedProcess() *mutex.Session {
+// singleStoreProcess is otherProcess, except that it may use only one of the two stores of a move.
+func (r *run) singleStoreProcess() *mutex.Session {
 	if r.wire == nil || r.sc.store.oneSide == nil {
 		return r.otherProcess()
 	}
@@ -281,7 +281,7 @@ type contenderKey struct{}
 // once.
 func (r *run) startContenders() {
 	start := func(s *mutex.Session) { r.others.Go(func() { r.contend(s) }) }
-	rival := r.oneSidedProcess
+	rival := r.singleStoreProcess
 	if r.row.imports { // the giver is the one-sided process
 		rival = r.otherProcess
 	}
@@ -318,13 +318,13 @@ func (r *run) contend(s *mutex.Session) {
 	believes := r.claimOf(h)
 	believes.shared = r.row.lock.reader == theContender
 	believes.oneSided = s != r.s
-	c := r.enter("the contender", believes)
+	c := r.enterCriticalSection("the contender", believes)
 	if r.sc.contention == contenderHangs {
-		r.checkOthersGetIn()
+		r.checkOthersCanLock()
 	} else {
 		time.Sleep(2 * shortWork)
 	}
-	r.leave(c)
+	r.leaveCriticalSection(c)
 	_ = h.Unlock(ctx)
 }
 

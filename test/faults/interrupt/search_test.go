@@ -115,13 +115,13 @@ func searchCell(t *testing.T, row row, sc scenario, all *searchSummary) {
 		found = searchInChild(t, must(os.Executable()), t.Name(), *maxFaults)
 	}
 	if *isWorker {
-		fmt.Printf("%s%s\n", resultMark, must(json.Marshal(found)))
+		fmt.Printf("%s%s\n", resultPrefix, must(json.Marshal(found)))
 		return
 	}
 	t.Logf("%d runs in %v, accepted: %v", found.Runs, found.CPU, found.Accepted)
 	all.add(found)
 	for _, f := range found.Failures {
-		t.Errorf("%s\nto repeat it: go test ./test/faults/interrupt -v -run '%s' -plan '%s'", f.Report, patternOf(t.Name()), f.Plan)
+		t.Errorf("%s\nto repeat it: go test ./test/faults/interrupt -v -run '%s' -plan '%s'", f.Report, runPatternFor(t.Name()), f.Plan)
 	}
 }
 
@@ -144,16 +144,16 @@ type failure struct {
 // which might hide something worse.
 const maxFailures = 3
 
-// resultMark begins the line with a child's result.
-const resultMark = "result "
+// resultPrefix begins the line with a child's result.
+const resultPrefix = "result "
 
 // searchInChild has a test binary search one cell, on one core.
 func searchInChild(t *testing.T, binary, test string, faults int) (found cellResult) {
-	cmd := exec.CommandContext(t.Context(), binary, "-test.run="+patternOf(test), "-worker", fmt.Sprint("-faults=", faults), fmt.Sprint("-sample=", *sampleOneIn))
+	cmd := exec.CommandContext(t.Context(), binary, "-test.run="+runPatternFor(test), "-worker", fmt.Sprint("-faults=", faults), fmt.Sprint("-sample=", *sampleOneIn))
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	out, err := cmd.CombinedOutput()
 	for line := range bytes.Lines(out) {
-		if text, ok := bytes.CutPrefix(line, []byte(resultMark)); ok && err == nil {
+		if text, ok := bytes.CutPrefix(line, []byte(resultPrefix)); ok && err == nil {
 			must(0, json.Unmarshal(text, &found))
 			found.CPU = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 			return found
@@ -208,7 +208,7 @@ func (s *searcher) visit(p plan, from int) {
 			later := slices.Clone(p)
 			later[p.index(c.request)].minOvertakers = c.overtakers + 1
 			s.visit(later, i)
-		case addsFault && isNear(p, choices[:i+1]):
+		case addsFault && followsLastFault(p, choices[:i+1]):
 			for _, m := range mishapsAfter(p) {
 				if m != abandonedRequest || c.duringCall != "" {
 					s.visit(append(slices.Clone(p), wireFault{request: c.request, mishap: m}), i+1)
@@ -227,9 +227,9 @@ func mishapsAfter(p plan) []mishap {
 	return mishaps
 }
 
-// isNear reports whether the last of the choices may get a fault after those of p: it is the next
+// followsLastFault reports whether the last of the choices may get a fault after those of p: it is the next
 // request, or the next one to the same server.
-func isNear(p plan, choices []choice) bool {
+func followsLastFault(p plan, choices []choice) bool {
 	if len(p) == 0 {
 		return true
 	}

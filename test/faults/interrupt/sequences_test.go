@@ -64,7 +64,7 @@ func renewAndUnlockLate(r *run, h *mutex.Hold, c *claim) {
 	time.Sleep(time.Second)
 	r.call("Renew", 0, func() error { return h.Renew(r.ctx) })
 	time.Sleep(time.Until(h.Until()) - timingSlack)
-	r.leave(c)
+	r.leaveCriticalSection(c)
 	time.Sleep(2 * timingSlack)
 	r.call("Unlock", uncheckedResult, func() error { return h.Unlock(r.ctx) })
 }
@@ -96,7 +96,7 @@ func acquireAfterRelease(r *run) {
 	}
 	switch {
 	case err == nil:
-		c := r.enter("the program", claimUntil(got.Until, map[string]backend.Token{key: got.Token}))
+		c := r.enterCriticalSection("the program", claimUntil(got.Until, map[string]backend.Token{key: got.Token}))
 		r.call("Renew", uncheckedResult, func() error { return r.b.Renew(r.ctx, got) })
 		r.work(r.ctx, c, shortWork)
 		_ = release(got)

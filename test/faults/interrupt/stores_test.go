@@ -62,7 +62,7 @@ var stores = []*store{
 	{name: "move-to-cas", open: openMove(redisAt(0), casOnTable), oneSide: casOnTable, layout: layout{redis: [][]int{{0}}, table: true}},
 	{name: "move-from-plain", open: openMove(plainRedis, redisAt(1)), oneSide: redisAt(1), layout: twoRedis, plain: true},
 	{name: "retry-move-from-plain", open: withRetry(openMove(plainRedis, redisAt(1))), oneSide: redisAt(1), layout: twoRedis, plain: true},
-	{name: "move-from-careless", open: withRetry(openMove(openCareless, redisAt(1))), oneSide: redisAt(1),
+	{name: "move-from-careless", open: withRetry(openMove(openLateReleaseClient, redisAt(1))), oneSide: redisAt(1),
 		layout: layout{redis: [][]int{{1}}, memory: true}, rows: []string{"Hold"}},
 
 	{name: "retry", open: withRetry(redisAt(0)), layout: oneRedis},

@@ -23,10 +23,10 @@ func (n memoryNode) snapshot() string {
 	return fmt.Sprint(seen.Token, time.Now().Add(seen.Left).UnixNano())
 }
 
-// carelessClient lets a Release arrive after later calls of its owner. Our own clients prevent
+// lateReleaseClient lets a Release arrive after later calls of its owner. Our own clients prevent
 // that, and would hide whether a layer above them relies on it. Its other requests keep their
 // order.
-type carelessClient struct {
+type lateReleaseClient struct {
 	host *host
 	node memoryNode
 
@@ -34,12 +34,12 @@ type carelessClient struct {
 	calls map[string]int // the number of calls of each owner
 }
 
-func openCareless(h *host) backend.Backend {
-	return &carelessClient{host: h, node: storageAt(h.wire, memoryServer, newMemoryNode), calls: map[string]int{}}
+func openLateReleaseClient(h *host) backend.Backend {
+	return &lateReleaseClient{host: h, node: storageAt(h.wire, memoryServer, newMemoryNode), calls: map[string]int{}}
 }
 
 // begin counts a call, and returns a function that reports whether its owner has made a later one.
-func (c *carelessClient) begin(l backend.Lease) (overtaken func() bool) {
+func (c *lateReleaseClient) begin(l backend.Lease) (overtaken func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.calls[l.Owner]++
@@ -51,7 +51,7 @@ func (c *carelessClient) begin(l backend.Lease) (overtaken func() bool) {
 	}
 }
 
-func (c *carelessClient) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (c *lateReleaseClient) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	overtaken := c.begin(want)
 	return roundTrip(ctx, c.host, memoryServer, "acquire", func() (backend.Lease, error) {
 		if overtaken() {
@@ -61,7 +61,7 @@ func (c *carelessClient) Acquire(ctx context.Context, want backend.Lease) (backe
 	})
 }
 
-func (c *carelessClient) Renew(ctx context.Context, held backend.Lease) error {
+func (c *lateReleaseClient) Renew(ctx context.Context, held backend.Lease) error {
 	overtaken := c.begin(held)
 	_, err := roundTrip(ctx, c.host, memoryServer, "renew", func() (none struct{}, _ error) {
 		if overtaken() {
@@ -72,7 +72,7 @@ func (c *carelessClient) Renew(ctx context.Context, held backend.Lease) error {
 	return err
 }
 
-func (c *carelessClient) Release(ctx context.Context, held backend.Lease) error {
+func (c *lateReleaseClient) Release(ctx context.Context, held backend.Lease) error {
 	c.begin(held)
 	_, err := roundTrip(ctx, c.host, memoryServer, "release", func() (none struct{}, _ error) {
 		return none, c.node.Release(context.Background(), held)
@@ -80,6 +80,6 @@ func (c *carelessClient) Release(ctx context.Context, held backend.Lease) error 
 	return err
 }
 
-func (c *carelessClient) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+func (c *lateReleaseClient) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	return roundTrip(ctx, c.host, memoryServer, "inspect", func() (backend.Inspection, error) { return c.node.Inspect(context.Background(), key) })
 }

@@ -195,11 +195,11 @@ func (c *connection) serve(requests <-chan pipeline) {
 		case lost:
 		case !p.concernsLocks():
 			c.host.mu.Lock()
-			c.carryOut(p, true)
+			c.execute(p, true)
 			c.host.mu.Unlock()
 		default:
-			carryOut := func(answer bool) { c.carryOut(p, answer) }
-			m := c.host.send(c.server, request{name: p.String(), carryOut: carryOut, once: p.endsWatch()})
+			carryOut := func(answer bool) { c.execute(p, answer) }
+			m := c.host.send(c.server, request{name: p.String(), execute: carryOut, once: p.endsWatch()})
 			lost = m.isLate()
 			if m == brokenConnection {
 				_ = c.end.Close()
@@ -208,10 +208,10 @@ func (c *connection) serve(requests <-chan pipeline) {
 	}
 	c.host.mu.Lock()
 	defer c.host.mu.Unlock()
-	c.carryOut(pipeline{{"unsubscribe"}}, false)
+	c.execute(pipeline{{"unsubscribe"}}, false)
 }
 
-func (c *connection) carryOut(p pipeline, answer bool) {
+func (c *connection) execute(p pipeline, answer bool) {
 	c.mute(!answer)
 	for _, command := range p {
 		c.commands.Dispatch(c.peer, command)

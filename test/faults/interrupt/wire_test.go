@@ -113,10 +113,10 @@ type storage interface {
 // A request is one message to a server.
 type request struct {
 	name string // for the log
-	// carryOut executes the request on the server. The client gets the reply only if answer is
+	// execute executes the request on the server. The client gets the reply only if answer is
 	// true.
-	carryOut func(answer bool)
-	once     bool // the request uses up a state of its connection, so it can't be tried again
+	execute func(answer bool)
+	once    bool // the request uses up a state of its connection, so it can't be tried again
 }
 
 type lateRequest struct {
@@ -181,16 +181,16 @@ func storageAt[S storage](w *wire, i int, start func() S) S {
 
 // send carries a request to server i, and returns its mishap, if it has one.
 func (h *host) send(i int, req request) mishap {
-	f := h.faultOfNext(i)
+	f := h.nextRequestFault(i)
 	if f.mishap != "" {
-		h.r.noteEvent(&h.r.dropped, fmt.Sprintf("request %v is %s", f.request, f.mishap))
+		h.r.noteEvent(&h.r.messageFaultAt, fmt.Sprintf("request %v is %s", f.request, f.mishap))
 	}
 	time.Sleep(h.latencies[i])
 	switch f.mishap {
 	case slowRequest:
 		time.Sleep(3 * shortWork)
 	case duplicatedRequest:
-		h.r.noteEvent(&h.r.doubled, "a request is doubled")
+		h.r.noteEvent(&h.r.duplicatedAt, "a request is doubled")
 	case abandonedRequest:
 		h.r.endContext()
 	}
@@ -203,10 +203,10 @@ func (h *host) send(i int, req request) mishap {
 	case f.mishap.isLate():
 		s.late = append(s.late, &lateRequest{request: req, fault: f, sent: time.Now()})
 	case f.mishap == duplicatedRequest:
-		req.carryOut(false)
-		req.carryOut(true)
+		req.execute(false)
+		req.execute(true)
 	default:
-		req.carryOut(true)
+		req.execute(true)
 	}
 	h.deliverLate(s)
 	return f.mishap
@@ -225,7 +225,7 @@ func roundTrip[T any](ctx context.Context, h *host, server int, name string, do 
 		}
 	}
 	go func() {
-		m := h.send(server, request{name: name, carryOut: carryOut})
+		m := h.send(server, request{name: name, execute: carryOut})
 		if !m.isLate() {
 			return
 		}
@@ -243,9 +243,9 @@ func roundTrip[T any](ctx context.Context, h *host, server int, name string, do 
 	}
 }
 
-// faultOfNext counts a request to server i, and returns its fault. Only the requests that faults
+// nextRequestFault counts a request to server i, and returns its fault. Only the requests that faults
 // can strike have a number.
-func (h *host) faultOfNext(i int) wireFault {
+func (h *host) nextRequestFault(i int) wireFault {
 	h.r.mu.Lock()
 	exposed := h.faulty && !h.r.programStart.IsZero() && !h.r.faultsStopped
 	during := h.r.currentCall
@@ -275,7 +275,7 @@ func (w *wire) deliverLate(s *server) {
 		if !late.isDue(before) {
 			return false
 		}
-		late.carryOut(false)
+		late.execute(false)
 		if s.snapshot() == before {
 			late.hasNoEffect = true
 			return late.once

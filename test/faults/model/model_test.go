@@ -192,7 +192,7 @@ func TestIncompleteSearchIsNoProof(t *testing.T) {
 }
 
 // A misspelt switch would be ignored, and its search would prove less than it says.
-func TestModelsKnowEverySwitch(t *testing.T) {
+func TestEverySwitchExistsInItsModel(t *testing.T) {
 	for _, s := range settings {
 		text, err := models.ReadFile(s.model)
 		if err != nil {

@@ -46,7 +46,7 @@ var testedPrograms = []struct {
 // measuredTime matches the times that depend on random pauses.
 var measuredTime = regexp.MustCompile(`\b(for|another) [\d.]+m?s\b`)
 
-func TestProgramsAreToldWhatTheGoldenFileSays(t *testing.T) {
+func TestOutageMessagesMatchGoldenFile(t *testing.T) {
 	logging.Disable()
 	defer slog.SetDefault(slog.Default())
 	var got []string

@@ -48,7 +48,7 @@ func (d *driver) sendBatch(ctx context.Context, wants []backend.Lease, results [
 	all, settled, err := d.roundTrip(ctx, opBatch, owners[0], func() (all reply) {
 		for j, o := range owners {
 			r := d.acquireOnNode(ctx, o, leases[j])
-			d.w.log.arrived(d.c.id, d.n.id, opAcquire, o, r)
+			d.w.log.recordArrival(d.c.id, d.n.id, opAcquire, o, r)
 			all.parts = append(all.parts, r)
 		}
 		return all
@@ -117,12 +117,12 @@ func (t *tap) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backen
 	for _, want := range wants {
 		o := t.c.owner(want)
 		log.countCall(opAcquire, o)
-		log.asked(o)
+		log.recordAcquireStart(o)
 	}
 	results, err := backend.Resolve(t.inner).AcquireBatch(ctx, wants)
 	for i, r := range results {
 		o := t.c.owner(wants[i])
-		t.acquired(o, wants[i], r.Lease, r.Err)
+		t.recordAcquireResult(o, wants[i], r.Lease, r.Err)
 		log.recordReturn(t.c.id, opAcquire, o, r.Err)
 	}
 	t.end(opBatch, first, nth, err)

@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// tallyMark begins the line with a child's result.
-const tallyMark = "tally "
+// tallyPrefix begins the line with a child's result.
+const tallyPrefix = "tally "
 
 // binaryDir returns the folder for the binaries of child processes. The first call creates it.
 var binaryDir = sync.OnceValues(func() (string, error) { return os.MkdirTemp("", "sim") })
@@ -75,12 +75,12 @@ func buildTestBinary(t *testing.T, name, overlay, pkg string) string {
 // runInChild runs schedules in a child process on one core, so that only the schedule decides the
 // order of events.
 func runInChild(ctx context.Context, binary string, flags ...string) (tally, error) {
-	cmd := exec.CommandContext(ctx, binary, append([]string{"-test.run=^TestSchedules$", "-test.timeout=0", "-tally", fmt.Sprint("-former=", *useFormerPlans), fmt.Sprint("-duels=", *useDuels)}, flags...)...)
+	cmd := exec.CommandContext(ctx, binary, append([]string{"-test.run=^TestSchedules$", "-test.timeout=0", "-tally", fmt.Sprint("-former=", *useReducedPlans), fmt.Sprint("-duels=", *useDuels)}, flags...)...)
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	out, err := cmd.CombinedOutput()
 	var all tally
 	for line := range bytes.Lines(out) {
-		if text, ok := bytes.CutPrefix(line, []byte(tallyMark)); ok {
+		if text, ok := bytes.CutPrefix(line, []byte(tallyPrefix)); ok {
 			return all, json.Unmarshal(text, &all)
 		}
 	}

@@ -48,7 +48,7 @@ func newClient(w *world, id int) (*client, error) {
 	if c.nodes, err = quorum.New(members, &quorum.Options{NodeTimeout: c.nodeTimeout(), OnNode: c.onNode}); err != nil {
 		return nil, err
 	}
-	c.separateKeys()
+	c.staggerBatchRequests()
 	layers := []backend.Middleware{func(b backend.Backend) backend.Backend { return newTap(c, b) }}
 	if c.plan.Retry {
 		layers = append(layers, retry.Middleware(c.newBackOff), c.newStaggerLayer)
@@ -57,7 +57,7 @@ func newClient(w *world, id int) (*client, error) {
 		layers = append(layers, fencing.Middleware(tokenSource{c}), c.newStaggerLayer)
 	}
 	c.layers = backend.Wrap(c.nodes, layers...)
-	if err := c.openJobs(); err != nil {
+	if err := c.openJobSession(); err != nil {
 		return nil, err
 	}
 	return c, c.openSession()
@@ -129,9 +129,9 @@ func (p *seededBackOff) NextBackOff() time.Duration {
 	return ms + p.rng.below(p.maxDelay)
 }
 
-// sleepWhenRunning blocks while the client is stopped, and then sleeps for moment. The sleep
+// sleepAfterResume blocks while the client is stopped, and then sleeps for moment. The sleep
 // separates events that would fall into the same instant.
-func (c *client) sleepWhenRunning(moment time.Duration) {
+func (c *client) sleepAfterResume(moment time.Duration) {
 	for now := c.w.now(); ; now = c.w.now() {
 		wake := c.w.stoppedUntil(c.id, now)
 		if wake <= now {
@@ -142,11 +142,11 @@ func (c *client) sleepWhenRunning(moment time.Duration) {
 	time.Sleep(moment)
 }
 
-// schedulePoint is a point at which the client can be stopped. It calls sleepWhenRunning with a
+// schedulePoint is a point at which the client can be stopped. It calls sleepAfterResume with a
 // short time that depends only on the seed, the client and ids.
 func (c *client) schedulePoint(ids ...int) {
 	r := newRandStream(c.w.plan.Seed, append([]int{5, c.id}, ids...)...)
-	c.sleepWhenRunning(1 + r.below(200*time.Microsecond))
+	c.sleepAfterResume(1 + r.below(200*time.Microsecond))
 }
 
 // owner returns the simulation's name for l.Owner.
@@ -165,12 +165,12 @@ func (s tokenSource) Next(ctx context.Context, key string, floor fencing.Token) 
 	k, nth := keyOf(key), w.countSourceCall(s.c.id)
 	r := newRandStream(w.plan.Seed, 6, s.c.id, nth)
 	there, back, lost := r.below(w.plan.Latency), r.below(w.plan.Latency), r.percent(s.c.plan.Loss) && w.now() < faultsEnd
-	s.c.sleepWhenRunning(there + 1)
+	s.c.sleepAfterResume(there + 1)
 	if s.c.isDead() || lost {
 		<-ctx.Done()
 		return 0, ctx.Err()
 	}
 	token := w.nextSourceToken(k, floor)
-	s.c.sleepWhenRunning(back + 1)
+	s.c.sleepAfterResume(back + 1)
 	return token, ctx.Err()
 }

@@ -27,8 +27,8 @@ type driver struct {
 	spent    map[owner]bool // owners that are refused for good
 	watch    clockEstimate
 
-	identityCalls singleflight.Group // merges the calls of Identity in one instant
-	guardCalls    singleflight.Group // merges the calls of Quarantined in one instant
+	identityCalls   singleflight.Group // merges the calls of Identity in one instant
+	quarantineCalls singleflight.Group // merges the calls of Quarantined in one instant
 }
 
 type callKey struct {
@@ -56,11 +56,11 @@ func (d *driver) countMessage(op op, o owner) int {
 	switch {
 	case op == opRelease, op == opSweep:
 		d.released[o] = true
-		d.w.log.gaveUp(d.n.id, o)
+		d.w.log.recordLostOnNode(d.n.id, o)
 	case op == opAcquire && d.released[o]:
-		d.w.log.breach(Protocol, "%v was acquired on node %d after its release was sent there", o, d.n.id)
+		d.w.log.recordBreach(Protocol, "%v was acquired on node %d after its release was sent there", o, d.n.id)
 	case (op == opRenew || op == opPark) && d.released[o]:
-		d.w.log.breach(Protocol, "%v was renewed or parked on node %d after its release was sent there", o, d.n.id)
+		d.w.log.recordBreach(Protocol, "%v was renewed or parked on node %d after its release was sent there", o, d.n.id)
 	}
 	return d.sent[id] - 1
 }
@@ -101,7 +101,7 @@ func (d *driver) Acquire(ctx context.Context, want backend.Lease) (backend.Lease
 func (d *driver) acquireOnNode(ctx context.Context, o owner, want backend.Lease) reply {
 	hint := Stamp(want.Start.Sub(d.w.begun) + d.c.plan.Offset)
 	r := d.n.acquire(o, want, hint, d.termOnNode(want.TTL), quorum.IsRepair(ctx))
-	d.w.log.acquired(d.n.id, o, r)
+	d.w.log.recordAcquireReply(d.n.id, o, r)
 	return r
 }
 
@@ -119,7 +119,7 @@ func (d *driver) acquireResult(o owner, want backend.Lease, sent time.Duration, 
 	if r.status == statusNo {
 		if d.doubts(o) {
 			d.markSpent(o)
-			go d.sweep(o)
+			go d.releaseRefusedAttempt(o)
 		}
 		return backend.Lease{Token: r.token, TTL: r.left, Shared: r.shared}, d.wrapError(opAcquire, want, backend.ErrHeld)
 	}
@@ -132,7 +132,7 @@ func (d *driver) markSpent(o owner) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.spent[o] = true
-	d.w.log.gaveUp(d.n.id, o)
+	d.w.log.recordLostOnNode(d.n.id, o)
 }
 
 func (d *driver) isSpent(o owner) bool {
@@ -141,8 +141,8 @@ func (d *driver) isSpent(o owner) bool {
 	return d.spent[o]
 }
 
-// sweep undoes the requests that may still arrive for an attempt that was refused.
-func (d *driver) sweep(o owner) {
+// releaseRefusedAttempt undoes the requests that may still arrive for an attempt that was refused.
+func (d *driver) releaseRefusedAttempt(o owner) {
 	ctx, cancel := context.WithTimeout(context.Background(), d.w.plan.NodeTimeout)
 	defer cancel()
 	_, _, _ = d.roundTrip(ctx, opSweep, o, func() reply { return d.n.release(o, true, false, "") })
@@ -156,7 +156,7 @@ func (d *driver) Renew(ctx context.Context, held backend.Lease) error {
 	}
 	r, _, err := d.roundTrip(ctx, opRenew, o, func() reply {
 		r := d.n.renew(o, held.Token, d.termOnNode(held.TTL))
-		d.w.log.renewedOn(d.n.id, o, r)
+		d.w.log.recordRenewReply(d.n.id, o, r)
 		return r
 	})
 	switch {

@@ -13,7 +13,7 @@ const duelsInFull = 1000
 // faultsForDuels are the faults that the plans of sim.Make don't show.
 var faultsForDuels = []plantedFault{
 	{"every renewal of a quarantined node counts", sim.Exclusion, duelsInFull, []edit{
-		{quorumPkg.in("judgeRenewal"), "nr.checkQuarantine(ctx)", "error(nil)"},
+		{quorumPkg.in("checkRenewal"), "nr.checkQuarantine(ctx)", "error(nil)"},
 	}},
 }
 

@@ -9,7 +9,7 @@ var revocationFaults = []plantedFault{
 	}},
 	{name: "a revocation is over when the first node has said so", law: sim.Exclusion, maxSeeds: 2000, edits: []edit{
 		{quorumPkg.in("Revoke"), "s.collect(ctx, s.definite)", "s.collect(ctx, func() bool { return s.count(isOK) > 0 })"},
-		{quorumPkg.in("Revoke"), "s.collectRest(ctx, q.silenceLimit(), neverEnough)", "_ = ctx"},
+		{quorumPkg.in("Revoke"), "s.collectRest(ctx, q.silenceLimit(), waitForAllVotes)", "_ = ctx"},
 		{quorumPkg, "if s.agreed() ||", "if s.count(isOK) > 0 ||"},
 		revokeOnce,
 	}},

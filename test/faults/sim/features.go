@@ -123,8 +123,8 @@ func (p *Plan) drawBatches() {
 	p.Batches = r.percent(75)
 }
 
-// drawShortens draws whether a release shortens the counter.
-func (p *Plan) drawShortens() {
+// drawCounterShortening draws whether a release shortens the counter.
+func (p *Plan) drawCounterShortening() {
 	r := newRandStream(p.Seed, 31)
 	p.Shortens = r.percent(40)
 }

@@ -31,7 +31,7 @@ func (u *stepRun) exportHold(ctx context.Context, h *mutex.Hold) error {
 		return err
 	}
 	if unlock != nil {
-		w.log.breach(Truth, "%v was given away, and its Unlock says %v", rec.owner, unlock)
+		w.log.recordBreach(Truth, "%v was given away, and its Unlock says %v", rec.owner, unlock)
 	}
 	if err := w.nextLiveClient(c).importHold(ctx, u, text); err != nil {
 		return err
@@ -76,7 +76,7 @@ func (w *world) checkExport() {
 		err = u.exportHold(ctx, h)
 	}
 	if err != nil {
-		w.log.breach(Progress, "client %d did not give its hold away: %v", c.id, err)
+		w.log.recordBreach(Progress, "client %d did not give its hold away: %v", c.id, err)
 	}
-	w.settle()
+	w.waitAndCheckNothingLeft()
 }

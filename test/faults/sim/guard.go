@@ -21,7 +21,7 @@ func (n *node) quarantineEnds() time.Duration {
 // instant.
 func (d *driver) Quarantined(ctx context.Context) error {
 	sent := d.w.now()
-	_, err, _ := d.guardCalls.Do(sent.String(), func() (any, error) {
+	_, err, _ := d.quarantineCalls.Do(sent.String(), func() (any, error) {
 		r, _, err := d.roundTrip(ctx, opGuard, noOwner, func() reply {
 			r := reply{clock: d.n.clock(), until: d.n.quarantineEnds()}
 			if r.until > 0 {

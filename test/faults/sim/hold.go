@@ -36,7 +36,7 @@ func (l *ledger) begin(c *client, key int, token backend.Token) *hold {
 	a := l.grantOf(c.id, key, token)
 	if a == nil {
 		l.mu.Unlock()
-		l.breach(Truth, "client %d was given lock %d with token %d, which nobody granted it", c.id, key, token)
+		l.recordBreach(Truth, "client %d was given lock %d with token %d, which nobody granted it", c.id, key, token)
 		l.mu.Lock()
 		a = &attempt{owner: owner{c.id, key, 0}, firstToken: token, token: token}
 	}
@@ -59,7 +59,7 @@ func (l *ledger) begin(c *client, key int, token backend.Token) *hold {
 	over := h.grantedAt >= min(a.until, h.maxHoldEnd) && !l.w.wasStopped(c.id, a.start, h.grantedAt)
 	l.mu.Unlock()
 	if over {
-		l.breach(Truth, "%v was given when its validity was over", a.owner)
+		l.recordBreach(Truth, "%v was given when its validity was over", a.owner)
 	}
 	return h
 }
@@ -91,9 +91,9 @@ func (h *hold) check(m *mutex.Hold, ctx context.Context) bool {
 	valid := h.validUntil()
 	switch {
 	case lasts && now > valid:
-		h.w.log.breach(Told, "%v ended at %v, and its holder is not told", h.owner, roundToMicros(valid))
+		h.w.log.recordBreach(Told, "%v ended at %v, and its holder is not told", h.owner, roundToMicros(valid))
 	case lasts && until > valid:
-		h.w.log.breach(Validity, "%v is said to last until %v, and does until %v", h.owner, roundToMicros(until), roundToMicros(valid))
+		h.w.log.recordBreach(Validity, "%v is said to last until %v, and does until %v", h.owner, roundToMicros(until), roundToMicros(valid))
 	}
 	return lasts && ctx.Err() == nil
 }
@@ -114,7 +114,7 @@ func (h *hold) noteLoss() {
 		due = max(due, h.grantedAt+ms) // the grant and the loss both come when the process resumes, in either order
 	}
 	if now > due {
-		h.w.log.breach(Told, "%v ended at %v, and its holder was told at %v", h.owner, roundToMicros(valid), roundToMicros(now))
+		h.w.log.recordBreach(Told, "%v ended at %v, and its holder was told at %v", h.owner, roundToMicros(valid), roundToMicros(now))
 	}
 }
 
@@ -137,11 +137,11 @@ func (h *hold) end(until time.Time, lasts bool) {
 func (h *hold) checkUnlock(err error, kept time.Duration) {
 	switch {
 	case err == nil && !h.validAtUnlock:
-		h.w.log.breach(Truth, "%v was unlocked without an error after its end", h.owner)
+		h.w.log.recordBreach(Truth, "%v was unlocked without an error after its end", h.owner)
 	case err == nil && !h.w.wasStopped(h.client, h.start, h.grantedAt): // a stop would have used up a part of MinHold
 		h.keep(kept)
 	case errors.Is(err, mutex.ErrNotLocked):
-		h.w.log.breach(Truth, "%v is said not to be locked", h.owner)
+		h.w.log.recordBreach(Truth, "%v is said not to be locked", h.owner)
 	}
 }
 
@@ -170,9 +170,9 @@ func (r *resource) write(h *hold) {
 		for _, other := range r.writers {
 			switch {
 			case other != h && other.token == h.token:
-				l.breach(Fence, "%v and %v write with one token", other, h)
+				l.recordBreach(Fence, "%v and %v write with one token", other, h)
 			case other != h && h.grantedAt < other.askedAt:
-				l.breach(Fence, "%v writes after %v", h, other)
+				l.recordBreach(Fence, "%v writes after %v", h, other)
 			}
 		}
 		if len(r.writers) == 0 || r.writers[len(r.writers)-1] != h {

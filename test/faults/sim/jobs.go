@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// openJobs begins the session in which the client runs its job.
-func (c *client) openJobs() (err error) {
+// openJobSession begins the session in which the client runs its job.
+func (c *client) openJobSession() (err error) {
 	p := c.w.plan
 	if p.Every == 0 {
 		return nil
@@ -44,7 +44,7 @@ func (u *stepRun) lead(ctx context.Context, s *mutex.Session) error {
 	err := u.do(ctx, leaderKey, func(ctx context.Context, f func(context.Context) error) error {
 		lost = s.Mutex(keyName(leaderKey)).With(mutex.LockOptions{MinHold: u.c.plan.MinHold}).Lead(ctx, func(ctx context.Context) error {
 			if leads {
-				w.log.breach(Truth, "client %d leads again before it has ended", u.c.id)
+				w.log.recordBreach(Truth, "client %d leads again before it has ended", u.c.id)
 			}
 			leads = true
 			defer func() { leads, sawLoss = false, mutex.FromContext(ctx).Err() != nil }()
@@ -54,7 +54,7 @@ func (u *stepRun) lead(ctx context.Context, s *mutex.Session) error {
 	}, u.c.plan.MinHold)
 	// A loss that only the release finds comes after the work is done, and ends Lead.
 	if sawLoss && errors.Is(lost, mutex.ErrLost) && ctx.Err() == nil {
-		w.log.breach(Truth, "client %d does not lead again after %v", u.c.id, lost)
+		w.log.recordBreach(Truth, "client %d does not lead again after %v", u.c.id, lost)
 	}
 	return err
 }
@@ -80,14 +80,14 @@ func (w *world) checkJobRunsOnce() {
 	}
 	all.Wait()
 	if n := w.log.jobRuns(begun); n != 1 && w.plan.promisesProgress() && w.plan.Excludes() {
-		w.log.breach(Progress, "the job ran %d times within %v", n, w.plan.Every)
+		w.log.recordBreach(Progress, "the job ran %d times within %v", n, w.plan.Every)
 	}
 	time.Sleep(w.plan.Every)
-	w.settle()
+	w.waitAndCheckNothingLeft()
 	for _, c := range w.clients {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		if err := c.jobSession.Close(ctx); err != nil && !c.isDead() {
-			w.log.breach(Quiet, "client %d did not close its jobs: %v", c.id, err)
+			w.log.recordBreach(Quiet, "client %d did not close its jobs: %v", c.id, err)
 		}
 		cancel()
 	}
@@ -100,7 +100,7 @@ func (l *ledger) jobRuns(then time.Duration) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, h := range l.holds {
-		if h.key == jobKey && h.grantedAt >= then && (n == 0 || l.jobSplit[h.client] < then) {
+		if h.key == jobKey && h.grantedAt >= then && (n == 0 || l.jobSplitVoteAt[h.client] < then) {
 			n++
 		}
 	}

@@ -50,13 +50,13 @@ func (l *ledger) checkPair(a, b *hold) {
 	case a.reader || b.reader:
 		l.checkPairWithReader(a, b)
 	case p.Excludes() && a.grantedAt <= b.grantedAt && b.grantedAt < a.endedAt && b.grantedAt < b.endedAt:
-		l.breach(Exclusion, "%v and %v", a, b)
+		l.recordBreach(Exclusion, "%v and %v", a, b)
 	case a.token == b.token && a.grantedAt <= b.grantedAt:
-		l.breach(Tokens, "%v and %v share a token", a, b)
+		l.recordBreach(Tokens, "%v and %v share a token", a, b)
 	case a.grantedAt < b.askedAt && a.token > b.token:
-		l.breach(Tokens, "%v, then %v", a, b)
+		l.recordBreach(Tokens, "%v, then %v", a, b)
 	case p.Excludes() && a.keptFor > 0 && a.client != b.client && a.grantedAt <= b.grantedAt && b.grantedAt < a.keptUntil() && b.grantedAt < b.endedAt:
-		l.breach(Exclusion, "%v, which was to be kept for %v, and %v", a, a.keptFor, b)
+		l.recordBreach(Exclusion, "%v, which was to be kept for %v, and %v", a, a.keptFor, b)
 	}
 }
 
@@ -66,11 +66,11 @@ func (w *world) checkNothingLeft() {
 		n.mu.Lock()
 		for key := range n.data {
 			for o := range holdersOf(n.lock(key)) {
-				w.log.breach(Quiet, "node %d still has lock %d for %v", n.id, key, o)
+				w.log.recordBreach(Quiet, "node %d still has lock %d for %v", n.id, key, o)
 			}
 		}
 		if len(n.waiting) > 0 {
-			w.log.breach(Quiet, "node %d still has %d waiters", n.id, len(n.waiting))
+			w.log.recordBreach(Quiet, "node %d still has %d waiters", n.id, len(n.waiting))
 		}
 		n.mu.Unlock()
 	}

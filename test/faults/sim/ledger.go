@@ -19,7 +19,7 @@ type ledger struct {
 	mu             sync.Mutex
 	attempts       map[owner]*attempt
 	holds          []*hold
-	jobSplit       map[int]time.Duration // when each client's job last met a split vote
+	jobSplitVoteAt map[int]time.Duration // when each client's job last met a split vote
 	writes         int
 	staleWrites    int
 	handOvers      int // holds that took over the lease of an earlier hold
@@ -50,7 +50,7 @@ type attempt struct {
 }
 
 func newLedger(w *world) *ledger {
-	return &ledger{w: w, attempts: make(map[owner]*attempt), jobSplit: make(map[int]time.Duration)}
+	return &ledger{w: w, attempts: make(map[owner]*attempt), jobSplitVoteAt: make(map[int]time.Duration)}
 }
 
 // attemptOf returns the attempt of an owner, and creates it if necessary. l.mu is held.
@@ -63,7 +63,7 @@ func (l *ledger) attemptOf(o owner) *attempt {
 	return a
 }
 
-func (l *ledger) breach(law Law, format string, args ...any) {
+func (l *ledger) recordBreach(law Law, format string, args ...any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	text := fmt.Sprintf("at %v: ", roundToMicros(l.w.now())) + fmt.Sprintf(format, args...)
@@ -82,12 +82,12 @@ func (l *ledger) countCall(op op, o owner) int {
 	nth := a.calls[op]
 	l.mu.Unlock()
 	if closed && op != opRelease {
-		l.breach(Protocol, "%v of %v after its release was asked for", op, o)
+		l.recordBreach(Protocol, "%v of %v after its release was asked for", op, o)
 	}
 	return nth
 }
 
-func (l *ledger) asked(o owner) {
+func (l *ledger) recordAcquireStart(o owner) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if a := l.attemptOf(o); a.askedAt < 0 {
@@ -95,8 +95,8 @@ func (l *ledger) asked(o owner) {
 	}
 }
 
-// granted records a grant of the quorum, and checks it against the nodes.
-func (l *ledger) granted(o owner, want, got backend.Lease) {
+// recordGrant records a grant of the quorum, and checks it against the nodes.
+func (l *ledger) recordGrant(o owner, want, got backend.Lease) {
 	if got.Start.IsZero() || got.Start.After(want.Start) {
 		got.Start = want.Start
 	}
@@ -108,14 +108,14 @@ func (l *ledger) granted(o owner, want, got backend.Lease) {
 	a.token = max(a.token, got.Token)
 	until := a.extend(l.w, got.Start.Sub(l.w.begun), min(got.TTL, want.TTL))
 	l.mu.Unlock()
-	l.checkKept(o, until)
+	l.checkMajorityKeeps(o, until)
 }
 
-func (l *ledger) renewed(o owner, held backend.Lease) {
+func (l *ledger) recordRenewal(o owner, held backend.Lease) {
 	l.mu.Lock()
 	until := l.attemptOf(o).extend(l.w, held.Start.Sub(l.w.begun), held.TTL)
 	l.mu.Unlock()
-	l.checkKept(o, until)
+	l.checkMajorityKeeps(o, until)
 }
 
 // extend records a term that began at start, and returns the end of that term's validity.
@@ -130,9 +130,9 @@ func (a *attempt) extend(w *world, start, ttl time.Duration) time.Duration {
 // formula, which it checks.
 func validPartOf(ttl time.Duration) time.Duration { return ttl - ttl/100 - 2*ms }
 
-// checkKept checks that a majority keeps the owner's lock until then. A node that lost the lock by
+// checkMajorityKeeps checks that a majority keeps the owner's lock until then. A node that lost the lock by
 // a fault counts as keeping it.
-func (l *ledger) checkKept(o owner, until time.Duration) {
+func (l *ledger) checkMajorityKeeps(o owner, until time.Duration) {
 	if !l.w.plan.promisesValidity() || l.w.now() >= until {
 		return
 	}
@@ -143,12 +143,12 @@ func (l *ledger) checkKept(o owner, until time.Duration) {
 		}
 	}
 	if good < l.w.plan.majority() {
-		l.breach(Validity, "%v is said to hold until %v, and %d of %d nodes keep it so long", o, roundToMicros(until), good, len(l.w.nodes))
+		l.recordBreach(Validity, "%v is said to hold until %v, and %d of %d nodes keep it so long", o, roundToMicros(until), good, len(l.w.nodes))
 	}
 }
 
-// acquired notes what a node answered.
-func (l *ledger) acquired(node int, o owner, r reply) {
+// recordAcquireReply notes what a node answered.
+func (l *ledger) recordAcquireReply(node int, o owner, r reply) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a := l.attemptOf(o)
@@ -160,14 +160,14 @@ func (l *ledger) acquired(node int, o owner, r reply) {
 	}
 }
 
-func (l *ledger) renewedOn(node int, o owner, r reply) {
+func (l *ledger) recordRenewReply(node int, o owner, r reply) {
 	if r.status != statusYes {
-		l.gaveUp(node, o)
+		l.recordLostOnNode(node, o)
 	}
 }
 
-// gaveUp notes that the owner is not to be renewed on the node any more.
-func (l *ledger) gaveUp(node int, o owner) {
+// recordLostOnNode notes that the owner is not to be renewed on the node any more.
+func (l *ledger) recordLostOnNode(node int, o owner) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.attemptOf(o).losses |= 1 << node
@@ -177,12 +177,12 @@ func (l *ledger) gaveUp(node int, o owner) {
 func (l *ledger) checkRefusal(o owner, split bool) {
 	l.mu.Lock()
 	if split && o.key == jobKey {
-		l.jobSplit[o.client] = l.w.now()
+		l.jobSplitVoteAt[o.client] = l.w.now()
 	}
 	answered, refusals := l.attemptOf(o).answered, l.attemptOf(o).refusals
 	l.mu.Unlock()
 	if n := bits.OnesCount(answered); n < l.w.plan.majority() || refusals == 0 {
-		l.breach(Truth, "%v is said to be refused: %d of %d nodes answered", o, n, len(l.w.nodes))
+		l.recordBreach(Truth, "%v is said to be refused: %d of %d nodes answered", o, n, len(l.w.nodes))
 	}
 }
 
@@ -192,7 +192,7 @@ func (l *ledger) checkLoss(o owner) {
 	losses := l.attemptOf(o).losses
 	l.mu.Unlock()
 	if n := bits.OnesCount(losses); n <= len(l.w.nodes)-l.w.plan.majority() {
-		l.breach(Truth, "%v is said to be lost: %d of %d nodes say so", o, n, len(l.w.nodes))
+		l.recordBreach(Truth, "%v is said to be lost: %d of %d nodes say so", o, n, len(l.w.nodes))
 	}
 }
 
@@ -208,7 +208,7 @@ func (l *ledger) checkRelease(o owner) {
 		}
 	}
 	if left >= l.w.plan.majority() {
-		l.breach(Truth, "%v is said to be released: %d of %d nodes keep it", o, left, len(l.w.nodes))
+		l.recordBreach(Truth, "%v is said to be released: %d of %d nodes keep it", o, left, len(l.w.nodes))
 	}
 }
 

@@ -37,20 +37,20 @@ var namedSchedules = []namedSchedule{
 	{"readers are revoked with one token", "backend/quorum", "TestRevokeEndsReadersWhoseNodesDisagree", "Revoke: got", []edit{
 		{quorumPkg, "own = before.Token", "_ = before.Token"},
 	}},
-	{"a quarantined node's free counts", "backend/quorum", "TestQuarantinedNodeIsEvidenceOnlyOfAHold", "a valid hold", []edit{
+	{"a quarantined node's free counts", "backend/quorum", "TestInspectTrustsQuarantinedNodeOnlyIfKeyIsHeld", "a valid hold", []edit{
 		{quorumPkg.in("inspect"), "err = n.checkNoLeaseLost(ctx)", ""},
 	}},
-	{"a counter that was lost", "backend/quorum", "TestTokensIncreaseOverANodeThatForgot", "token ", []edit{
+	{"a counter that was lost", "backend/quorum", "TestTokensIncreaseAfterNodeLosesData", "token ", []edit{
 		{quorumPkg, "got, err := nr.acquire(b.ctx, l, b.call)", "l.Start = time.Time{}\ngot, err := nr.acquire(b.ctx, l, b.call)"},
 	}},
 	{"a clock jump", "backend/quorum", "TestTokensIncreaseOverAClockJump", "token ", slices.Concat(skipRaise, []edit{
 		{quorumPkg, "top = max(top, r.value.Token)", "top = r.value.Token"},
 	})},
-	{"a release overtakes its acquire", "backend/quorum", "TestReleaseComesBehindItsAcquire", "hold a key after the release", []edit{
+	{"a release overtakes its acquire", "backend/quorum", "TestReleaseDoesNotOvertakeItsAcquire", "hold a key after the release", []edit{
 		{quorumPkg, "<-before", ""},
 	}},
 
-	{"a bare majority taken for a split vote", "backend/quorum", "TestBareMajorityIsAHolder", "want that another holds it", []edit{
+	{"a bare majority taken for a split vote", "backend/quorum", "TestLockHeldOnBareMajorityIsNotASplitVote", "want that another holds it", []edit{
 		{quorumPkg, "s.countFunc(supports) >=", "s.countFunc(supports) >"},
 	}},
 	{"a refused connection that leads to no question who answers next", "backend/quorum", "TestOneServerHasOneVote", "want that the others can't be reached", []edit{
@@ -74,9 +74,9 @@ var namedSchedules = []namedSchedule{
 		{modelPkg, "now+ahead+keep", "now+0*ahead+keep"},
 	}},
 	{"a counter that ends when the clock reaches it", simDir, "TestPlans/slow_clock_and_a_shortened_counter", "tokens:", []edit{
-		{simPkg, "keepCounter = reach + ms", "keepCounter = ms"},
+		{simPkg, "shortenedCounterLife = reach + ms", "shortenedCounterLife = ms"},
 	}},
-	{"a term from the answer, in a quorum", "backend/quorum", "TestTermCountsFromTheFirstMessageThoughItIsRaised", "want no longer than", []edit{
+	{"a term from the answer, in a quorum", "backend/quorum", "TestRaisingTheTokenDoesNotExtendTheLease", "want no longer than", []edit{
 		{quorumPkg, "terms = append(", "got.TTL = r.value.TTL + time.Since(want.Start)\nterms = append("},
 	}},
 	{"a repetition with a clock of its own", "retry", "TestRetriesKeepTheStartOfTheFirstAttempt", "has Start", []edit{
@@ -85,7 +85,7 @@ var namedSchedules = []namedSchedule{
 	{"a repetition of what was given back", simDir, "TestPlans/slow_release", "protocol:", []edit{
 		{retryPkg, "|| backend.IsDefinite(err) {", "|| backend.IsDefinite(err) && !errors.Is(err, backend.ErrHeld) {"},
 	}},
-	{"a repeated call is aimed anew", "backend/quorum", "TestRepeatHasTheFirstToken", "late: token", []edit{
+	{"a repeated call is aimed anew", "backend/quorum", "TestRetriedAcquireReturnsSameToken", "late: token", []edit{
 		{quorumPkg, "before.token >= want.Token", "false"},
 	}},
 	{"an acquire behind its release", simDir, "TestPlans/late_acquire", "quiet:", noTombstones},
@@ -102,17 +102,17 @@ var (
 	}
 	majorityOfGranting = []edit{
 		{quorumPkg, "b.raiseTokens()", "if !b.hasMajority() {\nb.raiseTokens()\n}"},
-		{quorumPkg, "s.countFunc(s.isAtToken) >= s.need", "s.countFunc(s.isAtToken) >= s.count(isOK)/2+1"},
+		{quorumPkg, "s.countFunc(s.grantedChosenToken) >= s.need", "s.countFunc(s.grantedChosenToken) >= s.count(isOK)/2+1"},
 		{quorumPkg, "reachedByMajority(terms, s.need)", "reachedByMajority(terms, len(terms))"},
 	}
-	skipClamp    = []edit{{simPkg, "redismodel.Clamp(hint, Stamp(now), reach)", "hint"}}
+	skipClamp    = []edit{{simPkg, "redismodel.Clamp(hint, Stamp(now), maxFloorDistance)", "hint"}}
 	noTombstones = []edit{{modelPkg.in("Refuses"), "|| l.HasTombstone(o, now)", ""}}
 )
 
 // The test of each named schedule fails when its flaw is planted.
 func TestNamedSchedules(t *testing.T) {
 	skipUnlessLong(t)
-	for _, s := range slices.Concat(namedSchedules, namedInMutex, unsimulatedFaults) {
+	for _, s := range slices.Concat(namedSchedules, mutexNamedSchedules, unsimulatedFaults) {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
 			buildSlots <- struct{}{}

@@ -82,14 +82,14 @@ func (d *driver) drawFate(op op, o owner, nth int) messageFate {
 func (d *driver) roundTrip(ctx context.Context, op op, o owner, do func() reply) (r reply, settled bool, err error) {
 	nth := d.countMessage(op, o)
 	f := d.drawFate(op, o, nth)
-	d.c.sleepWhenRunning(f.jitter)
+	d.c.sleepAfterResume(f.jitter)
 	w := d.w
 	if w.refuses(d.c.id, d.n.id, w.now()) {
-		w.log.sent(d.c.id, d.n.id, op, o, messageFate{requestLost: true})
-		d.c.sleepWhenRunning(f.jitter)
+		w.log.recordSend(d.c.id, d.n.id, op, o, messageFate{requestLost: true})
+		d.c.sleepAfterResume(f.jitter)
 		return reply{}, true, errRefused
 	}
-	w.log.sent(d.c.id, d.n.id, op, o, f)
+	w.log.recordSend(d.c.id, d.n.id, op, o, f)
 	answers := make(chan reply, 2)
 	refused := make(chan struct{}, 1)
 	arrive := func(last bool) func() {
@@ -132,9 +132,9 @@ func (d *driver) arrive(f messageFate, op op, o owner, do func() reply, last boo
 	}
 	r := do()
 	d.n.mu.Unlock()
-	w.log.arrived(d.c.id, d.n.id, op, o, r)
+	w.log.recordArrival(d.c.id, d.n.id, op, o, r)
 	if op == opAcquire && r.status == statusYes {
-		d.n.triggerLurkingFault(o)
+		d.n.triggerArmedFault(o)
 	}
 	if last && !f.replyLost {
 		d.reply(f, func() { answers <- r })

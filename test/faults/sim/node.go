@@ -11,22 +11,22 @@ import (
 // node is a simulated Redis server: its locks, a clock of its own by which they end, and the
 // quarantine and the queues of a node of a quorum.
 type node struct {
-	w         *world
-	id        int
-	clockRate float64
-	shares    bool
+	w               *world
+	id              int
+	clockRate       float64
+	supportsReaders bool
 
-	mu            sync.Mutex
-	clockOffset   time.Duration // includes all jumps
-	data          nodeData
-	snapshots     []snapshot
-	dataLostAt    time.Duration
-	down          bool
-	lurking       []Fault                 // see Fault.Lurks
-	forgot        map[owner]bool          // owners whose locks the node lost before their terms ended
-	releasedUntil map[owner]time.Duration // for each released owner, the time until which it must get no grant
-	waiting       []*listener
-	queues        [numLocks]queue
+	mu              sync.Mutex
+	clockOffset     time.Duration // includes all jumps
+	data            nodeData
+	snapshots       []snapshot
+	dataLostAt      time.Duration
+	down            bool
+	armedFaults     []Fault                 // see Fault.Lurks
+	forgottenOwners map[owner]bool          // owners whose locks the node lost before their terms ended
+	releasedUntil   map[owner]time.Duration // for each released owner, the time until which it must get no grant
+	waiting         []*listener
+	queues          [numLocks]queue
 }
 
 // nodeData is all that a node keeps. It is copied as a whole.
@@ -62,7 +62,7 @@ type reply struct {
 }
 
 func newNode(w *world, id int, p NodePlan) *node {
-	n := &node{w: w, id: id, clockRate: 1 + float64(p.Rate)/1e6, shares: p.Shares, clockOffset: p.Offset, dataLostAt: -day, forgot: make(map[owner]bool), releasedUntil: make(map[owner]time.Duration)}
+	n := &node{w: w, id: id, clockRate: 1 + float64(p.Rate)/1e6, supportsReaders: p.Shares, clockOffset: p.Offset, dataLostAt: -day, forgottenOwners: make(map[owner]bool), releasedUntil: make(map[owner]time.Duration)}
 	for i := range n.data {
 		n.data[i].Counter, n.data[i].CounterEnds = p.Counter, day
 		if w.plan.Fresh {
@@ -109,7 +109,7 @@ func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term tim
 		return r
 	}
 	n.checkNotReleased(o)
-	r.token, r.first = l.Grant(o, n.term(term), want.Token, redismodel.Clamp(hint, Stamp(now), reach))
+	r.token, r.first = l.Grant(o, n.term(term), want.Token, redismodel.Clamp(hint, Stamp(now), maxFloorDistance))
 	n.save()
 	if r.until > 0 {
 		r.status = statusQuarantined
@@ -121,7 +121,7 @@ func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term tim
 // before a grant.
 func (n *node) checkNotReleased(o owner) {
 	if until, ok := n.releasedUntil[o]; ok && n.clock() < until {
-		n.w.log.breach(Quiet, "node %d grants lock %d to %v, which was released there", n.id, o.key, o)
+		n.w.log.recordBreach(Quiet, "node %d grants lock %d to %v, which was released there", n.id, o.key, o)
 	}
 }
 
@@ -151,12 +151,12 @@ func (n *node) release(o owner, tombstone, granted bool, ticket string) reply {
 	r := reply{status: statusOf[release(o)], clock: n.clock()}
 	freed := r.status == statusYes && n.lock(o.key).IsFree()
 	if freed && n.w.plan.Shortens {
-		n.lock(o.key).ShortenCounter(r.clock, Stamp(r.clock), keepCounter)
+		n.lock(o.key).ShortenCounter(r.clock, Stamp(r.clock), shortenedCounterLife)
 	}
 	switch {
 	case ticket != "":
 		n.leaveQueue(o.key, ticket, freed)
-	case freed && granted && n.offerTurn(o.key):
+	case freed && granted && n.reserveForFirstWaiter(o.key):
 	case freed:
 		n.notifyWaiters(o.key, wakeUp{})
 	}
@@ -184,7 +184,7 @@ func (n *node) keepsUntil(o owner) (until time.Duration, forgot bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if ends, ok := holdersOf(n.lock(o.key))[o]; ok {
-		return n.w.now() + time.Duration(float64(ends-n.clock())/n.clockRate), n.forgot[o]
+		return n.w.now() + time.Duration(float64(ends-n.clock())/n.clockRate), n.forgottenOwners[o]
 	}
-	return 0, n.forgot[o]
+	return 0, n.forgottenOwners[o]
 }

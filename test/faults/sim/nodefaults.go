@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// addLurkingFault keeps a fault for triggerLurkingFault.
-func (n *node) addLurkingFault(f Fault) {
+// armFault keeps a fault for triggerArmedFault.
+func (n *node) armFault(f Fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.lurking = append(n.lurking, f)
+	n.armedFaults = append(n.armedFaults, f)
 }
 
-// triggerLurkingFault is called after a grant. If a node keeps the same lock for another client, it
+// triggerArmedFault is called after a grant. If a node keeps the same lock for another client, it
 // applies the next lurking fault.
-func (n *node) triggerLurkingFault(granted owner) {
+func (n *node) triggerArmedFault(granted owner) {
 	n.mu.Lock()
-	armed := len(n.lurking) > 0 && n.w.now()+n.lurking[0].For < faultsEnd
+	armed := len(n.armedFaults) > 0 && n.w.now()+n.armedFaults[0].For < faultsEnd
 	n.mu.Unlock()
 	disputes := func(other *node) bool { return other.hasRivalOf(granted) }
 	if !armed || !slices.ContainsFunc(n.w.nodes, disputes) {
@@ -24,8 +24,8 @@ func (n *node) triggerLurkingFault(granted owner) {
 	}
 
 	n.mu.Lock()
-	f := n.lurking[0]
-	n.lurking = n.lurking[1:]
+	f := n.armedFaults[0]
+	n.armedFaults = n.armedFaults[1:]
 	n.mu.Unlock()
 	n.applyFault(f)
 }
@@ -60,7 +60,7 @@ func (n *node) applyFault(f Fault) {
 		n.jumpClock(f.By)
 	case Steal:
 		for o := range holdersOf(n.lock(f.Key)) {
-			n.forgot[o] = true
+			n.forgottenOwners[o] = true
 			n.lock(f.Key).Delete()
 			n.save()
 		}
@@ -99,7 +99,7 @@ func (n *node) replaceData(d nodeData) {
 	for key := range n.data { // mark the holders in both the current and the older state
 		for _, state := range []*nodeData{&n.data, &d} {
 			for o := range holdersOf(&state[key]) {
-				n.forgot[o] = true
+				n.forgottenOwners[o] = true
 			}
 		}
 	}
@@ -115,7 +115,7 @@ func (n *node) jumpClock(by time.Duration) {
 	for _, l := range n.data {
 		for o, ends := range holdersOf(&l) {
 			if ends <= now {
-				n.forgot[o] = true
+				n.forgottenOwners[o] = true
 			}
 		}
 	}

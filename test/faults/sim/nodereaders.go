@@ -16,7 +16,7 @@ import (
 const revokedReaders = -1
 
 // treatsAsReader reports whether the node treats the owner as a reader.
-func (n *node) treatsAsReader(o owner) bool { return n.shares && n.w.isReader(o) }
+func (n *node) treatsAsReader(o owner) bool { return n.supportsReaders && n.w.isReader(o) }
 
 // acquireShared finishes an acquire request of a reader.
 func (n *node) acquireShared(o owner, want backend.Lease, hint backend.Token, term time.Duration, r reply) reply {
@@ -33,7 +33,7 @@ func (n *node) acquireShared(o owner, want backend.Lease, hint backend.Token, te
 	if q.drop(want.Ticket); q.turn == want.Ticket {
 		q.turn = ""
 	}
-	r.token, r.shared = l.GrantShared(o, n.term(term), want.Token, redismodel.Clamp(hint, Stamp(r.clock), reach)), true
+	r.token, r.shared = l.GrantShared(o, n.term(term), want.Token, redismodel.Clamp(hint, Stamp(r.clock), maxFloorDistance)), true
 	n.save()
 	if r.until > 0 {
 		r.status = statusQuarantined
@@ -79,7 +79,7 @@ func (n *node) revokeReaders(key int, token backend.Token) reply {
 		return reply{status: statusFree, clock: now}
 	}
 	for _, o := range l.Readers() {
-		n.forgot[o] = true
+		n.forgottenOwners[o] = true
 		n.addTombstone(o)
 	}
 	l.ReplaceReaders(owner{revokedReaders, key, -int(token)})

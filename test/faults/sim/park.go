@@ -49,7 +49,7 @@ func (d *driver) Park(ctx context.Context, held backend.Lease, park time.Duratio
 	}
 	r, _, err := d.roundTrip(ctx, opPark, o, func() reply {
 		r := d.n.park(o, held.Token, d.termOnNode(park))
-		d.w.log.renewedOn(d.n.id, o, r)
+		d.w.log.recordRenewReply(d.n.id, o, r)
 		return r
 	})
 	if err == nil && r.status != statusYes {
@@ -95,7 +95,7 @@ func (t *tap) Park(ctx context.Context, held backend.Lease, d time.Duration, by 
 	err := backend.Resolve(t.inner).Park(ctx, held, d, by)
 	switch {
 	case err == nil:
-		t.c.w.log.parked(o, held.Start.Sub(t.c.w.begun), d)
+		t.c.w.log.recordPark(o, held.Start.Sub(t.c.w.begun), d)
 	case errors.Is(err, backend.ErrLost):
 		t.c.w.log.checkLoss(o)
 	}
@@ -103,15 +103,15 @@ func (t *tap) Park(ctx context.Context, held backend.Lease, d time.Duration, by 
 	return err
 }
 
-// parked checks that a majority keeps a lock that the quorum has parked. The holder's validity
+// recordPark checks that a majority keeps a lock that the quorum has parked. The holder's validity
 // stays as it is, so the checks of a hold fail if package mutex adds a park to it.
-func (l *ledger) parked(o owner, start, d time.Duration) {
+func (l *ledger) recordPark(o owner, start, d time.Duration) {
 	until := start + validPartOf(d) - l.w.clients[o.client].suspendedSince(start)
 	l.mu.Lock()
 	a := l.attemptOf(o)
 	a.parkedUntil = max(a.parkedUntil, until)
 	l.mu.Unlock()
-	l.checkKept(o, until)
+	l.checkMajorityKeeps(o, until)
 }
 
 // checkNightlyJob runs, after the faults, a job that is parked for much longer than any term. Each
@@ -128,7 +128,7 @@ func (w *world) checkNightlyJob() {
 	c := w.nextLiveClient(w.clients[0])
 	first, token, err := c.runNightly()
 	if err != nil {
-		w.log.breach(Progress, "client %d did not run the nightly job: %v", c.id, err)
+		w.log.recordBreach(Progress, "client %d did not run the nightly job: %v", c.id, err)
 		return
 	}
 	restarts := len(w.nodes)
@@ -143,10 +143,10 @@ func (w *world) checkNightlyJob() {
 	c.closeNightly(first)
 	c = w.nextLiveClient(c)
 	if _, _, err := c.runNightly(); !errors.Is(err, backend.ErrHeld) {
-		w.log.breach(Exclusion, "after %d restarts, client %d gets %v for the parked job", restarts, c.id, err)
+		w.log.recordBreach(Exclusion, "after %d restarts, client %d gets %v for the parked job", restarts, c.id, err)
 	}
 	c.revokeNightly(token, restarts == len(w.nodes), w.nodes[r.intN(len(w.nodes))])
-	w.settle()
+	w.waitAndCheckNothingLeft()
 }
 
 // runNightly runs the job in a new session. If the job ran, it returns the session, which is still
@@ -173,14 +173,14 @@ func (c *client) closeNightly(s *mutex.Session) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	if err := s.Close(ctx); err != nil {
-		c.w.log.breach(Quiet, "client %d did not close its nightly job: %v", c.id, err)
+		c.w.log.recordBreach(Quiet, "client %d did not close its nightly job: %v", c.id, err)
 	}
 	c.schedulePoint(int(opApp), 19)
 }
 
-// meetLeftover tries the job while so many nodes are down that a majority needs the node with the
+// checkLeftoverIsNotHeld tries the job while so many nodes are down that a majority needs the node with the
 // leftover.
-func (c *client) meetLeftover(leftover *node) {
+func (c *client) checkLeftoverIsNotHeld(leftover *node) {
 	w, crash := c.w, Fault{Kind: Crash, For: time.Hour}
 	var down []*node
 	for i := range len(w.nodes) - w.plan.majority() {
@@ -188,7 +188,7 @@ func (c *client) meetLeftover(leftover *node) {
 		down[i].applyFault(crash)
 	}
 	if _, _, err := c.runNightly(); errors.Is(err, backend.ErrHeld) || !errors.Is(err, backend.ErrUnavailable) {
-		w.log.breach(Truth, "a leftover and %d dead nodes are said to be %v", len(down), err)
+		w.log.recordBreach(Truth, "a leftover and %d dead nodes are said to be %v", len(down), err)
 	}
 	for _, n := range down {
 		n.restart(crash)
@@ -210,15 +210,15 @@ func (c *client) revokeNightly(token backend.Token, onAll bool, missed *node) {
 		missed.applyFault(crash)
 	}
 	if err := revoke(); err != nil {
-		w.log.breach(Progress, "client %d did not revoke the parked job: %v", c.id, err)
+		w.log.recordBreach(Progress, "client %d did not revoke the parked job: %v", c.id, err)
 	}
 	if onAll {
 		time.Sleep(2 * w.plan.NodeTimeout) // wait until no request to that node is in flight
 		missed.restart(crash)
-		c.meetLeftover(missed)
+		c.checkLeftoverIsNotHeld(missed)
 		// The error is ErrLost if that node answers late. Anything that is left breaks Quiet.
 		if err := revoke(); err != nil && !errors.Is(err, backend.ErrLost) {
-			w.log.breach(Progress, "client %d did not remove the leftover: %v", c.id, err)
+			w.log.recordBreach(Progress, "client %d did not remove the leftover: %v", c.id, err)
 		}
 	}
 }

@@ -7,13 +7,13 @@ import (
 )
 
 const (
-	ms             = time.Millisecond
-	maxTTL         = 400 * ms   // the longest term of any client
-	reach          = maxTTL / 4 // the largest distance that a node allows between a client's floor and its own clock
-	maxClockOffset = 25 * ms    // the largest error of a healthy node's clock
-	numSingleKeys  = 2          // the number of locks that are taken one at a time
-	faultsEnd      = 1500 * ms  // counted from the start of the run
-	day            = 24 * time.Hour
+	ms               = time.Millisecond
+	maxTTL           = 400 * ms   // the longest term of any client
+	maxFloorDistance = maxTTL / 4 // the largest distance that a node allows between a client's floor and its own clock
+	maxClockOffset   = 25 * ms    // the largest error of a healthy node's clock
+	numSingleKeys    = 2          // the number of locks that are taken one at a time
+	faultsEnd        = 1500 * ms  // counted from the start of the run
+	day              = 24 * time.Hour
 )
 
 // quarantineTime is how long a node that may have lost data does not count. It covers the longest
@@ -24,9 +24,9 @@ const quarantineTime = maxTTL + maxTTL/100 + 2*ms + 4*maxClockOffset
 // forgot it.
 const MinCounterLife = 2*quarantineTime + maxTTL
 
-// keepCounter is how long a shortened counter outlives its token. No clock is set back here, so the
+// shortenedCounterLife is how long a shortened counter outlives its token. No clock is set back here, so the
 // part that stands for CounterLife is only a millisecond.
-const keepCounter = reach + ms
+const shortenedCounterLife = maxFloorDistance + ms
 
 // Mode says which kinds of faults a plan has, and so which laws apply.
 type Mode int
@@ -173,7 +173,7 @@ func Make(seed int64) Plan {
 	p.drawRevocations()
 	p.drawParks()
 	p.drawBatches()
-	p.drawShortens()
+	p.drawCounterShortening()
 	p.drawReaders()
 	return p
 }
@@ -188,7 +188,7 @@ func (p *Plan) drawNode(r *randStream) NodePlan {
 	if r.percent(40) {
 		// Start the counter ahead of the clock, so that the nodes' tokens differ and have to be
 		// raised. The lead is no more than a client could cause, unless the counter is never lost.
-		ahead := reach
+		ahead := maxFloorDistance
 		switch {
 		case p.Wild == Forgetful:
 			ahead = time.Microsecond // otherwise a holder after the wipe would get a smaller token

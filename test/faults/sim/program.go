@@ -126,7 +126,7 @@ func (u *stepRun) close(ctx context.Context, s *mutex.Session) {
 		u.c.w.log.event("client", u.c.id, "close: unknown outcome")
 	}
 	if err := u.c.openSession(); err != nil {
-		u.c.w.log.breach(Truth, "a session did not open: %v", err)
+		u.c.w.log.recordBreach(Truth, "a session did not open: %v", err)
 	}
 }
 
@@ -138,11 +138,11 @@ func (u *stepRun) checkLockError(ctx context.Context, begun time.Duration, err e
 	late := w.now() - begun - u.step.Timeout
 	switch {
 	case errors.Is(err, mutex.ErrLost):
-		w.log.breach(Truth, "client %d: Lock says %v", u.c.id, err)
+		w.log.recordBreach(Truth, "client %d: Lock says %v", u.c.id, err)
 	case !ended && errors.Is(err, context.DeadlineExceeded):
-		w.log.breach(Truth, "client %d: Lock says %v, and its context has not ended", u.c.id, err)
+		w.log.recordBreach(Truth, "client %d: Lock says %v, and its context has not ended", u.c.id, err)
 	case ended && late > 5*ms && !w.wasStopped(u.c.id, begun+u.step.Timeout, w.now()):
-		w.log.breach(Truth, "client %d: Lock returned %v after its context ended", u.c.id, late)
+		w.log.recordBreach(Truth, "client %d: Lock returned %v after its context ended", u.c.id, late)
 	}
 }
 
@@ -220,7 +220,7 @@ func (c *client) checkGetsLock(key int) {
 		time.Sleep(250 * ms)
 		return
 	case err != nil:
-		w.log.breach(Progress, "client %d did not get lock %d in %v: %v", c.id, key, patience, err)
+		w.log.recordBreach(Progress, "client %d did not get lock %d in %v: %v", c.id, key, patience, err)
 		return
 	}
 	rec := w.log.begin(c, key, h.Token())
@@ -228,6 +228,6 @@ func (c *client) checkGetsLock(key int) {
 	w.resources[key].write(rec)
 	rec.end(h.Until(), h.Err() == nil)
 	if err := h.Unlock(ctx); err != nil {
-		w.log.breach(Truth, "%v was not unlocked with all well: %v", rec.owner, err)
+		w.log.recordBreach(Truth, "%v was not unlocked with all well: %v", rec.owner, err)
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// turnLife is how long a node reserves a lock for the waiter whose turn it is.
-const turnLife = 100 * ms
+// reservationTTL is how long a node reserves a lock for the waiter whose turn it is.
+const reservationTTL = 100 * ms
 
 // queue holds the tickets of a lock's waiters, and the ticket for which the lock is reserved.
 type queue struct {
@@ -96,14 +96,14 @@ func (q *queue) drop(ticket string) {
 	q.tickets = slices.DeleteFunc(q.tickets, func(s string) bool { return s == ticket })
 }
 
-// offerTurn reserves the lock for the first waiter in the queue, and notifies that waiter. It
+// reserveForFirstWaiter reserves the lock for the first waiter in the queue, and notifies that waiter. It
 // returns false if the queue is empty.
-func (n *node) offerTurn(key int) bool {
+func (n *node) reserveForFirstWaiter(key int) bool {
 	q := n.queue(key)
 	if len(q.tickets) == 0 {
 		return false
 	}
-	q.turn, q.turnEnds = q.tickets[0], n.clock()+turnLife
+	q.turn, q.turnEnds = q.tickets[0], n.clock()+reservationTTL
 	q.tickets = q.tickets[1:]
 	n.notifyWaiters(key, wakeUp{ticket: q.turn})
 	n.wakeReaders(key)
@@ -121,11 +121,11 @@ func (n *node) wait(o owner, ticket string) reply {
 	}
 	if l.IsFree() {
 		if q.turn == "" && len(q.tickets) > 0 && compareTickets(q.tickets[0], ticket) < 0 {
-			n.offerTurn(o.key)
+			n.reserveForFirstWaiter(o.key)
 		}
 		if q.turn == "" || compareTickets(q.turn, ticket) >= 0 {
 			q.drop(ticket)
-			q.turn, q.turnEnds = ticket, r.clock+turnLife
+			q.turn, q.turnEnds = ticket, r.clock+reservationTTL
 			r.status = statusYes
 			return r
 		}
@@ -148,7 +148,7 @@ func (n *node) leaveQueue(key int, ticket string, released bool) {
 	}
 	switch {
 	case released:
-		if !n.offerTurn(key) {
+		if !n.reserveForFirstWaiter(key) {
 			n.notifyWaiters(key, wakeUp{})
 		}
 	case led && len(q.tickets) > 0:

@@ -71,7 +71,7 @@ func (u *stepRun) readDo(ctx context.Context, m *mutex.RWMutex) error {
 		if rec.check(h, hctx) && !u.c.isDead() {
 			err := m.RDo(hctx, func(context.Context) error { return nil })
 			if err != nil && hctx.Err() == nil {
-				u.c.w.log.breach(Progress, "%v could not read once more: %v", rec, err)
+				u.c.w.log.recordBreach(Progress, "%v could not read once more: %v", rec, err)
 			}
 		}
 		rec.end(h.Until(), h.Err() == nil)
@@ -108,7 +108,7 @@ func (l *ledger) beginRead(c *client, maxHold time.Duration) *hold {
 	l.record("holds", c.id, -1, opApp, h.owner, 0, "reads")
 	l.mu.Unlock()
 	if now >= until && !l.w.wasStopped(c.id, h.start, now) {
-		l.breach(Truth, "%v was let read when the validity of its leases was over", h.owner)
+		l.recordBreach(Truth, "%v was let read when the validity of its leases was over", h.owner)
 	}
 	return h
 }
@@ -144,9 +144,9 @@ func (l *ledger) checkPairWithReader(a, b *hold) {
 			l.readerOverlaps++
 		}
 	case a.session != nil && a.session == b.session && a.grantedAt <= b.grantedAt && b.grantedAt < a.workEndedAt:
-		l.breach(Apart, "%v and %v, of one session", a, b)
+		l.recordBreach(Apart, "%v and %v, of one session", a, b)
 	case l.w.plan.Excludes() && (overlap || a.keptFor > 0 && a.grantedAt <= b.grantedAt && b.grantedAt < a.keptUntil() && b.grantedAt < b.endedAt):
-		l.breach(Apart, "%v and %v", a, b)
+		l.recordBreach(Apart, "%v and %v", a, b)
 	}
 }
 
@@ -175,7 +175,7 @@ func (w *world) checkReaders() {
 		}
 		w.writeAmongReaders(live, patience)
 	}
-	w.settle()
+	w.waitAndCheckNothingLeft()
 }
 
 // readTogether has all clients read at once, for longer than a term. Then they are revoked.
@@ -189,7 +189,7 @@ func (w *world) readTogether(clients []*client, patience time.Duration) {
 		}
 		h, err := c.currentSession().RWMutex(keyName(SharedKey)).With(mutex.LockOptions{MaxHold: day}).RHold(ctx)
 		if err != nil {
-			w.log.breach(Progress, "client %d did not join the readers in %v: %v", c.id, patience, err)
+			w.log.recordBreach(Progress, "client %d did not join the readers in %v: %v", c.id, patience, err)
 			continue
 		}
 		rec := w.log.beginRead(c, day)
@@ -202,7 +202,7 @@ func (w *world) readTogether(clients []*client, patience time.Duration) {
 	time.Sleep(2 * w.plan.TTL)
 	for _, h := range holds {
 		if err := h.Err(); err != nil {
-			w.log.breach(Progress, "a reader did not outlast a term with all well: %v", err)
+			w.log.recordBreach(Progress, "a reader did not outlast a term with all well: %v", err)
 		}
 	}
 	if len(holds) == 0 || w.plan.Source || !w.plan.promisesValidity() {
@@ -211,9 +211,9 @@ func (w *world) readTogether(clients []*client, patience time.Duration) {
 	revoking, cancel := context.WithTimeout(context.Background(), 10*w.plan.TTL)
 	defer cancel()
 	if err := revokeReaders(revoking, clients[0].currentSession()); err != nil {
-		w.log.breach(Progress, "the readers were not revoked: %v", err)
+		w.log.recordBreach(Progress, "the readers were not revoked: %v", err)
 	} else if slices.ContainsFunc(holds, func(h *mutex.Hold) bool { return h.Err() == nil }) {
-		w.log.breach(Apart, "a reader goes on after it was revoked")
+		w.log.recordBreach(Apart, "a reader goes on after it was revoked")
 	}
 	time.Sleep(w.plan.TTL + w.plan.TTL/50) // a node outside the revocation's majority keeps the lock this long
 }
@@ -245,7 +245,7 @@ func (w *world) writeAmongReaders(clients []*client, patience time.Duration) {
 	if stop(); err == nil {
 		u.hold(h, h.Unlock)
 	} else {
-		w.log.breach(Progress, "client %d did not get past the readers in %v: %v", c.id, patience, err)
+		w.log.recordBreach(Progress, "client %d did not get past the readers in %v: %v", c.id, patience, err)
 	}
 	all.Wait()
 }

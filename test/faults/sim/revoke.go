@@ -23,7 +23,7 @@ func (n *node) revoke(key int, token backend.Token) reply {
 	case l.Holder == noOwner, l.Holder != nobody && n.tokenOf(key) != token:
 		r.status = statusFree
 	case l.Holder != nobody:
-		n.forgot[l.Holder] = true
+		n.forgottenOwners[l.Holder] = true
 		n.addTombstone(l.Holder)
 		l.Holder = nobody
 		l.EndPark()
@@ -69,7 +69,7 @@ func (u *stepRun) revoke(ctx context.Context, s *mutex.Session) error {
 	}
 	err := s.Revoke(ctx, keyName(revokeKey), h.token)
 	if err == nil && w.plan.Excludes() && w.log.holder(revokeKey) == h && w.now() < h.validUntil() {
-		w.log.breach(Exclusion, "%v was revoked, and lasts until %v", h.owner, roundToMicros(h.validUntil()))
+		w.log.recordBreach(Exclusion, "%v was revoked, and lasts until %v", h.owner, roundToMicros(h.validUntil()))
 	}
 	return err
 }
@@ -115,9 +115,9 @@ func (w *world) checkRevoke() {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*w.plan.TTL)
 	defer cancel()
 	if err := u.revoke(ctx, b.currentSession()); err != nil {
-		w.log.breach(Progress, "client %d did not revoke the hold of client %d: %v", b.id, a.id, err)
+		w.log.recordBreach(Progress, "client %d did not revoke the hold of client %d: %v", b.id, a.id, err)
 	}
 	all.Wait()
 	time.Sleep(w.plan.TTL + w.plan.TTL/50) // a node outside the revocation's majority keeps the lock this long
-	w.settle()
+	w.waitAndCheckNothingLeft()
 }

@@ -80,7 +80,7 @@ func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
 	for _, f := range slices.Concat(plantedFaults, faultsForDuels) {
 		t.Run(f.name, func(t *testing.T) { overlayWith(t, f.edits) })
 	}
-	for _, s := range slices.Concat(namedSchedules, namedInMutex, unsimulatedFaults) {
+	for _, s := range slices.Concat(namedSchedules, mutexNamedSchedules, unsimulatedFaults) {
 		t.Run(s.name, func(t *testing.T) { overlayWith(t, s.edits) })
 	}
 }

@@ -82,7 +82,7 @@ func (l *ledger) checkSemaphoreLimit(b *hold) {
 		}
 	}
 	if isSlot(b.key) && n > semaphoreSlots && l.w.plan.Excludes() {
-		l.breach(Limit, "%d slots are in use with %v", n, b)
+		l.recordBreach(Limit, "%d slots are in use with %v", n, b)
 	}
 }
 
@@ -105,11 +105,11 @@ func (w *world) checkMultiKeyProgress() {
 				defer cancel()
 				u := &stepRun{c: c, step: Step{Verb: verb, Key: semaphoreSlots - c.id%2, Writes: 1, Work: 5 * ms}, name: [2]int{7, i}}
 				if err := u.holdSeveral(ctx, c.currentSession()); err != nil {
-					w.log.breach(Progress, "client %d did not get %v in %v: %v", c.id, &u.step, patience, err)
+					w.log.recordBreach(Progress, "client %d did not get %v in %v: %v", c.id, &u.step, patience, err)
 				}
 			})
 		}
 	}
 	all.Wait()
-	w.settle()
+	w.waitAndCheckNothingLeft()
 }

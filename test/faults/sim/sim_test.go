@@ -12,15 +12,15 @@ import (
 )
 
 var (
-	singleSeed     = flag.Int64("seed", 0, "run this seed alone, and show its timeline")
-	firstSeed      = flag.Int64("first", 1, "the first seed")
-	seedCount      = flag.Int64("schedules", effort.Rounds[int64](100), "how many seeds TestSchedules runs in this process")
-	stopAtLaw      = flag.String("until", "", "end at the first breach of this law")
-	runTwice       = flag.Bool("twice", false, "run each seed twice, and compare")
-	printTally     = flag.Bool("tally", false, "print the sum of all runs as JSON")
-	onlyReaders    = flag.Bool("readers", false, "skip the seeds that have no readers")
-	useDuels       = flag.Bool("duels", false, "draw plans with sim.Duel")
-	useFormerPlans = flag.Bool("former", false, "run plans as Plan.Former returns them: single locks, and no suspended machines")
+	singleSeed      = flag.Int64("seed", 0, "run this seed alone, and show its timeline")
+	firstSeed       = flag.Int64("first", 1, "the first seed")
+	seedCount       = flag.Int64("schedules", effort.Rounds[int64](100), "how many seeds TestSchedules runs in this process")
+	stopAtLaw       = flag.String("until", "", "end at the first breach of this law")
+	runTwice        = flag.Bool("twice", false, "run each seed twice, and compare")
+	printTally      = flag.Bool("tally", false, "print the sum of all runs as JSON")
+	onlyReaders     = flag.Bool("readers", false, "skip the seeds that have no readers")
+	useDuels        = flag.Bool("duels", false, "draw plans with sim.Duel")
+	useReducedPlans = flag.Bool("former", false, "run plans as Plan.Former returns them: single locks, and no suspended machines")
 )
 
 // planOf returns the plan of a seed, of the kind that the flags select.
@@ -29,7 +29,7 @@ func planOf(seed int64) sim.Plan {
 		return sim.Duel(seed)
 	}
 	p := sim.Make(seed)
-	if *useFormerPlans {
+	if *useReducedPlans {
 		p = p.Former()
 	}
 	return p
@@ -138,7 +138,7 @@ func TestSchedules(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		fmt.Printf("%s%s\n", tallyMark, text)
+		fmt.Printf("%s%s\n", tallyPrefix, text)
 		return
 	}
 	t.Log(all.String())
@@ -146,7 +146,7 @@ func TestSchedules(t *testing.T) {
 }
 
 // In this seed, two requests ask a node for its identity in the same instant.
-func TestIdentityRequestsOfOneInstantReplay(t *testing.T) {
+func TestSimultaneousIdentityRequestsAreDeterministic(t *testing.T) {
 	skipUnlessLong(t)
 	p := sim.Make(677)
 	first := sim.Run(t, p, false)

@@ -25,7 +25,7 @@ func (c *client) suspend(by time.Duration) {
 	c.suspensions = append(c.suspensions, suspension{c.w.now(), by})
 	c.mu.Unlock()
 	for _, n := range c.w.nodes {
-		n.shorten(c.id, by)
+		n.shortenLocksOf(c.id, by)
 	}
 	c.w.log.deductSuspension(c.id, by)
 }
@@ -62,8 +62,8 @@ func (c *client) replaceOwners(s *mutex.Session) {
 	}
 }
 
-// separateKeys gives the quorum's requests for each key of a batch an instant of their own.
-func (c *client) separateKeys() {
+// staggerBatchRequests gives the quorum's requests for each key of a batch an instant of their own.
+func (c *client) staggerBatchRequests() {
 	*(*func(string))(unexportedField(reflect.ValueOf(c.nodes), "beforeRequest").Addr().UnsafePointer()) = c.staggerByKey
 }
 
@@ -77,8 +77,8 @@ func unexportedField(v reflect.Value, name string) reflect.Value {
 	return f
 }
 
-// shorten makes a client's locks end earlier by the given time.
-func (n *node) shorten(client int, by time.Duration) {
+// shortenLocksOf makes a client's locks end earlier by the given time.
+func (n *node) shortenLocksOf(client int, by time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for i := range n.data {

@@ -41,18 +41,18 @@ func (t *tap) end(op op, o owner, nth int, err error) {
 
 func (t *tap) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	o, nth := t.begin(opAcquire, want)
-	t.c.w.log.asked(o)
+	t.c.w.log.recordAcquireStart(o)
 	got, err := t.inner.Acquire(ctx, want)
-	t.acquired(o, want, got, err)
+	t.recordAcquireResult(o, want, got, err)
 	t.end(opAcquire, o, nth, err)
 	return got, err
 }
 
-// acquired has the ledger check the result of an attempt.
-func (t *tap) acquired(o owner, want, got backend.Lease, err error) {
+// recordAcquireResult has the ledger check the result of an attempt.
+func (t *tap) recordAcquireResult(o owner, want, got backend.Lease, err error) {
 	switch log := t.c.w.log; {
 	case err == nil:
-		log.granted(o, want, got)
+		log.recordGrant(o, want, got)
 	case errors.Is(err, backend.ErrHeld):
 		log.checkRefusal(o, errors.Is(err, backend.ErrSplit))
 	}
@@ -63,7 +63,7 @@ func (t *tap) Renew(ctx context.Context, held backend.Lease) error {
 	err := t.inner.Renew(ctx, held)
 	switch {
 	case err == nil:
-		t.c.w.log.renewed(o, held)
+		t.c.w.log.recordRenewal(o, held)
 	case errors.Is(err, backend.ErrLost):
 		t.c.w.log.checkLoss(o)
 	}

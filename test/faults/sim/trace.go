@@ -61,8 +61,8 @@ func (l *ledger) recordReturn(client int, op op, o owner, err error) {
 	l.record("return", client, -1, op, o, errorClass(err), "")
 }
 
-// sent records a message that a client has sent.
-func (l *ledger) sent(client, node int, op op, o owner, f messageFate) {
+// recordSend records a message that a client has sent.
+func (l *ledger) recordSend(client, node int, op op, o owner, f messageFate) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.net.Messages++
@@ -81,8 +81,8 @@ func (l *ledger) sent(client, node int, op op, o owner, f messageFate) {
 	l.record("sends", client, node, op, o, 0, text)
 }
 
-// arrived records a message that a node has acted on.
-func (l *ledger) arrived(client, node int, op op, o owner, r reply) {
+// recordArrival records a message that a node has acted on.
+func (l *ledger) recordArrival(client, node int, op op, o owner, r reply) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.record("node", client, node, op, o, int(r.status)|int(r.token)<<8, "")

@@ -48,7 +48,7 @@ func (d *driver) Transfer(ctx context.Context, from, to backend.Lease) (backend.
 	case r.status == statusNo:
 		if d.doubts(o) {
 			d.markSpent(o)
-			go d.sweep(o)
+			go d.releaseRefusedAttempt(o)
 		}
 		return backend.Lease{}, d.wrapError(opTransfer, to, backend.ErrLost)
 	}
@@ -65,10 +65,10 @@ func (t *tap) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lea
 		return backend.Resolve(t.inner).Transfer(ctx, from, to)
 	}
 	o, nth := t.begin(opTransfer, to)
-	t.c.w.log.asked(o)
+	t.c.w.log.recordAcquireStart(o)
 	got, err := backend.Resolve(t.inner).Transfer(ctx, from, to)
 	if err == nil {
-		t.c.w.log.granted(o, to, got)
+		t.c.w.log.recordGrant(o, to, got)
 	}
 	t.end(opTransfer, o, nth, err)
 	return got, err

@@ -77,7 +77,7 @@ func Run(t *testing.T, p Plan, trace bool) (r Report) {
 		select {
 		case <-done:
 		case <-time.After(longestRun):
-			w.log.breach(Progress, "the run has not ended after %v", longestRun)
+			w.log.recordBreach(Progress, "the run has not ended after %v", longestRun)
 		}
 		r = w.report()
 	})
@@ -120,7 +120,7 @@ func (w *world) run() {
 	for i := range w.plan.Clients {
 		c, err := newClient(w, i)
 		if err != nil {
-			w.log.breach(Truth, "client %d did not begin: %v", i, err)
+			w.log.recordBreach(Truth, "client %d did not begin: %v", i, err)
 			return
 		}
 		w.clients = append(w.clients, c)
@@ -128,7 +128,7 @@ func (w *world) run() {
 	for _, f := range w.plan.Faults {
 		switch {
 		case f.Lurks:
-			w.after(f.At, func() { w.nodes[f.Node].addLurkingFault(f) })
+			w.after(f.At, func() { w.nodes[f.Node].armFault(f) })
 		case f.Kind >= Crash:
 			w.after(f.At, func() { w.nodes[f.Node].applyFault(f) })
 		case f.Kind == Sleep:
@@ -171,11 +171,11 @@ func (w *world) checkRecovery() {
 		}
 	}
 	all.Wait()
-	w.settle()
+	w.waitAndCheckNothingLeft()
 }
 
-// settle waits until all unlocked keys are released, and checks that nothing is left.
-func (w *world) settle() {
+// waitAndCheckNothingLeft waits until all unlocked keys are released, and checks that nothing is left.
+func (w *world) waitAndCheckNothingLeft() {
 	settle := 6*w.plan.Latency + 10*ms
 	for _, c := range w.plan.Clients {
 		settle = max(settle, max(c.MinHold, c.Linger)+4*w.plan.Latency+10*ms)
@@ -193,10 +193,10 @@ func (w *world) close() {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		if err := c.currentSession().Close(ctx); err != nil && !c.isDead() {
-			w.log.breach(Quiet, "client %d did not close: %v", c.id, err)
+			w.log.recordBreach(Quiet, "client %d did not close: %v", c.id, err)
 		}
 		if err := c.nodes.Close(ctx); err != nil {
-			w.log.breach(Quiet, "the quorum of client %d did not close: %v", c.id, err)
+			w.log.recordBreach(Quiet, "the quorum of client %d did not close: %v", c.id, err)
 		}
 		cancel()
 	}

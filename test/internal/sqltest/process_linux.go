@@ -11,14 +11,14 @@ import (
 // Both servers refuse to run as root.
 const nobodyID = 65534
 
-func giveAway(dir string) error {
+func chownToNobody(dir string) error {
 	if os.Getuid() != 0 {
 		return nil
 	}
 	return os.Chown(dir, nobodyID, nobodyID)
 }
 
-func unprivileged(program string, args ...string) *exec.Cmd {
+func unprivilegedCommand(program string, args ...string) *exec.Cmd {
 	cmd := exec.Command(program, args...)
 	if os.Getuid() == 0 {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobodyID, Gid: nobodyID}}

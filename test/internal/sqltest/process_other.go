@@ -4,9 +4,11 @@ package sqltest
 
 import "os/exec"
 
-func giveAway(string) error { return nil }
+func chownToNobody(string) error { return nil }
 
-func unprivileged(program string, args ...string) *exec.Cmd { return exec.Command(program, args...) }
+func unprivilegedCommand(program string, args ...string) *exec.Cmd {
+	return exec.Command(program, args...)
+}
 
 func start(cmd *exec.Cmd) (exited chan struct{}, err error) {
 	if err := cmd.Start(); err != nil {

@@ -35,14 +35,14 @@ func PostgreSQL(t testing.TB, settings ...string) *Server {
 	initdb = s.runnablePath(t, initdb, unpackedDir("postgres"))
 	postgres := filepath.Join(filepath.Dir(initdb), "postgres")
 	s.Version = formatVersion("PostgreSQL", s.commandOutput(t, exec.Command(postgres, "--version")))
-	s.commandOutput(t, unprivileged(initdb, "-D", "data", "-U", "postgres", "-A", "trust", "-N", "--no-locale", "-E", "UTF8"))
+	s.commandOutput(t, unprivilegedCommand(initdb, "-D", "data", "-U", "postgres", "-A", "trust", "-N", "--no-locale", "-E", "UTF8"))
 	s.stopSignal = syscall.SIGQUIT // lets PostgreSQL remove its shared memory
 	s.command = func(port string) *exec.Cmd {
 		args := []string{"-D", "data", "-h", "127.0.0.1", "-p", port, "-k", ""}
 		for _, setting := range append([]string{"fsync=off", "max_connections=300"}, settings...) {
 			args = append(args, "-c", setting)
 		}
-		return unprivileged(postgres, args...)
+		return unprivilegedCommand(postgres, args...)
 	}
 	s.launch(t)
 	return s
@@ -67,7 +67,7 @@ func PgBouncer(t testing.TB, pg *Server, settings ...string) *Server {
 		}, settings...)
 		// If this fails, so does the server, and its log says why.
 		_ = os.WriteFile(filepath.Join(s.dir, "pgbouncer.ini"), []byte(strings.Join(lines, "\n")+"\n"), 0o644)
-		return unprivileged(program, "pgbouncer.ini")
+		return unprivilegedCommand(program, "pgbouncer.ini")
 	}
 	s.launch(t)
 	return s

@@ -93,7 +93,7 @@ func newServer(t testing.TB, driver, dsn string) *Server {
 		s.stopWithSignal(s.stopSignal)
 		os.RemoveAll(dir)
 	})
-	if err := giveAway(dir); err != nil {
+	if err := chownToNobody(dir); err != nil {
 		t.Fatal(err)
 	}
 	return s

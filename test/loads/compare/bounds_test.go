@@ -46,8 +46,8 @@ func boundsFor(kind string) map[figure]float64 {
 	return worst
 }
 
-// outOfBounds returns the figures that are absent or worse than allowed in each of maxRuns runs.
-func outOfBounds(candidate func(n int) loadRun, worst map[figure]float64) map[figure]float64 {
+// missedBounds returns the figures that are absent or worse than allowed in each of maxRuns runs.
+func missedBounds(candidate func(n int) loadRun, worst map[figure]float64) map[figure]float64 {
 	missed := maps.Clone(worst)
 	for n := 0; n < maxRuns && len(missed) > 0; n++ {
 		maps.DeleteFunc(missed, func(f figure, worst float64) bool {
@@ -67,7 +67,7 @@ func TestBoundIsMetIfAnyRunReachesIt(t *testing.T) {
 		{values{utilization: 61}, values{utilization: 61}},
 		{values{lostLocks: 0}, values{lostLocks: 0}}, // the load has no such figure
 	} {
-		if got := outOfBounds(runs, c.worst); !maps.Equal(got, c.want) {
+		if got := missedBounds(runs, c.worst); !maps.Equal(got, c.want) {
 			t.Errorf("bounds %v: got the misses %v, want %v", c.worst, got, c.want)
 		}
 	}

@@ -47,7 +47,7 @@ func TestReleases(t *testing.T) {
 	t.Run("today", c.run)
 	t.Run("known regressions", func(t *testing.T) {
 		effort.Long(t, "that the comparison finds known regressions")
-		findKnownRegressions(t, released(t, regressedCommit), c.baseline)
+		wantKnownRegressionsDetected(t, released(t, regressedCommit), c.baseline)
 	})
 }
 
@@ -79,26 +79,26 @@ func (c comparison) run(t *testing.T) {
 			t.Parallel()
 			today := c.today.runsOf(t, kind)
 			last := c.last.runsOf(t, kind)
-			accepted := acceptedFor(kind, c.lastCommit)
+			accepted := acceptedRegressionsFor(kind, c.lastCommit)
 			shown := []loadRun{today(0), last(0)}
 			if c.baseline != nil {
 				shown = append(shown, c.baseline.runsOf(t, kind)(0))
 			}
 			rows[i] = formatRow(kind, accepted, shown...)
-			for f, best := range clearlyWorse(today, last, accepted) {
+			for f, best := range findRegressions(today, last, accepted) {
 				t.Errorf("%q is %.1f %% at best in %d runs, clearly worse than on the last release. "+
 					"Mend that, or list it in regressions_test.go. The first run:\n%s", f, best, maxRuns, formatBySeed(f, today(0), last(0)))
 			}
-			for f, worst := range outOfBounds(today, boundsFor(kind)) {
+			for f, worst := range missedBounds(today, boundsFor(kind)) {
 				t.Errorf("%q misses its bound of %v %% in %d runs. The first run:\n%s", f, worst, maxRuns, formatBySeed(f, today(0), last(0)))
 			}
 		})
 	}
 }
 
-// findKnownRegressions shows that the loads and the margins are sensitive enough to detect known
+// wantKnownRegressionsDetected shows that the loads and the margins are sensitive enough to detect known
 // regressions.
-func findKnownRegressions(t *testing.T, bad, good *builtVersion) {
+func wantKnownRegressionsDetected(t *testing.T, bad, good *builtVersion) {
 	for kind, f := range map[string]figure{
 		"slowdown/cas":     lostLocks,   // the limiter mistakes uneven latency for overload
 		"hiccup/memory":    failedCalls, // the limiter does not recover
@@ -109,7 +109,7 @@ func findKnownRegressions(t *testing.T, bad, good *builtVersion) {
 			t.Parallel()
 			after := bad.runsOf(t, kind)
 			before := good.runsOf(t, kind)
-			if _, found := clearlyWorse(after, before, nil)[f]; !found {
+			if _, found := findRegressions(after, before, nil)[f]; !found {
 				t.Errorf("%q of %s passes beside %s:\n%s", f, regressedCommit, baselineCommit, formatBySeed(f, after(0), before(0)))
 			}
 		})

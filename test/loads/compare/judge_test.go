@@ -42,13 +42,13 @@ func (f figure) margin(released float64) float64 {
 // The margin makes a false alarm rarer still.
 const maxRuns = 7
 
-// clearlyWorse returns the figures in which the candidate has regressed, each with its value in the
+// findRegressions returns the figures in which the candidate has regressed, each with its value in the
 // candidate's best run. A figure has regressed if that value is worse than the release's worst run
 // by more than the margin, and also worse than the accepted value, if there is one.
 //
 // A seed fixes a load, but neither the order of goroutines nor the product's jitter. So both
 // versions run again for as long as a figure seems to have regressed.
-func clearlyWorse(candidate, release func(n int) loadRun, accepted map[figure]float64) map[figure]float64 {
+func findRegressions(candidate, release func(n int) loadRun, accepted map[figure]float64) map[figure]float64 {
 	best := make(map[figure]float64)
 	tolerated := make(map[figure]float64) // the highest tolerated badness
 	for _, f := range figures {
@@ -97,7 +97,7 @@ func TestComparisonReportsOnlyClearRegressions(t *testing.T) {
 		runs := func(series []float64) func(int) loadRun {
 			return func(n int) loadRun { return loadRun{{Figures: values{c.figure: series[min(n, len(series)-1)]}}} }
 		}
-		if got := clearlyWorse(runs(c.candidate), runs(c.release), c.accepted); !maps.Equal(got, c.want) {
+		if got := findRegressions(runs(c.candidate), runs(c.release), c.accepted); !maps.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
 	}

@@ -27,9 +27,9 @@ func (p kindPattern) matches(kind string) bool {
 	return matches
 }
 
-// acceptedFor returns the worst values that acceptedRegressions allow for a kind of load, when it
+// acceptedRegressionsFor returns the worst values that acceptedRegressions allow for a kind of load, when it
 // is compared with the given release.
-func acceptedFor(kind, release string) map[figure]float64 {
+func acceptedRegressionsFor(kind, release string) map[figure]float64 {
 	accepted := make(map[figure]float64)
 	for _, p := range acceptedRegressions {
 		if p.kinds.matches(kind) && strings.HasPrefix(release, acceptedAgainstCommit) {

@@ -45,7 +45,7 @@ var (
 	}
 )
 
-func TestRuleForMaxInFlightKeepsLocks(t *testing.T) {
+func TestRecommendedMaxInFlightLosesNoLocks(t *testing.T) {
 	effort.Full(t, "overloads that several processes share")
 	for _, o := range overloads {
 		for _, ttl := range []time.Duration{10 * time.Second, 3 * time.Second} {
@@ -62,7 +62,7 @@ func TestRuleForMaxInFlightKeepsLocks(t *testing.T) {
 // A holder can't tell an overload from a frozen store, so its error only says that no answer came.
 // The entries of troubleshooting.md for those words point to MaxInFlight. This test also shows that
 // the load really overloads the store.
-func TestLossInAnOverloadSaysThatNoAnswerCame(t *testing.T) {
+func TestLockLostInOverloadReportsNoAnswer(t *testing.T) {
 	effort.Full(t, "an overload that several processes share")
 	losses := batchJobOverload.run(t, 10*time.Second, func(int) int { return 0 })
 	if len(losses) == 0 {

@@ -22,16 +22,16 @@ func TestProgress(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			s.requireEffort(t, "progress on some backends")
 			for _, load := range allLoads() {
-				t.Run(load.Name, func(t *testing.T) { checkCell(t, s, load) })
+				t.Run(load.Name, func(t *testing.T) { checkLoadOnSystem(t, s, load) })
 			}
 		})
 	}
 }
 
-// checkCell runs a load on a system, and fails if it misses a bound that knownMisses does not list.
+// checkLoadOnSystem runs a load on a system, and fails if it misses a bound that knownMisses does not list.
 // A cell with a known miss is skipped even if it was lucky in this run, so that it never counts as
 // passed.
-func checkCell(t *testing.T, s system, load progress.Load) {
+func checkLoadOnSystem(t *testing.T, s system, load progress.Load) {
 	if load.Heavy {
 		effort.Long(t, "progress under heavy loads")
 		if strings.HasPrefix(s.name, "redis") {

@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func TestCallerThatComesBackKeepsItsRank(t *testing.T) {
+func TestRetryingCallerKeepsItsQueuePosition(t *testing.T) {
 	for _, s := range allSystems() {
 		hasOneOrder := s.traits&progress.Ordered != 0 && !strings.HasPrefix(s.name, "move quorum")
 		if !hasOneOrder || strings.HasSuffix(s.name, " down") {

@@ -36,8 +36,8 @@ var baseSystems = []system{
 	{name: "memory", start: inMemory, traits: orderedAndSharing, requireEffort: effort.Full},
 	{name: "basic", start: basicStore, traits: 0, requireEffort: effort.Full},
 	{name: "quorum", start: quorumOfThree, traits: progress.Sharing, requireEffort: effort.Full},
-	{name: "cas that wakes", start: casThatWakes, traits: orderedAndSharing, requireEffort: effort.Full},
-	{name: "cas that polls", start: casThatPolls, traits: orderedAndSharing, requireEffort: effort.Long},
+	{name: "cas that wakes", start: casWithNotifications, traits: orderedAndSharing, requireEffort: effort.Full},
+	{name: "cas that polls", start: casWithPolling, traits: orderedAndSharing, requireEffort: effort.Long},
 	{name: "cas with a coarse clock", start: casWithCoarseClock, traits: orderedAndSharing, requireEffort: effort.Long},
 	{name: "redis", start: onRedis(redis.Options{}), traits: orderedAndSharing, requireEffort: effort.Long},
 	{name: "redis unordered", start: onRedis(redis.Options{Unordered: true}), traits: progress.Sharing, requireEffort: effort.Long},
@@ -55,8 +55,8 @@ var moveSystems = []system{
 	{"move beside new", moveBetween(inMemory, inMemory, newStore), orderedAndSharing, effort.Full},
 	{"move with new down", moveBetween(inMemory, unavailableStore, oldStore), orderedAndSharing, effort.Full},
 	{"move with old down", moveBetween(unavailableStore, inMemory, newStore), orderedAndSharing, effort.Long},
-	{"move quorum to cas beside old", moveBetween(quorumOfThree, casThatWakes, oldStore), progress.Sharing, effort.Long},
-	{"move quorum to cas beside new", moveBetween(quorumOfThree, casThatWakes, newStore), orderedAndSharing, effort.Long},
+	{"move quorum to cas beside old", moveBetween(quorumOfThree, casWithNotifications, oldStore), progress.Sharing, effort.Long},
+	{"move quorum to cas beside new", moveBetween(quorumOfThree, casWithNotifications, newStore), orderedAndSharing, effort.Long},
 }
 
 func allSystems() (all []system) {
@@ -123,8 +123,8 @@ func delayedStore(d time.Duration) storeStarter {
 	}
 }
 
-func casThatWakes(*testing.T) progress.Open { return onStore(newMemoryTable()) }
-func casThatPolls(*testing.T) progress.Open { return onStore(struct{ cas.Store }{newMemoryTable()}) }
+func casWithNotifications(*testing.T) progress.Open { return onStore(newMemoryTable()) }
+func casWithPolling(*testing.T) progress.Open       { return onStore(struct{ cas.Store }{newMemoryTable()}) }
 
 // casWithCoarseClock knows the store's time to the second, as on Kubernetes and S3.
 func casWithCoarseClock(*testing.T) progress.Open {

@@ -62,8 +62,8 @@ func (u usage) String() string {
 		u.requests, u.spans, u.failedSpans, u.longestStall.Round(time.Millisecond))
 }
 
-// overruns describes each count that is over its budget.
-func (b budget) overruns(u usage) (found []string) {
+// exceededLimits describes each count that is over its budget.
+func (b budget) exceededLimits(u usage) (found []string) {
 	for _, c := range []struct {
 		what     string
 		got      int64

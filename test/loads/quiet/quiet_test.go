@@ -33,9 +33,9 @@ func budgetOf(c callBudget, s storeKind, h health) budget {
 	// The background traffic comes from renewals, the checks of waiters and subscriptions, and
 	// pools that grow.
 	b := budget{
-		requests: allowance{perCall: c.requests.on(s), perSecond: 3 * s.voters(), fixed: 3 * s.voters()},
+		requests: allowance{perCall: c.requests.on(s), perSecond: 3 * s.serversPerLock(), fixed: 3 * s.serversPerLock()},
 		spans:    allowance{perCall: c.spans, perSecond: 1, fixed: 1},
-		opened:   allowance{fixed: 5 * s.voters()}, // a pool grows up to the client's four pipelines and two spares
+		opened:   allowance{fixed: 5 * s.serversPerLock()}, // a pool grows up to the client's four pipelines and two spares
 	}
 	switch c.program {
 	case idleProgram:
@@ -153,7 +153,7 @@ func checkProgram(t *testing.T, d deployment, p program, h health, b budget) {
 	for range 3 {
 		u := process.measureUsage(minWindow, calls)
 		t.Log(u)
-		excess = b.overruns(u)
+		excess = b.exceededLimits(u)
 		if len(excess) == 0 {
 			return
 		}

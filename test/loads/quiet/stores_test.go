@@ -25,8 +25,8 @@ const (
 	etcdMember storeKind = "etcd"
 )
 
-// voters returns the number of servers that take part in each lock.
-func (s storeKind) voters() float64 {
+// serversPerLock returns the number of servers that take part in each lock.
+func (s storeKind) serversPerLock() float64 {
 	if s == quorumOf3 {
 		return 3
 	}

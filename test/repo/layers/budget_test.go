@@ -11,21 +11,21 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-const budgetFile = "doc/dependencies.txt"
+const dependencyListFile = "doc/dependencies.txt"
 
 // The test fails if a dependency is not listed with a reason, is listed but unused, or has spread
 // from our tests into users' programs.
-func TestBuildsHoldOnlyListedModules(t *testing.T) {
+func TestEveryDependencyIsListed(t *testing.T) {
 	effort.Full(t, "the modules in each build")
-	text, err := os.ReadFile("../../../" + budgetFile)
+	text, err := os.ReadFile("../../../" + dependencyListFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := parseBudget(string(text))
+	want, err := parseDependencyList(string(text))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, d := range budgetDifferences(want, moduleScopes(t)) {
+	for _, d := range dependencyMismatches(want, moduleScopes(t)) {
 		t.Error(d)
 	}
 }
@@ -71,8 +71,8 @@ func libraryDependencies(pkgs []listedPackage) []listedPackage {
 	return slices.DeleteFunc(pkgs, func(p listedPackage) bool { return !keep[p.ImportPath] })
 }
 
-// parseBudget reads lines of scope, module and reason.
-func parseBudget(text string) (map[string]string, error) {
+// parseDependencyList reads lines of scope, module and reason.
+func parseDependencyList(text string) (map[string]string, error) {
 	scopes := map[string]string{}
 	for line := range strings.Lines(text) {
 		if line = strings.TrimSpace(line); line == "" || strings.HasPrefix(line, "#") {
@@ -80,48 +80,48 @@ func parseBudget(text string) (map[string]string, error) {
 		}
 		f := strings.Fields(line)
 		if len(f) < 4 {
-			return nil, fmt.Errorf("%s: %q is not a scope, a module and a reason in words", budgetFile, line)
+			return nil, fmt.Errorf("%s: %q is not a scope, a module and a reason in words", dependencyListFile, line)
 		}
 		if scopes[f[1]] != "" {
-			return nil, fmt.Errorf("%s: %s is listed twice", budgetFile, f[1])
+			return nil, fmt.Errorf("%s: %s is listed twice", dependencyListFile, f[1])
 		}
 		scopes[f[1]] = f[0]
 	}
 	return scopes, nil
 }
 
-// budgetDifferences compares the listed dependencies with the modules that the builds contain.
-func budgetDifferences(want, got map[string]string) []string {
+// dependencyMismatches compares the listed dependencies with the modules that the builds contain.
+func dependencyMismatches(want, got map[string]string) []string {
 	var all []string
 	for _, m := range slices.Sorted(maps.Keys(got)) {
 		switch {
 		case want[m] == "":
-			all = append(all, fmt.Sprintf("%s is a new dependency (%s): list it in %s with a reason, or do without", m, got[m], budgetFile))
+			all = append(all, fmt.Sprintf("%s is a new dependency (%s): list it in %s with a reason, or do without", m, got[m], dependencyListFile))
 		case want[m] != got[m]:
 			all = append(all, fmt.Sprintf("%s is listed as %s and is %s", m, want[m], got[m]))
 		}
 	}
 	for _, m := range slices.Sorted(maps.Keys(want)) {
 		if got[m] == "" {
-			all = append(all, fmt.Sprintf("%s is listed in %s and no build holds it", m, budgetFile))
+			all = append(all, fmt.Sprintf("%s is listed in %s and no build holds it", m, dependencyListFile))
 		}
 	}
 	return all
 }
 
-func TestDifferencesAreFound(t *testing.T) {
-	want, err := parseBudget("# modules\nbuild  a/b  needed for c\ntest d/e needed for f\ntest gone/x needed once\n")
+func TestDependencyListMismatchesAreFound(t *testing.T) {
+	want, err := parseDependencyList("# modules\nbuild  a/b  needed for c\ntest d/e needed for f\ntest gone/x needed once\n")
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := strings.Join(budgetDifferences(want, map[string]string{"a/b": "build", "d/e": "build", "new/y": "test"}), "\n")
+	got := strings.Join(dependencyMismatches(want, map[string]string{"a/b": "build", "d/e": "build", "new/y": "test"}), "\n")
 	for _, s := range []string{"d/e is listed as test and is build", "new/y is a new dependency", "gone/x is listed"} {
 		if !strings.Contains(got, s) {
 			t.Errorf("%q is not among:\n%s", s, got)
 		}
 	}
 	for _, bad := range []string{"build a/b", "build a/b why", "build a/b for c\ntest a/b for d"} {
-		if _, err := parseBudget(bad); err == nil {
+		if _, err := parseDependencyList(bad); err == nil {
 			t.Errorf("accepted: %q", bad)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestEveryPackageImportsOnlyItsLayersBelow(t *testing.T) {
+func TestPackagesImportOnlyLowerLayers(t *testing.T) {
 	for _, p := range listPackages(t, ".") {
 		for _, v := range importViolations(p) {
 			t.Error(v)

@@ -7,7 +7,7 @@ import (
 )
 
 // A helper with one user belongs beside that user, and a rig that only test/ uses belongs there.
-func TestInternalHasOnlyWhatIsShared(t *testing.T) {
+func TestInternalHasOnlySharedPackages(t *testing.T) {
 	for _, v := range misplacedPackages(listPackages(t, ".")) {
 		t.Error(v)
 	}

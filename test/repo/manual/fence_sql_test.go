@@ -24,7 +24,7 @@ func TestSQLFenceRefusesStaleTokens(t *testing.T) {
 		checkFencedUpdates(t, sqltest.PostgreSQL(t), statements[0], statements[2], func(token int64) []any { return []any{token, 1} })
 	})
 	t.Run("ExampleHold_Token", func(t *testing.T) {
-		checkFencedUpdates(t, sqltest.PostgreSQL(t), statements[0], updateOfTheExample(t), func(token int64) []any { return []any{token} })
+		checkFencedUpdates(t, sqltest.PostgreSQL(t), statements[0], exampleUpdateStatement(t), func(token int64) []any { return []any{token} })
 	})
 	t.Run("MySQL", func(t *testing.T) {
 		if testing.Short() {
@@ -34,8 +34,8 @@ func TestSQLFenceRefusesStaleTokens(t *testing.T) {
 	})
 }
 
-// updateOfTheExample returns the statement that ExampleHold_Token prints, with the token as $1.
-func updateOfTheExample(t *testing.T) string {
+// exampleUpdateStatement returns the statement that ExampleHold_Token prints, with the token as $1.
+func exampleUpdateStatement(t *testing.T) string {
 	source, err := os.ReadFile(repoRoot + "/mutex/example_hold_test.go")
 	if err != nil {
 		t.Fatal(err)

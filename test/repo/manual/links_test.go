@@ -97,7 +97,7 @@ func headingAnchors(page string) map[string]bool {
 }
 
 // Every page of doc/ that is mentioned in code, comments or scripts exists.
-func TestPagesThatCodeNamesExist(t *testing.T) {
+func TestDocPathsInSourceExist(t *testing.T) {
 	named := regexp.MustCompile(`\bdoc/[\w/]+\.(md|svg|txt)\b`)
 	err := filepath.WalkDir(repoRoot, func(file string, d fs.DirEntry, err error) error {
 		switch {

@@ -95,7 +95,7 @@ func takeWhenInStock(ctx context.Context, s *mutex.Session, takeOne func(context
 	}
 }
 
-func TestWaitingForAConditionLetsAnotherProcessMeetIt(t *testing.T) {
+func TestConditionLoopUnlocksWhileItWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, other := twoSessions(t)
 		stock := 0

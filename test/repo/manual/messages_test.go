@@ -13,9 +13,9 @@ import (
 // messagePattern matches the beginning of each error text and log message in source code.
 var messagePattern = regexp.MustCompile(`(?:errors\.New|fmt\.Errorf)\("([a-z][^"]+)|"(distmutex: [a-z][^"]+)`)
 
-// needNoRow lists the beginnings of the messages that need no row in doc/troubleshooting.md,
+// undocumentedMessages lists the beginnings of the messages that need no row in doc/troubleshooting.md,
 // grouped by reason.
-var needNoRow = []string{
+var undocumentedMessages = []string{
 	// These are only prefixes of another error.
 	"identify %s", "declare %s new", "mutex: ", "no token was drawn", "another goroutine is waiting for the server",
 	"a Renew through all layers", "distmutex: lock not ", "distmutex: lock lost", "distmutex: a lock can't be acquired",
@@ -59,7 +59,7 @@ var needNoRow = []string{
 
 // Each row of doc/troubleshooting.md quotes the code, and each message has either a row or a reason
 // to have none.
-func TestTroubleshootingHasTheMessagesOfTheCode(t *testing.T) {
+func TestTroubleshootingPageMatchesErrorMessages(t *testing.T) {
 	page := readPages(t)["doc/troubleshooting.md"]
 	var rows []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllStringSubmatch(page, -1) {
@@ -76,7 +76,7 @@ func TestTroubleshootingHasTheMessagesOfTheCode(t *testing.T) {
 	if len(rows) < 20 || len(messages) < 10 {
 		t.Errorf("%d rows and %d messages were found; were the page and the code read correctly?", len(rows), len(messages))
 	}
-	unused := slices.Clone(needNoRow)
+	unused := slices.Clone(undocumentedMessages)
 	for _, m := range messages {
 		text := m[1] + m[2]
 		// A row of one word, such as "closed", does not stand for every message that has it.
@@ -85,13 +85,13 @@ func TestTroubleshootingHasTheMessagesOfTheCode(t *testing.T) {
 		if slices.ContainsFunc(rows, listed) {
 			continue
 		}
-		if !slices.ContainsFunc(needNoRow, begins) {
-			t.Errorf("a message is neither on the page nor in needNoRow: %s", text)
+		if !slices.ContainsFunc(undocumentedMessages, begins) {
+			t.Errorf("a message is neither on the page nor in undocumentedMessages: %s", text)
 		}
 		unused = slices.DeleteFunc(unused, begins)
 	}
 	for _, s := range unused {
-		t.Errorf("needNoRow has an entry for a message that is gone, or has a row: %s", s)
+		t.Errorf("undocumentedMessages has an entry for a message that is gone, or has a row: %s", s)
 	}
 }
 

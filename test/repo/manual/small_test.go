@@ -9,7 +9,7 @@ import (
 
 // The suite runs on the manual's copy of the small backend, so the example must not differ from
 // that copy.
-func TestExampleOfPackageBackendIsTheManualsBackend(t *testing.T) {
+func TestBackendExampleMatchesManual(t *testing.T) {
 	example, err := os.ReadFile(filepath.Join(repoRoot, "backend", "example_small_test.go"))
 	if err != nil {
 		t.Fatal(err)

@@ -104,7 +104,7 @@ func TestRulesAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 	}
 }
 
-func TestEachAlertFiresInItsSituationAlone(t *testing.T) {
+func TestEachAlertFiresOnlyInItsSituation(t *testing.T) {
 	promtool := findPromtool(t)
 	var fired []string
 	for i, s := range slices.Concat(situations, nightlySituations) {

@@ -29,7 +29,7 @@ func main() {
 	err := run(r, flag.Args())
 	r.summarize(repeatCommand(flag.Args()), *skips)
 	if err == nil && *leftOut != "" {
-		err = os.WriteFile(*leftOut, []byte(r.patternsLeftToFull()), 0o666)
+		err = os.WriteFile(*leftOut, []byte(r.runPatternsForMakeFull()), 0o666)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "testrun:", err)

@@ -172,7 +172,7 @@ func TestSkipInABubbleDoesNotCountAsPassed(t *testing.T) {
 	r.add(event{Action: "start", Package: "a"})
 	r.add(event{Action: "output", Package: "a", Test: "TestA", Output: "    a_test.go:1: " + effort.LeftToFull + ": a load\n"})
 	r.add(event{Action: "pass", Package: "a", Test: "TestA"})
-	if got, want := r.patternsLeftToFull(), "a ^TestA$\n"; r.passed != 0 || got != want {
+	if got, want := r.runPatternsForMakeFull(), "a ^TestA$\n"; r.passed != 0 || got != want {
 		t.Errorf("%d passed and %q is left to make full, want 0 and %q", r.passed, got, want)
 	}
 }

@@ -14,12 +14,12 @@ import (
 type skipKind int
 
 const (
-	leftToFull     skipKind = iota // skipped by effort.Full
-	leftToLong                     // skipped by effort.Long
-	leftToFaults                   // a conformance case that no harness of this run supports
-	ranElsewhere                   // a conformance case that only some harnesses support
-	nothingToCheck                 // such as a case for a call that the backend does not offer
-	uncheckedHere                  // the test should have run, and this machine or this run did not let it
+	needsMakeFull     skipKind = iota // skipped by effort.Full
+	needsMakeLong                     // skipped by effort.Long
+	needsFaultHarness                 // a conformance case that no harness of this run supports
+	ranElsewhere                      // a conformance case that only some harnesses support
+	nothingToCheck                    // such as a case for a call that the backend does not offer
+	uncheckedHere                     // the test should have run, and this machine or this run did not let it
 )
 
 // skipGroup is a skipped test, or a case of the conformance suite together with all the runs that
@@ -42,11 +42,11 @@ func classifySkip(why string) (kind skipKind, ofSuite bool) {
 	begins := func(prefix string) bool { return strings.HasPrefix(why, prefix) }
 	switch {
 	case begins(effort.LeftToFull):
-		return leftToFull, false
+		return needsMakeFull, false
 	case begins(effort.LeftToLong):
-		return leftToLong, false
+		return needsMakeLong, false
 	case begins(needsHarnessPrefix):
-		return leftToFaults, true
+		return needsFaultHarness, true
 	case begins("not applicable"), begins("not offered"):
 		return nothingToCheck, true
 	case begins("nothing to check"), begins("not a test"):
@@ -91,7 +91,7 @@ func (r *report) skipGroupOf(id testID, why string) skipGroup {
 	if !ofSuite || id.caseID() == "" {
 		return skipGroup{name: id.pkg + " " + id.name, kind: kind, why: why}
 	}
-	if kind == leftToFaults && r.passedCases[id.caseID()] {
+	if kind == needsFaultHarness && r.passedCases[id.caseID()] {
 		kind = ranElsewhere
 	}
 	return skipGroup{name: id.caseID(), kind: kind, why: why}
@@ -104,9 +104,9 @@ var summarySections = []struct {
 	lines   map[skipKind]string
 }{
 	{"Left to other targets:", map[skipKind]string{
-		leftToFull:   "for make full",
-		leftToLong:   "for make long",
-		leftToFaults: "of the suite's cases, for its runs under faults in make full and make long",
+		needsMakeFull:     "for make full",
+		needsMakeLong:     "for make long",
+		needsFaultHarness: "of the suite's cases, for its runs under faults in make full and make long",
 	}},
 	{"Not for every backend:", map[skipKind]string{
 		ranElsewhere:   "of the suite's cases, which passed where the harness has the means for them",

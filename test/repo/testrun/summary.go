@@ -48,9 +48,9 @@ func repeatCommand(args []string) string {
 	return command
 }
 
-// patternsLeftToFull returns a line for each package in which effort.Full has skipped tests: the
+// runPatternsForMakeFull returns a line for each package in which effort.Full has skipped tests: the
 // package, a space, and a pattern for go test -run that selects them.
-func (r *report) patternsLeftToFull() string {
+func (r *report) runPatternsForMakeFull() string {
 	patterns := make(map[string][]string)
 	for why, tests := range r.skipped {
 		if !strings.HasPrefix(why, effort.LeftToFull) {

@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-func TestCommandRepeatsTheSubtestAtItsLevel(t *testing.T) {
+func TestRepeatCommandSelectsFailedSubtestWithSameFlags(t *testing.T) {
 	t.Setenv("DISTMUTEX_LONG", "1")
 	var out strings.Builder
 	r := newReport(&out)
@@ -29,7 +29,7 @@ func TestCommandRepeatsTheSubtestAtItsLevel(t *testing.T) {
 }
 
 // The test runs itself with the pattern, to see what package testing makes of it.
-func TestPatternSelectsWhatWasLeftToFull(t *testing.T) {
+func TestRunPatternSelectsTestsThatNeedMakeFull(t *testing.T) {
 	if os.Getenv("TESTRUN_CHILD") != "" {
 		for _, name := range []string{"a", "ab", "b|c (d", "c", "e/f", "e/g"} {
 			t.Run(name, func(*testing.T) {})
@@ -43,7 +43,7 @@ func TestPatternSelectsWhatWasLeftToFull(t *testing.T) {
 	}
 	addSkippedTest(r, "pkg", t.Name()+"/c", effort.LeftToLong)
 
-	pattern := strings.TrimPrefix(strings.TrimSpace(r.patternsLeftToFull()), "pkg ")
+	pattern := strings.TrimPrefix(strings.TrimSpace(r.runPatternsForMakeFull()), "pkg ")
 	t.Setenv("TESTRUN_CHILD", "1")
 	out, err := exec.Command(os.Args[0], "-test.v", "-test.run="+pattern).Output()
 	var got []string

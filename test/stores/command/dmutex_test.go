@@ -101,10 +101,10 @@ func (h host) awaitLine(name string) string {
 	return h.readLines(name)[0]
 }
 
-func (h host) start(args ...string) *dmutexProcess { return h.startUnder(nil, args...) }
+func (h host) start(args ...string) *dmutexProcess { return h.startWithWrapper(nil, args...) }
 
-// startUnder starts a wrapper, with the path of dmutex and args as further arguments.
-func (h host) startUnder(wrapper []string, args ...string) *dmutexProcess {
+// startWithWrapper starts a wrapper, with the path of dmutex and args as further arguments.
+func (h host) startWithWrapper(wrapper []string, args ...string) *dmutexProcess {
 	h.t.Helper()
 	args = slices.Concat(wrapper, []string{h.program}, args)
 	p := &dmutexProcess{Cmd: exec.Command(args[0], args[1:]...), t: h.t, ended: make(chan struct{})}
@@ -133,16 +133,16 @@ func (h host) mustRun(args ...string) string {
 // timeoutPattern matches the messages that dmutex prints when a server does not answer in time.
 var timeoutPattern = regexp.MustCompile(`no answer (within|in time)|i/o timeout`)
 
-// mustQuery is like mustRun, but repeats the command after a server time-out, so the command must
+// mustRunWithRetry is like mustRun, but repeats the command after a server time-out, so the command must
 // be safe to repeat. A node of a quorum has only a second to answer, which a busy machine can
 // exceed.
-func (h host) mustQuery(args ...string) string {
+func (h host) mustRunWithRetry(args ...string) string {
 	h.t.Helper()
-	return h.mustQueryWithStderr("", args...)
+	return h.mustRunWithRetryAndStderr("", args...)
 }
 
-// mustQueryWithStderr is like mustQuery, but the command has to print wantStderr on stderr.
-func (h host) mustQueryWithStderr(wantStderr string, args ...string) string {
+// mustRunWithRetryAndStderr is like mustRunWithRetry, but the command has to print wantStderr on stderr.
+func (h host) mustRunWithRetryAndStderr(wantStderr string, args ...string) string {
 	h.t.Helper()
 	var p *dmutexProcess
 	waitFor(h.t, "answer in time", func() bool {
@@ -188,7 +188,7 @@ func (h host) wantDoctorReport(code int, patterns ...string) {
 	var report string
 	if code == 0 {
 		waitFor(h.t, "end of the lock that a late server has granted", func() bool {
-			report = h.mustQuery("doctor")
+			report = h.mustRunWithRetry("doctor")
 			return !strings.Contains(report, "another process has the lock")
 		})
 	} else {

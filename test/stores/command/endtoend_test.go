@@ -19,7 +19,7 @@ func TestDmutexBehavesAlikeOnEveryStore(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
 			url, env := s.start(t)
-			newHost(t, url, env...).mustQuery("declare-new")
+			newHost(t, url, env...).mustRunWithRetry("declare-new")
 			// The first lock creates the table. Otherwise status and watch would report it as
 			// missing.
 			newHost(t, url, env...).wantLockSucceeds()
@@ -142,7 +142,7 @@ func testCronJob(t *testing.T, h host) {
 	if slices.Sort(codes); !slices.Equal(codes, []int{0, 75, 75}) || len(h.readLines("log")) != 1 {
 		t.Errorf("got the exit codes %v and %d runs, want one run", codes, len(h.readLines("log")))
 	}
-	wantMatch(t, h.mustQuery("list", "night"), `^NAME .*\nnightly +parked +\S+ +(5\dm\S+|1h0m\ds) .* sh \(process \d+\) on \S+\n$`)
+	wantMatch(t, h.mustRunWithRetry("list", "night"), `^NAME .*\nnightly +parked +\S+ +(5\dm\S+|1h0m\ds) .* sh \(process \d+\) on \S+\n$`)
 }
 
 func testSlots(t *testing.T, h host) {
@@ -168,7 +168,7 @@ type lockStatus struct {
 
 func (h host) status(name string) (s lockStatus) {
 	h.t.Helper()
-	must(h.t, json.Unmarshal([]byte(h.mustQuery("status", "--json", name)), &s))
+	must(h.t, json.Unmarshal([]byte(h.mustRunWithRetry("status", "--json", name)), &s))
 	return s
 }
 
@@ -190,7 +190,7 @@ func testWatchAndRevoke(t *testing.T, h host) {
 	watch.awaitOutput("stuck  free")
 	holder, token, _ := h.startHolder("holder", "--ttl", "12s", "--kill-after", "50ms", "stuck")
 	watch.awaitOutput("stuck  held, by sh")
-	wantMatch(t, h.mustQuery("list", "stuck"), fmt.Sprintf(`\nstuck +held .* %d +sh \(process %d\)`, token, holder.Process.Pid))
+	wantMatch(t, h.mustRunWithRetry("list", "stuck"), fmt.Sprintf(`\nstuck +held .* %d +sh \(process %d\)`, token, holder.Process.Pid))
 	wantMatch(t, h.mustRun("revoke", "stuck"), "^stuck  revoked; it was held, by sh")
 	holder.wantExit(76, "sh was stopped")
 	if next := mustParseInt(t, h.mustRun("run", "stuck", "--", "sh", "-c", "echo $DMUTEX_TOKEN")); next <= token {

@@ -82,5 +82,5 @@ func TestDoctorDiagnosesEtcd(t *testing.T) {
 
 	follower := c.Follower(t)
 	follower.Kill()
-	wantMatch(t, h.mustQuery("doctor"), follower.Addr+" +AT RISK +can't be used")
+	wantMatch(t, h.mustRunWithRetry("doctor"), follower.Addr+" +AT RISK +can't be used")
 }

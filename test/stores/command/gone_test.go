@@ -11,12 +11,12 @@ import (
 )
 
 func init() {
-	situations = append(situations, &situation{"a lease is gone at its release", 0, testGoneAtRelease})
+	situations = append(situations, &situation{"a lease is gone at its release", 0, testReleaseNoticesAMissingLease})
 }
 
 // Another process removes the lease, then acquires and releases the key. The first holder can
 // notice that only when it releases.
-func testGoneAtRelease(t *testing.T, s *deployment) {
+func testReleaseNoticesAMissingLease(t *testing.T, s *deployment) {
 	holder, other := s.connect(t, clientConfig{}), s.connect(t, clientConfig{})
 	acquire := func(b backend.Backend, owner string) (held backend.Lease) {
 		held, err := b.Acquire(t.Context(), backend.Lease{Key: "gone", Owner: owner, TTL: min(longTTL, backend.MaxTTLOf(b)), Start: time.Now()})

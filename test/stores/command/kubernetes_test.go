@@ -56,13 +56,13 @@ func testKubernetesCredentials(t *testing.T, c *kubetest.Cluster) {
 		if out, err := probe.CombinedOutput(); err != nil {
 			t.Skipf("not checked: a pod's service account, since unshare says %v: %s", err, out)
 		}
-		h.startUnder(pod, "run", "a", "--", "true").wantExit(0, "")
+		h.startWithWrapper(pod, "run", "a", "--", "true").wantExit(0, "")
 	})
 
 	c.Kubectl(t, "", "patch", "-n", n.Name, "role", "distmutex", "--type=json", "-p",
 		`[{"op": "replace", "path": "/rules/0/verbs", "value": ["get", "create", "patch", "list", "delete"]}]`)
 	waitFor(t, "word about the right to watch", func() bool {
-		return strings.Contains(h.withEnv(n.Env...).mustQuery("doctor"), "does not let this user watch leases, so waiters poll")
+		return strings.Contains(h.withEnv(n.Env...).mustRunWithRetry("doctor"), "does not let this user watch leases, so waiters poll")
 	})
 }
 

@@ -13,7 +13,7 @@ func init() {
 
 func testReaders(t *testing.T, s *deployment) {
 	h := newHost(t, s.url, s.env...)
-	released := h.releasedStarter()
+	released := h.oldDmutexStarter()
 	read := func(name string) *dmutexProcess {
 		job := `echo in >"$0"; until [ -e "$0.end" ]; do sleep 0.2; done; echo $0 >>log`
 		return h.start("run", "-s", "--ttl", "30s", "catalog", "--", "sh", "-c", job, name)

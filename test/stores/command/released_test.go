@@ -16,16 +16,16 @@ import (
 	"testing"
 )
 
-// firstWithAllStores is the first released commit that has SQL, Kubernetes, etcd and S3. Its
+// firstCommitWithAllStores is the first released commit that has SQL, Kubernetes, etcd and S3. Its
 // waiters queue in the lock's own record.
-const firstWithAllStores = "dd2b8bc"
+const firstCommitWithAllStores = "dd2b8bc"
 
-// firstWithQueueRecord is the first released commit whose waiters on cas have a record of their
+// firstCommitWithQueueRecord is the first released commit whose waiters on cas have a record of their
 // own.
-const firstWithQueueRecord = "8b9103b"
+const firstCommitWithQueueRecord = "8b9103b"
 
 func init() {
-	situations = append(situations, &situation{"beside released clients", 0, testBesideReleased})
+	situations = append(situations, &situation{"beside released clients", 0, testInteropWithOldDmutex})
 }
 
 func releasedCheckout(t *testing.T) string {
@@ -37,7 +37,7 @@ func releasedCheckout(t *testing.T) string {
 	return strings.TrimSpace(string(dir))
 }
 
-var unpackReleased = sync.OnceValues(exec.Command("../../../scripts/released.sh", firstWithAllStores).Output)
+var unpackReleased = sync.OnceValues(exec.Command("../../../scripts/released.sh", firstCommitWithAllStores).Output)
 
 // buildReleased builds the released dmutex once. It uses the race detector if this test does, so
 // that dependencies are compiled once.
@@ -56,8 +56,8 @@ var buildReleased = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// releasedStarter returns a function that starts the released dmutex on h.
-func (h host) releasedStarter() func(args ...string) *dmutexProcess {
+// oldDmutexStarter returns a function that starts the released dmutex on h.
+func (h host) oldDmutexStarter() func(args ...string) *dmutexProcess {
 	releasedCheckout(h.t)
 	program, err := buildReleased()
 	must(h.t, err)
@@ -66,9 +66,9 @@ func (h host) releasedStarter() func(args ...string) *dmutexProcess {
 }
 
 // The released dmutex and today's exclude each other, see each other, and both get their turns.
-func testBesideReleased(t *testing.T, s *deployment) {
+func testInteropWithOldDmutex(t *testing.T, s *deployment) {
 	h := newHost(t, s.url, s.env...)
-	versions := []func(...string) *dmutexProcess{h.releasedStarter(), h.start}
+	versions := []func(...string) *dmutexProcess{h.oldDmutexStarter(), h.start}
 	// awaitText repeats a command until it succeeds and prints text, since a busy server may time
 	// out.
 	awaitText := func(start func(...string) *dmutexProcess, text string, args ...string) (out string) {
@@ -133,9 +133,9 @@ func testBesideReleased(t *testing.T, s *deployment) {
 func TestReleasedCasInVirtualTime(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	t.Run(firstWithAllStores, func(t *testing.T) { testReleasedCas(t, releasedCheckout(t)) })
-	t.Run(firstWithQueueRecord, func(t *testing.T) {
-		dir, err := exec.Command("../../../scripts/released.sh", firstWithQueueRecord).Output()
+	t.Run(firstCommitWithAllStores, func(t *testing.T) { testReleasedCas(t, releasedCheckout(t)) })
+	t.Run(firstCommitWithQueueRecord, func(t *testing.T) {
+		dir, err := exec.Command("../../../scripts/released.sh", firstCommitWithQueueRecord).Output()
 		if err != nil {
 			t.Skipf("not checked: the released version, which needs the whole git history (%v)", err)
 		}

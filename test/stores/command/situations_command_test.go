@@ -27,7 +27,7 @@ var commandTests = []storeTest{
 	{nativeToolSettings, []string{"PostgreSQL"}, "the URLs of psql", testURLsOfPsql},
 	{nativeToolSettings, []string{"MySQL"}, "its PEM files", testPEMFilesOfMySQL},
 	{besideNativeLock, []string{"etcd"}, "doctor checks the prefix", testDoctorChecksThePrefix},
-	{leastRights, []string{"Kubernetes"}, "dmutex", testRoleForOneLease},
+	{leastPrivilege, []string{"Kubernetes"}, "dmutex", testRoleForOneLease},
 }
 
 func (s *deployment) host(t *testing.T) host { return newHost(t, s.url, s.env...) }
@@ -117,17 +117,17 @@ func testInspectionCreatesNothing(t *testing.T, s *deployment) {
 				return strings.Contains(p.stderr.String(), "quarantined")
 			})
 		}
-		h.mustQuery("declare-new")
+		h.mustRunWithRetry("declare-new")
 		before = stored()
 	}
 	watch := h.startWatch("a")
-	wantMatch(t, h.mustQueryWithStderr(said, "status", "a", "b"), "^a  free\nb  free\n$")
-	wantMatch(t, h.mustQueryWithStderr(said, "list"), "^NAME .*\n$")
+	wantMatch(t, h.mustRunWithRetryAndStderr(said, "status", "a", "b"), "^a  free\nb  free\n$")
+	wantMatch(t, h.mustRunWithRetryAndStderr(said, "list"), "^NAME .*\n$")
 	if n := stored() - before; n != 0 {
 		t.Fatalf("looking has left %d things behind", n)
 	}
 	if before == 0 {
-		h.mustQuery("declare-new")
+		h.mustRunWithRetry("declare-new")
 	}
 	h.mustRun("acquire", "--for", "1h", "a")
 	watch.awaitOutput("a  held")
@@ -220,7 +220,7 @@ func testPEMFilesOfMySQL(t *testing.T, s *deployment) {
 func testDoctorChecksThePrefix(t *testing.T, s *deployment) {
 	h, url := newHost(t, "", "DMUTEX_PASSWORD=root"), "etcd://root@"+s.etcd.Members[0].Addr
 	h.withURL(url+"//twin").mustRun("acquire", "--for", "1h", "a")
-	if report := h.withURL(url + "//twin").mustQuery("doctor"); strings.Contains(report, "prefix") {
+	if report := h.withURL(url + "//twin").mustRunWithRetry("doctor"); strings.Contains(report, "prefix") {
 		t.Errorf("got\n%swant no word about the only prefix", report)
 	}
 	h.withURL(url+"/twin").wantDoctorReport(0, `AT RISK +has locks under the prefix "/twin/".* write etcd://HOST//twin,`)
@@ -243,7 +243,7 @@ func testRoleForOneLease(t *testing.T, s *deployment) {
 	waitFor(t, "new Role in the server's cache", func() bool { return h.start("status", "other").awaitExitCode() == 69 })
 	h.mustRun("run", "nightly", "--", "true")
 	h.wantDoctorReport(0, `unknown +lets this user take only some Leases \(nightly\)`)
-	wantMatch(t, h.mustQuery("doctor", "--lock", "nightly"), "healthy +a lock was taken")
+	wantMatch(t, h.mustRunWithRetry("doctor", "--lock", "nightly"), "healthy +a lock was taken")
 }
 
 // Some hosts use the old store, some the new store, and some both, all at the same time. Each store
@@ -273,7 +273,7 @@ func TestDmutexKeepsExclusionDuringAMoveBetweenStores(t *testing.T) {
 			}
 
 			credential := old.mustRun("acquire", "--for", "1h", "before")
-			wantMatch(t, both.mustQueryWithStderr(missing, "status", "before"), "^before  held")
+			wantMatch(t, both.mustRunWithRetryAndStderr(missing, "status", "before"), "^before  held")
 			both.start("run", "-n", "before", "--", "true").wantExit(75, "")
 			both.withEnv("DMUTEX_CREDENTIAL=" + credential).mustRun("release")
 			both.wantDoctorReport(0, "store +healthy +a lock was taken", "healthy +a lock was taken")
@@ -281,7 +281,7 @@ func TestDmutexKeepsExclusionDuringAMoveBetweenStores(t *testing.T) {
 			token := mustParseInt(t, both.mustRun("run", "--min-hold", "1h", "during", "--", "sh", "-c", "echo $DMUTEX_TOKEN"))
 			old.start("run", "-n", "during", "--", "true").wantExit(75, "")
 			onlyNew("run", "-n", "during", "--", "true").wantExit(75, "")
-			wantMatch(t, both.mustQuery("list", "during"), fmt.Sprintf(`^NAME .*\nduring +parked .* %d +sh .*\n$`, token))
+			wantMatch(t, both.mustRunWithRetry("list", "during"), fmt.Sprintf(`^NAME .*\nduring +parked .* %d +sh .*\n$`, token))
 			wantMatch(t, both.mustRun("revoke", "during"), "^during  revoked")
 			if next := mustParseInt(t, onlyNew("run", "during", "--", "sh", "-c", "echo $DMUTEX_TOKEN").wantExit(0, "")); next <= token {
 				t.Errorf("got token %d in the new store after %d", next, token)

@@ -197,7 +197,7 @@ func testManyWaiters(t *testing.T, s *deployment) {
 
 // This test can't see how much work the server does for a cycle, so a store that keeps a history
 // needs a storeTest too.
-func testLongUse(t *testing.T, s *deployment) {
+func testCycleCostDoesNotGrow(t *testing.T, s *deployment) {
 	w := new(faultDialer)
 	m := openSession(t, s.connect(t, clientConfig{dialer: w}), mutex.Options{}).Mutex("much-used")
 	// Take the minimum, since a slow cycle sends extra requests.

@@ -27,15 +27,15 @@ import (
 
 var etcdTests = []storeTest{
 	{inspectionOnly, onEtcd, "library", testEtcdInspectionCreatesNothing},
-	{besideNativeLock, onEtcd, "concurrency.Mutex", testEtcdOldMutex},
-	{credentialsChange, onEtcd, "tokens expire", testEtcdTokensExpire},
+	{besideNativeLock, onEtcd, "concurrency.Mutex", testEtcdBesideConcurrencyMutex},
+	{credentialsChange, onEtcd, "tokens expire", testEtcdAuthTokensExpire},
 	{silentConnections, onEtcd, "of all members", testEtcdSilentMembers},
-	{silentConnections, onEtcd, "and the token expires", testEtcdSilentLogin},
-	{manyWaiters, onEtcd, "logins", testEtcdLoginsOfWaiters},
+	{silentConnections, onEtcd, "and the token expires", testEtcdReloginAfterADeadConnection},
+	{manyWaiters, onEtcd, "logins", testEtcdWaitersShareOneLogin},
 	{behindProxy, onEtcd, "grpc-proxy", testEtcdProxy},
 	{longUse, onEtcd, "deleted keys", testEtcdKeysAreReused},
-	{leastRights, onEtcd, "a prefix", testEtcdLeastRights},
-	{tokensFollowClock, onEtcd, "the offset rises", testEtcdOffsetRises},
+	{leastPrivilege, onEtcd, "a prefix", testEtcdLeastRights},
+	{tokensFollowClock, onEtcd, "the offset rises", testEtcdTokenOffsetFollowsTheClock},
 }
 
 var onEtcd = []string{"etcd"}
@@ -196,7 +196,7 @@ func testEtcdInspectionCreatesNothing(t *testing.T, s *deployment) {
 
 // Our keys block a concurrency.Mutex if our prefix lies below its name. The documentation of
 // Options.Prefix warns of this.
-func testEtcdOldMutex(t *testing.T, s *deployment) {
+func testEtcdBesideConcurrencyMutex(t *testing.T, s *deployment) {
 	e := newEtcdFixture(t, s.etcd.Endpoints(), "app")
 	old, err := concurrency.NewSession(e.Client, concurrency.WithTTL(int(longTTL.Seconds())))
 	must(t, err)
@@ -213,7 +213,7 @@ func testEtcdOldMutex(t *testing.T, s *deployment) {
 	}
 }
 
-func testEtcdTokensExpire(t *testing.T, _ *deployment) {
+func testEtcdAuthTokensExpire(t *testing.T, _ *deployment) {
 	// Start a separate cluster, since another test's change to any user can cause a login.
 	s, user := deployEtcd(t), "app"
 	e, ctx := newEtcdFixture(t, s.etcd.Endpoints(), user), t.Context()
@@ -273,7 +273,7 @@ func testEtcdSilentMembers(t *testing.T, s *deployment) {
 
 // The connection goes silent and the auth token expires. Both happen to a program that is idle for
 // five minutes behind a NAT gateway.
-func testEtcdSilentLogin(t *testing.T, s *deployment) {
+func testEtcdReloginAfterADeadConnection(t *testing.T, s *deployment) {
 	w, user := new(faultDialer), newEtcdUser(t, s, "locks")
 	e := newEtcdFixture(t, s.etcd.Endpoints(), user, grpcDialerOption(w))
 	held := e.mustAcquire(e.newBackend(), "key")
@@ -283,7 +283,7 @@ func testEtcdSilentLogin(t *testing.T, s *deployment) {
 	waitFor(t, "a renewal", func() bool { return b.Renew(t.Context(), held) == nil })
 }
 
-func testEtcdLoginsOfWaiters(t *testing.T, _ *deployment) {
+func testEtcdWaitersShareOneLogin(t *testing.T, _ *deployment) {
 	// Start a separate cluster, since another test's change to any user can cause a login.
 	e, ctx := newEtcdFixture(t, deployEtcd(t).etcd.Endpoints(), "app"), t.Context()
 	b := e.newBackend()
@@ -451,7 +451,7 @@ func testEtcdLeastRights(t *testing.T, s *deployment) {
 	etcdMust(t)(b.Revoke(ctx, "key", held.Token))
 }
 
-func testEtcdOffsetRises(t *testing.T, s *deployment) {
+func testEtcdTokenOffsetFollowsTheClock(t *testing.T, s *deployment) {
 	e, ctx := newEtcdFixture(t, s.etcd.Endpoints(), "app"), t.Context()
 	offset := func() string {
 		resp, err := e.Get(ctx, e.prefix+"offset")

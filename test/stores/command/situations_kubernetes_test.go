@@ -24,12 +24,12 @@ import (
 var onKubernetes = []string{"Kubernetes"}
 
 var kubernetesTests = []storeTest{
-	{besideNativeLock, onKubernetes, "client-go before v0.27", testOlderCandidate},
-	{credentialsChange, onKubernetes, "a plugin fails", testKubernetesTokenExpires},
-	{wakingForbidden, onKubernetes, "no watch", testKubernetesWithoutWatch},
+	{besideNativeLock, onKubernetes, "client-go before v0.27", testRenewalChangesTheLeaseSpec},
+	{credentialsChange, onKubernetes, "a plugin fails", testKubernetesAuthTokenExpires},
+	{notificationsForbidden, onKubernetes, "no watch", testKubernetesWithoutWatch},
 	{endlessConflicts, onKubernetes, "409", testKubernetesEndlessConflicts},
-	{leastRights, onKubernetes, "a Role for one Lease", testLocksWithOneLease},
-	{leastRights, onKubernetes, "update without patch", testLocksByUpdate},
+	{leastPrivilege, onKubernetes, "a Role for one Lease", testLockingWithARoleForOneLease},
+	{leastPrivilege, onKubernetes, "update without patch", testLockingWithoutPatchPermission},
 }
 
 func deployKubernetes(t *testing.T) *deployment {
@@ -84,13 +84,13 @@ func withInterceptor(config *rest.Config, f func(*http.Request, http.RoundTrippe
 	return config
 }
 
-// withRules creates a namespace whose Role has only the given rules, and returns a function that
+// namespaceWithRules creates a namespace whose Role has only the given rules, and returns a function that
 // opens backends in it. The rules must not allow listing Leases.
-func (s *deployment) withRules(t *testing.T, namespace, rules string) (open func() *cas.Backend) {
-	return s.withRulesAndInterceptor(t, namespace, rules, func(r *http.Request, next http.RoundTripper) (*http.Response, error) { return next.RoundTrip(r) })
+func (s *deployment) namespaceWithRules(t *testing.T, namespace, rules string) (open func() *cas.Backend) {
+	return s.namespaceWithRulesAndInterceptor(t, namespace, rules, func(r *http.Request, next http.RoundTripper) (*http.Response, error) { return next.RoundTrip(r) })
 }
 
-func (s *deployment) withRulesAndInterceptor(t *testing.T, namespace, rules string, f func(*http.Request, http.RoundTripper) (*http.Response, error)) (open func() *cas.Backend) {
+func (s *deployment) namespaceWithRulesAndInterceptor(t *testing.T, namespace, rules string, f func(*http.Request, http.RoundTripper) (*http.Response, error)) (open func() *cas.Backend) {
 	n := s.kube.NewNamespace(t, namespace)
 	s.kube.Kubectl(t, "{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: distmutex}, rules: ["+rules+"]}", "replace", "-n", namespace, "-f", "-")
 	open = func() *cas.Backend {
@@ -106,9 +106,9 @@ func (s *deployment) withRulesAndInterceptor(t *testing.T, namespace, rules stri
 
 const leaseRulePrefix = "apiGroups: [coordination.k8s.io], resources: [leases]"
 
-func testLocksWithOneLease(t *testing.T, s *deployment) {
+func testLockingWithARoleForOneLease(t *testing.T, s *deployment) {
 	const name = "operator.example.com"
-	open := s.withRules(t, "one-lease", "{"+leaseRulePrefix+", verbs: [create]}, {"+leaseRulePrefix+", resourceNames: ["+name+"], verbs: [get, update, patch]}")
+	open := s.namespaceWithRules(t, "one-lease", "{"+leaseRulePrefix+", verbs: [create]}, {"+leaseRulePrefix+", resourceNames: ["+name+"], verbs: [get, update, patch]}")
 	must(t, open().Check(t.Context()))
 	wantAcquiredByPolling(t, open(), open(), name)
 	if got := s.kube.Kubectl(t, "", "get", "leases", "-n", "one-lease", "-o", "jsonpath={..metadata.name}"); got != name {
@@ -117,20 +117,20 @@ func testLocksWithOneLease(t *testing.T, s *deployment) {
 	if err := lockAndUnlock(t, open(), "other"); err == nil || errors.Is(err, backend.ErrUnavailable) {
 		t.Errorf("another lock: got %v, want an error that does not wait", err)
 	}
-	if err := s.withRules(t, "read-only", "{"+leaseRulePrefix+", resourceNames: ["+name+"], verbs: [get]}")().Check(t.Context()); err == nil {
+	if err := s.namespaceWithRules(t, "read-only", "{"+leaseRulePrefix+", resourceNames: ["+name+"], verbs: [get]}")().Check(t.Context()); err == nil {
 		t.Error("Check has passed without the right to patch any Lease")
 	}
 }
 
 // The Role allows only create, get and update, the verbs that client-go's leader election uses.
-func testLocksByUpdate(t *testing.T, s *deployment) {
+func testLockingWithoutPatchPermission(t *testing.T, s *deployment) {
 	const namespace, name = "by-update", "leader"
 	kubectl := func(verb string, args ...string) string {
 		return s.kube.Kubectl(t, "", append([]string{verb, "lease", name, "-n", namespace}, args...)...)
 	}
 	var patches atomic.Int64
 	var beforeUpdate atomic.Pointer[func()]
-	open := s.withRulesAndInterceptor(t, namespace, "{"+leaseRulePrefix+", verbs: [create]}, {"+leaseRulePrefix+", resourceNames: ["+name+"], verbs: [get, update]}",
+	open := s.namespaceWithRulesAndInterceptor(t, namespace, "{"+leaseRulePrefix+", verbs: [create]}, {"+leaseRulePrefix+", resourceNames: ["+name+"], verbs: [get, update]}",
 		func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
 			switch r.Method {
 			case http.MethodPatch:
@@ -167,14 +167,14 @@ func testLocksByUpdate(t *testing.T, s *deployment) {
 }
 
 func testKubernetesWithoutWatch(t *testing.T, s *deployment) {
-	open := s.withRules(t, "no-watch", "{"+leaseRulePrefix+", verbs: [get, create, patch]}")
+	open := s.namespaceWithRules(t, "no-watch", "{"+leaseRulePrefix+", verbs: [get, create, patch]}")
 	wantAcquiredByPolling(t, open(), open(), "a")
 }
 
 // Candidates of client-go before v0.27 ignore leaseDurationSeconds, and take a Lease whose spec has
 // not changed for their own LeaseDuration. So the manual's advice holds only if each renewal
 // changes the spec.
-func testOlderCandidate(t *testing.T, s *deployment) {
+func testRenewalChangesTheLeaseSpec(t *testing.T, s *deployment) {
 	b := s.connect(t, clientConfig{})
 	held, err := b.Acquire(t.Context(), backend.Lease{Key: "older-candidate", Owner: "leader", TTL: longTTL})
 	must(t, err)
@@ -189,7 +189,7 @@ func testOlderCandidate(t *testing.T, s *deployment) {
 }
 
 // The server refuses the plugin's token, and then the plugin fails several times.
-func testKubernetesTokenExpires(t *testing.T, s *deployment) {
+func testKubernetesAuthTokenExpires(t *testing.T, s *deployment) {
 	h := newHost(t, "")
 	plugin := h.writeFile("plugin", fmt.Sprintf(`cd %q; [ ! -e broken ] || { echo >>failures; exit 1; }
 		echo '{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential",

@@ -24,9 +24,9 @@ import (
 var onRedisAndQuorum = []string{"Redis", "Quorum"}
 
 var redisTests = []storeTest{
-	{credentialsChange, onRedisAndQuorum, "a token expires", testRedisTokenExpires},
+	{credentialsChange, onRedisAndQuorum, "a token expires", testRedisAuthTokenExpires},
 	{silentConnections, []string{"Redis"}, "of a cluster", testRedisClusterGoesSilent},
-	{wakingForbidden, onRedisAndQuorum, "no channels", testRedisWithoutChannels},
+	{notificationsForbidden, onRedisAndQuorum, "no channels", testRedisWithoutChannels},
 	{formerPrimary, []string{"Redis"}, "switchover", testRedisSwitchover},
 }
 
@@ -82,7 +82,7 @@ func openRedis(t *testing.T, addrs []string, c clientConfig, login func(*goredis
 
 // The server closes the connections. The credentials provider first fails, then returns the old
 // token, and only later the new token.
-func testRedisTokenExpires(t *testing.T, s *deployment) {
+func testRedisAuthTokenExpires(t *testing.T, s *deployment) {
 	for _, addr := range s.redisAddrs {
 		redisDo(t, addr, "ACL", "SETUSER", "token", "on", ">old", "~*", "&*", "+@all")
 	}

@@ -24,7 +24,7 @@ import (
 var onS3 = []string{"S3"}
 
 var s3Tests = []storeTest{
-	{credentialsChange, onS3, "a token expires early", testS3TokenExpires},
+	{credentialsChange, onS3, "a token expires early", testS3AuthTokenExpires},
 	{endlessConflicts, onS3, "412", testS3EndlessConflicts},
 	{nativeToolSettings, onS3, "an encryption header", testS3Encryption},
 	{nativeToolSettings, onS3, "a checksum", testS3Checksum},
@@ -84,7 +84,7 @@ func lockAndUnlock(t *testing.T, b backend.Backend, key string) error {
 }
 
 // By the client's clock the token is valid for another hour. The first attempts to replace it fail.
-func testS3TokenExpires(t *testing.T, s *deployment) {
+func testS3AuthTokenExpires(t *testing.T, s *deployment) {
 	var expired atomic.Bool
 	var fetches atomic.Int64
 	role := aws.NewCredentialsCache(aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {

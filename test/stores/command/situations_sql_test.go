@@ -35,15 +35,15 @@ var onPostgreSQL, onMySQL = []string{"PostgreSQL"}, []string{"MySQL"}
 
 var sqlTests = []storeTest{
 	{secondTable, onPostgreSQL, "search_path", testLeakedSearchPath},
-	{secondTable, onPostgreSQL, "tenants", testTenantsAndMoves},
+	{secondTable, onPostgreSQL, "tenants", testTenantSchemasAndMovedTable},
 	{splitStatements, onPostgreSQL, "pq", testPqThroughPooler},
 	{behindProxy, onPostgreSQL, "PgBouncer", testPgxThroughPooler},
-	{wakingForbidden, onPostgreSQL, "pg_notify", testNotifyForbidden},
+	{notificationsForbidden, onPostgreSQL, "pg_notify", testNotifyForbidden},
 	{silentConnections, onPostgreSQL, "pq", testSilentPq},
 	{failover, onPostgreSQL, "target_session_attrs", testNoServerTakesWrites},
 	{formerPrimary, onPostgreSQL, "read-only", testPostgreSQLFormerPrimary},
 	{formerPrimary, onMySQL, "switchover", testMySQLSwitchover},
-	{credentialsChange, []string{"PostgreSQL", "MySQL"}, "tokens", testSQLTokens},
+	{credentialsChange, []string{"PostgreSQL", "MySQL"}, "tokens", testSQLAuthTokenOutage},
 	{inspectionOnly, []string{"PostgreSQL", "MySQL"}, "library", testInspectionCreatesNoTable},
 }
 
@@ -198,7 +198,7 @@ func testLeakedSearchPath(t *testing.T, s *deployment) {
 }
 
 // A search_path from the URL counts as the connection's default, so each tenant gets its own table.
-func testTenantsAndMoves(t *testing.T, s *deployment) {
+func testTenantSchemasAndMovedTable(t *testing.T, s *deployment) {
 	const odd = `"A ""?$1'{table}"`
 	process := func(path string) *cas.Backend {
 		config, err := pgx.ParseConfig(s.sql.DSN(s.sql.Addr))
@@ -251,7 +251,7 @@ func pqConnector(t *testing.T, dsn string) *pq.Connector {
 func testPqThroughPooler(t *testing.T, s *deployment) {
 	pooler := sqltest.PgBouncer(t, s.sql, "server_round_robin = 1", "ignore_startup_parameters = extra_float_digits")
 	direct, dsn := s.sql.DSN(s.sql.Addr), s.sql.DSN(pooler.Addr)
-	contendThrough(t, pooler, "split", sql.OpenDB(pqConnector(t, dsn)), sql.OpenDB(tracedConnector{pqConnector(t, dsn)}),
+	contendThroughPooler(t, pooler, "split", sql.OpenDB(pqConnector(t, dsn)), sql.OpenDB(tracedConnector{pqConnector(t, dsn)}),
 		sql.OpenDB(pqConnector(t, direct+"&standard_conforming_strings=off")), pooler.Open(t))
 }
 
@@ -261,12 +261,12 @@ func testPgxThroughPooler(t *testing.T, s *deployment) {
 	for _, mode := range []string{"cache_statement", "cache_describe", "describe_exec", "exec", "simple_protocol"} {
 		pools = append(pools, sqltest.Open(t, "pgx", s.sql.DSN(pooler.Addr)+"&default_query_exec_mode="+mode))
 	}
-	contendThrough(t, pooler, "pooled", pools...)
+	contendThroughPooler(t, pooler, "pooled", pools...)
 }
 
-// contendThrough opens a session on each pool. The sessions take turns at one lock, and write
+// contendThroughPooler opens a session on each pool. The sessions take turns at one lock, and write
 // through the pooler while they hold it. The key and the label look like SQL.
-func contendThrough(t *testing.T, pooler *sqltest.Server, table string, pools ...*sql.DB) {
+func contendThroughPooler(t *testing.T, pooler *sqltest.Server, table string, pools ...*sql.DB) {
 	const label, turns = `é\'); DROP TABLE x; -- $1 ? {table}`, 5
 	const key = "\xff" + label
 	app := fillPool(t, pooler.Open(t))
@@ -336,13 +336,15 @@ type pqDialer struct {
 
 // lib/pq never gives up on a silent connection, which would then occupy the pool's only slot.
 func testSilentPq(t *testing.T, s *deployment) {
-	t.Run("plain", func(t *testing.T) { silencePq(t, s, func(c driver.Connector) driver.Connector { return c }) })
+	t.Run("plain", func(t *testing.T) {
+		checkPqDropsADeadConnection(t, s, func(c driver.Connector) driver.Connector { return c })
+	})
 	t.Run("traced", func(t *testing.T) {
-		silencePq(t, s, func(c driver.Connector) driver.Connector { return tracedConnector{c} })
+		checkPqDropsADeadConnection(t, s, func(c driver.Connector) driver.Connector { return tracedConnector{c} })
 	})
 }
 
-func silencePq(t *testing.T, s *deployment, wrap func(driver.Connector) driver.Connector) {
+func checkPqDropsADeadConnection(t *testing.T, s *deployment, wrap func(driver.Connector) driver.Connector) {
 	w, connector := new(faultDialer), pqConnector(t, s.sql.DSN(s.sql.Addr))
 	connector.Dialer(pqDialer{faultDialer: w})
 	b := openTable(t, withPoolSize(sql.OpenDB(wrap(connector)), 1), sqldb.PostgreSQL, sqldb.Options{Table: "silent_pq"})
@@ -446,7 +448,7 @@ func testMySQLSwitchover(t *testing.T, _ *deployment) {
 }
 
 // Each connection gets its password from a hook, as it does with a cloud provider's auth tokens.
-func testSQLTokens(t *testing.T, s *deployment) {
+func testSQLAuthTokenOutage(t *testing.T, s *deployment) {
 	var fetches atomic.Int32
 	var outage atomic.Bool
 	fetch := func() (string, error) {

@@ -44,31 +44,31 @@ const (
 )
 
 var (
-	secondTable         = &situation{"a leaked setting leads to a second table", traitPooler, nil}
-	splitStatements     = &situation{"a pooler splits a statement", traitPooler, nil}
-	formerPrimary       = &situation{"connections stay on a former primary", traitReplicas, nil}
-	inspectionOnly      = &situation{"looking creates nothing", 0, nil}
-	besideNativeLock    = &situation{"beside the lock of the ecosystem", traitNativeLock, nil}
-	wrongPassword       = &situation{"a wrong password", traitNetworked, testWrongPassword}
-	credentialsChange   = &situation{"credentials change", traitExpiringCredentials, nil}
-	certificatesRenewed = &situation{"certificates are renewed", traitNetworked, nil}
-	silentConnections   = &situation{"connections go silent", traitNetworked, testSilentConnections}
-	failover            = &situation{"a failover", traitNetworked, testFailover}
-	manyHolds           = &situation{"1000 holds", 0, testManyHolds}
-	manyWaiters         = &situation{"300 waiters", 0, testManyWaiters}
-	behindProxy         = &situation{"behind a proxy", traitProxy, nil}
-	longUse             = &situation{"a key is used for long", traitNetworked, testLongUse}
-	wakingForbidden     = &situation{"waking is forbidden", traitNotifications, nil}
-	endlessConflicts    = &situation{"conflicts never end", traitConditionalWrites, nil}
-	leastRights         = &situation{"only the rights of the other lock", traitNativeLock, nil}
-	nativeToolSettings  = &situation{"the settings of its own tools", traitToolSettings, nil}
-	tokensFollowClock   = &situation{"tokens follow the clock", 0, testTokensFollowClock}
-	moveBetweenStores   = &situation{"a move without downtime", 0, testMove}
+	secondTable            = &situation{"a leaked setting leads to a second table", traitPooler, nil}
+	splitStatements        = &situation{"a pooler splits a statement", traitPooler, nil}
+	formerPrimary          = &situation{"connections stay on a former primary", traitReplicas, nil}
+	inspectionOnly         = &situation{"looking creates nothing", 0, nil}
+	besideNativeLock       = &situation{"beside the lock of the ecosystem", traitNativeLock, nil}
+	wrongPassword          = &situation{"a wrong password", traitNetworked, testWrongPassword}
+	credentialsChange      = &situation{"credentials change", traitExpiringCredentials, nil}
+	certificatesRenewed    = &situation{"certificates are renewed", traitNetworked, nil}
+	silentConnections      = &situation{"connections go silent", traitNetworked, testSilentConnections}
+	failover               = &situation{"a failover", traitNetworked, testFailover}
+	manyHolds              = &situation{"1000 holds", 0, testManyHolds}
+	manyWaiters            = &situation{"300 waiters", 0, testManyWaiters}
+	behindProxy            = &situation{"behind a proxy", traitProxy, nil}
+	longUse                = &situation{"a key is used for long", traitNetworked, testCycleCostDoesNotGrow}
+	notificationsForbidden = &situation{"waking is forbidden", traitNotifications, nil}
+	endlessConflicts       = &situation{"conflicts never end", traitConditionalWrites, nil}
+	leastPrivilege         = &situation{"only the rights of the other lock", traitNativeLock, nil}
+	nativeToolSettings     = &situation{"the settings of its own tools", traitToolSettings, nil}
+	tokensFollowClock      = &situation{"tokens follow the clock", 0, testTokensFollowClock}
+	moveBetweenStores      = &situation{"a move without downtime", 0, testMove}
 )
 
 var situations = []*situation{
 	secondTable, splitStatements, formerPrimary, inspectionOnly, besideNativeLock, wrongPassword, credentialsChange, certificatesRenewed,
-	silentConnections, failover, manyHolds, manyWaiters, behindProxy, longUse, wakingForbidden, endlessConflicts, leastRights,
+	silentConnections, failover, manyHolds, manyWaiters, behindProxy, longUse, notificationsForbidden, endlessConflicts, leastPrivilege,
 	nativeToolSettings, tokensFollowClock, moveBetweenStores,
 }
 

@@ -61,7 +61,7 @@ func TestAdviceOfDoctorOnSQLWorks(t *testing.T) {
 		follow(h, db, "(ALTER TABLE .*)", "")
 		h = h.withURL("postgres://app@" + pg.Addr + "/postgres" + h.doctorAdvice("give all hosts (.*)"))
 		h.wantDoctorReport(0, "healthy +keeps its locks over a crash", "healthy +a lock was taken")
-		if report := h.mustQuery("doctor"); strings.Contains(report, "give all hosts") {
+		if report := h.mustRunWithRetry("doctor"); strings.Contains(report, "give all hosts") {
 			t.Errorf("got\n%swant no more advice on the table", report)
 		}
 	})

@@ -85,7 +85,7 @@ func newSession(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Sessio
 
 // During a hold on five nodes, one node is killed, comes back empty, freezes, thaws, and is killed
 // again. The hold is renewed after each event, and nobody else gets the lock.
-func TestHoldOutlivesASickNode(t *testing.T) {
+func TestHoldSurvivesACrashingOrFrozenNode(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)

@@ -42,7 +42,7 @@ func TestLocksSurviveAPartitionedMember(t *testing.T) {
 	c := etcdtest.Start(t, etcdtest.Options{Members: 3, Separable: true})
 	t.Run("Leader", func(t *testing.T) { testLocksWorkDuring(t, c, c.Leader, (*etcdtest.Member).CutOff) })
 	t.Run("Follower", func(t *testing.T) { testLocksWorkDuring(t, c, c.Follower, (*etcdtest.Member).CutOff) })
-	t.Run("HolderWithTheMinority", func(t *testing.T) { testHolderWithTheMinority(t, c) })
+	t.Run("HolderWithTheMinority", func(t *testing.T) { testHolderInAMinorityPartition(t, c) })
 }
 
 // clusterBackend returns a backend of all members. Its first try of a request outlasts a stall of
@@ -162,7 +162,7 @@ func acquireInCluster(t *testing.T, c *etcdtest.Cluster, b backend.Backend, want
 
 // The holder can reach only the leader, which is then cut off from its peers. The holder must learn
 // of its loss before another client gets the lock.
-func testHolderWithTheMinority(t *testing.T, c *etcdtest.Cluster) {
+func testHolderInAMinorityPartition(t *testing.T, c *etcdtest.Cluster) {
 	ctx, leader := t.Context(), c.Leader(t)
 	alone := newBackend(t, etcdtest.Connect(t, clientv3.Config{Endpoints: []string{leader.Addr}}), etcd.Options{Prefix: t.Name()})
 	m := newSession(t, alone, &mutex.Options{TTL: 3 * time.Second}).Mutex("key")

@@ -48,22 +48,22 @@ func TestBackendOnOneMember(t *testing.T) {
 		"LostReplies": testLostReplies, "RevokedAfterLostReply": testRevokedAfterLostReply, "StaleLeader": testStaleLeader,
 		"SpareLeaseIsRenewed": testSpareLeaseIsRenewed, "SpareLeaseIsGone": testSpareLeaseIsGone, "ShorterTerm": testShorterTerm,
 		"Order": testWaitersAreServedInOrder, "CancelledWatch": testCancelledWatch, "SilentWatch": testSilentWatch, "LongWait": testLongWait,
-		"DeletedWaiter": testDeletedWaiter, "LargestToken": testLargestToken, "RaiseOfAnotherKey": testRaiseOfAnotherKey,
+		"DeletedWaiter": testDeletedWaiter, "LargestToken": testLargestToken, "RaiseOfAnotherKey": testRaisingAnotherKeysTokenHasNoEffect,
 		"Format": testFormat, "LaterFormat": testUnknownFormatIsRefused, "Requests": testRequestCounts, "ListPages": testListPages,
-		"FreshSpareLease": testFreshSpareLease, "LateRevocation": testLateRevocation, "SlowPark": testSlowPark,
+		"FreshSpareLease": testFreshSpareLease, "LateRevocation": testLateRevocation, "SlowPark": testParkSurvivesResentWrites,
 		"SilentStream": testSilentStream, "ReleaseSentAgain": testReleaseSentAgain, "UnlockSentAgain": testUnlockSentAgain,
-		"Escaping": testEscaping, "ClientRepeats": testClientRepeats, "RenewalOutlastsPark": testRenewalOutlastsPark,
-		"HolderJoinsItsQueue": testHolderJoinsItsQueue, "SlotOfARevokedHolder": testSlotOfARevokedHolder, "LateRebind": testLateRebind,
-		"ReleasedClients": testReleasedClients, "ThousandReaders": testThousandReaders, "ReadersEnterTogether": testReadersEnterTogether,
+		"Escaping": testEscaping, "ClientRepeats": testClientRetryLeavesNoEntry, "RenewalOutlastsPark": testRenewalOutlastsPark,
+		"HolderJoinsItsQueue": testWaitByTheHolderReturnsItsGrant, "SlotOfARevokedHolder": testSlotOfARevokedHolder, "LateRebind": testDelayedWaiterRenewalAfterGrant,
+		"ReleasedClients": testInteropWithOldClients, "ThousandReaders": testThousandReaders, "ReadersEnterTogether": testReadersEnterTogether,
 		"RevokedReadersKeepNewOnesOut": testRevokedReadersKeepNewOnesOut, "DeletedReaderIsNotGranted": testDeletedReaderIsNotGranted,
 		"LateReader": testLateReader, "ReaderCostsWhatAWriterDoes": testReaderCostsWhatAWriterDoes, "OldestReaderIsDescribed": testOldestReaderIsDescribed,
-		"SessionReadsUnderOneLease": testSessionReadsUnderOneLease, "ReadersTokens": testReadersTokens, "EarlierRevokeEndsNoReader": testEarlierRevokeEndsNoReader,
-		"RefusalSaysThatReadersHold": testRefusalSaysThatReadersHold, "EntryOnAnotherLease": testEntryOnAnotherLease, "WaitForLongerTerm": testWaitForLongerTerm,
-		"OvertakenRebind": testOvertakenRebind, "WaiterDeletedUnseen": testWaiterDeletedUnseen, "ParksWithinTheTerm": testParksWithinTheTerm,
-		"RevokeOfAPark": testRevokeOfAPark, "SpentMarksOutlastTheTerm": testSpentMarksOutlastTheTerm,
+		"SessionReadsUnderOneLease": testSessionReadsUnderOneLease, "ReadersTokens": testReadersTokens, "EarlierRevokeEndsNoReader": testRevokeDoesNotAffectLaterReaders,
+		"RefusalSaysThatReadersHold": testErrHeldReportsWhetherReadersHold, "EntryOnAnotherLease": testEntryOnAnotherLease, "WaitForLongerTerm": testWaitForLongerTerm,
+		"OvertakenRebind": testDelayedWaiterRenewalBeforeGrant, "WaiterDeletedUnseen": testWaiterDeletedWithoutAWatchEvent, "ParksWithinTheTerm": testParksWithinTheTerm,
+		"RevokeOfAPark": testRevokeOfAParkedLock, "SpentMarksOutlastTheTerm": testTombstonesOutlastTheTerm,
 		"ReadersEndDuringRevoke": testReadersEndDuringRevoke, "TransferOfTheLargestToken": testTransferOfTheLargestToken, "LostReaderWaitsAgain": testLostReaderWaitsAgain,
 		"ReaderFinishesARevoke": testReaderFinishesARevoke, "SpareLeaseAfterFailedRenewal": testSpareLeaseAfterFailedRenewal,
-		"ReleaseOfAnUnknownOwner": testReleaseOfAnUnknownOwner, "ClockAfterAnOldGrant": testClockAfterAnOldGrant,
+		"ReleaseOfAnUnknownOwner": testReleaseOfAnUnknownOwner, "ClockAfterAnOldGrant": testTokenFollowsClockAfterARepeatedGrant,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -72,8 +72,8 @@ func TestBackendOnOneMember(t *testing.T) {
 	}
 }
 
-// withoutClock returns a copy of the fixture whose backends use etcd revisions as tokens.
-func (s fixture) withoutClock(t *testing.T) fixture {
+// withoutClockTokens returns a copy of the fixture whose backends use etcd revisions as tokens.
+func (s fixture) withoutClockTokens(t *testing.T) fixture {
 	o := etcd.Options{Prefix: s.prefix, Timeout: time.Minute, NoClockTokens: true}
 	s.b, s.peer = newBackend(t, s.client, o), newBackend(t, s.client, o)
 	return s
@@ -114,7 +114,7 @@ func testLateAcquire(t *testing.T, s fixture) {
 
 // A member or a proxy may cancel a request that still takes effect. Its entry would be bound to a
 // spare lease, which later locks keep alive.
-func testClientRepeats(t *testing.T, s fixture) {
+func testClientRetryLeavesNoEntry(t *testing.T, s fixture) {
 	s.cancelWrite.Store(true)
 	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newLease("key", longTTL))))
 	s.deliverDelayed(t)
@@ -150,7 +150,7 @@ func (s fixture) newResendingBackend(t *testing.T, timeout time.Duration) (*etcd
 
 // If writes take more than a tenth of Timeout, each takes effect and only its second copy is
 // answered.
-func testSlowPark(t *testing.T, s fixture) {
+func testParkSurvivesResentWrites(t *testing.T, s fixture) {
 	b, p := s.newResendingBackend(t, time.Minute)
 	held := mustAcquire(t, b, newLease("key", longTTL))
 	p.loseFirstReplies.Store(true)
@@ -201,7 +201,7 @@ func testRenewalOutlastsPark(t *testing.T, s fixture) {
 }
 
 // A lease granted through the peer simulates a lease that the backend has forgotten.
-func testHolderJoinsItsQueue(t *testing.T, s fixture) {
+func testWaitByTheHolderReturnsItsGrant(t *testing.T, s fixture) {
 	want := newLease("key", longTTL)
 	held := mustAcquire(t, s.peer, want)
 	again, err := s.b.Wait(t.Context(), want)
@@ -216,7 +216,7 @@ func testHolderJoinsItsQueue(t *testing.T, s fixture) {
 func testSlotOfARevokedHolder(t *testing.T, s fixture) {
 	held, err := s.b.Wait(t.Context(), newLease("key", longTTL))
 	must(t, err)
-	term := s.leaseOfNewest(t)
+	term := s.newestEntryLease(t)
 	_, err = s.peer.Revoke(t.Context(), "key", held.Token)
 	must(t, err)
 	wantError(t, "Release", s.b.Release(t.Context(), held), backend.ErrLost)
@@ -228,7 +228,7 @@ func testSlotOfARevokedHolder(t *testing.T, s fixture) {
 
 // Behind a proxy, a waiter renews its place in the queue with a write. If such a write arrives
 // after the grant, it must not move the entry back to an older etcd lease.
-func testLateRebind(t *testing.T, s fixture) {
+func testDelayedWaiterRenewalAfterGrant(t *testing.T, s fixture) {
 	s.imitateProxy.Store(true)
 	held := mustAcquire(t, s.peer, newLease("key", longTTL))
 	turn := startWaiter(t.Context(), t, s.b, newLease("key", longTTL))
@@ -241,9 +241,9 @@ func testLateRebind(t *testing.T, s fixture) {
 	})
 	must(t, s.peer.Release(t.Context(), held))
 	got := awaitGrant(t, turn)
-	granted := s.leaseOfNewest(t)
+	granted := s.newestEntryLease(t)
 	s.deliverDelayed(t)
-	if now := s.leaseOfNewest(t); now != granted {
+	if now := s.newestEntryLease(t); now != granted {
 		t.Errorf("the entry has moved from the lease %x to %x", granted, now)
 	}
 	s.wantLockedForTerm(t, got)
@@ -289,10 +289,10 @@ func testReleaseOfAnUnknownOwner(t *testing.T, s fixture) {
 
 // A repeated grant keeps its old token, so the next new grant still has to raise its token to the
 // clock.
-func testClockAfterAnOldGrant(t *testing.T, s fixture) {
+func testTokenFollowsClockAfterARepeatedGrant(t *testing.T, s fixture) {
 	began, want := backend.Token(time.Now().UnixMicro()), newLease("key", longTTL)
 	want.Token = 1 << 40
-	old := mustAcquire(t, s.withoutClock(t).b, want)
+	old := mustAcquire(t, s.withoutClockTokens(t).b, want)
 	again := mustAcquire(t, s.b, want)
 	must(t, s.b.Release(t.Context(), again))
 	if next := mustAcquire(t, s.b, newLease("key", longTTL)); again.Token != old.Token || next.Token < began {
@@ -428,8 +428,8 @@ func testFreshSpareLease(t *testing.T, s fixture) {
 	}
 }
 
-// leaseOfNewest returns the etcd lease of the newest entry.
-func (s fixture) leaseOfNewest(t *testing.T) clientv3.LeaseID {
+// newestEntryLease returns the etcd lease of the newest entry.
+func (s fixture) newestEntryLease(t *testing.T) clientv3.LeaseID {
 	t.Helper()
 	resp, err := s.client.Get(t.Context(), s.prefix+"locks/", clientv3.WithLastCreate()...)
 	must(t, err)
@@ -438,7 +438,7 @@ func (s fixture) leaseOfNewest(t *testing.T) clientv3.LeaseID {
 
 func testSpareLeaseIsGone(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.b, newLease("key", longTTL))
-	id := s.leaseOfNewest(t)
+	id := s.newestEntryLease(t)
 	must(t, s.b.Release(t.Context(), held))
 	_, err := s.client.Revoke(t.Context(), id)
 	must(t, err)
@@ -457,7 +457,7 @@ func testShorterTerm(t *testing.T, s fixture) {
 		s.wantLockedForTerm(t, shorter)
 	}
 	must(t, s.b.Renew(t.Context(), shorter))
-	if resp, err := s.client.TimeToLive(t.Context(), s.leaseOfNewest(t)); err != nil || resp.GrantedTTL != int64(longTTL.Seconds()) {
+	if resp, err := s.client.TimeToLive(t.Context(), s.newestEntryLease(t)); err != nil || resp.GrantedTTL != int64(longTTL.Seconds()) {
 		t.Errorf("got %+v and %v, want a lease of %v", resp, err, longTTL)
 	}
 }
@@ -581,7 +581,7 @@ func testLongWait(t *testing.T, s fixture) {
 func testDeletedWaiter(t *testing.T, s fixture) {
 	mustAcquire(t, s.peer, newLease("key", longTTL))
 	turn := startWaiter(t.Context(), t, s.b, newLease("key", longTTL))
-	_, err := s.client.Revoke(t.Context(), s.leaseOfNewest(t))
+	_, err := s.client.Revoke(t.Context(), s.newestEntryLease(t))
 	must(t, err)
 	if r := <-turn; r.err != nil || r.TTL != 0 {
 		t.Errorf("got %+v, want a hint", r)
@@ -607,7 +607,7 @@ func testLargestToken(t *testing.T, s fixture) {
 	}
 }
 
-func testRaiseOfAnotherKey(t *testing.T, s fixture) {
+func testRaisingAnotherKeysTokenHasNoEffect(t *testing.T, s fixture) {
 	want := newLease("key", longTTL)
 	held := mustAcquire(t, s.b, want)
 	other := newLease("other", longTTL)
@@ -631,7 +631,7 @@ func testEscaping(t *testing.T, s fixture) {
 
 // testFormat pins format 1, as doc/dev/formats/etcd.md describes it.
 func testFormat(t *testing.T, s fixture) {
-	s = s.withoutClock(t)
+	s = s.withoutClockTokens(t)
 	digest := func(owner string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte("a/b c\x00"+owner))) }
 	first, second := digest("secret-1"), digest("secret-2")
 	entry := "locks/a%2Fb%20c/queue/first"
@@ -642,7 +642,7 @@ func testFormat(t *testing.T, s fixture) {
 		}
 	}
 	from := mustAcquire(t, s.b, backend.Lease{Key: "a/b c", Owner: "secret-1", TTL: 299500 * time.Millisecond})
-	check(map[string]string{entry: fmt.Sprintf(`{"v":1,"owner":%q,"ttl":300,"term":"%x"}`, first, s.leaseOfNewest(t))})
+	check(map[string]string{entry: fmt.Sprintf(`{"v":1,"owner":%q,"ttl":300,"term":"%x"}`, first, s.newestEntryLease(t))})
 
 	held, err := s.b.Transfer(t.Context(), from, backend.Lease{Key: "a/b c", Owner: "secret-2", TTL: longTTL, Token: from.Token + 500})
 	must(t, err)

@@ -90,14 +90,14 @@ func testThousandReaders(t *testing.T, s fixture) {
 		t.Errorf("etcd has loaded %d keys for each renewal, want only the reader's entry and the offsets", got)
 	}
 	wantCounts(t, s.peer, 0, 1)
-	endReadersTerms(t, s)
+	expireReaderLeases(t, s)
 	awaitGrant(t, writer)
 }
 
 // A reader whose entry is gone must not mistake a later entry in the same slot for its grant.
 func testLostReaderWaitsAgain(t *testing.T, s fixture) {
 	reader := mustAcquire(t, s.b, newReader())
-	endReadersTerms(t, s)
+	expireReaderLeases(t, s)
 	writer := mustAcquire(t, s.peer, newLease("key", longTTL))
 	reader.Shared = false
 	ctx, cancel := context.WithCancel(t.Context())
@@ -120,8 +120,8 @@ func testReaderFinishesARevoke(t *testing.T, s fixture) {
 	wantHeld(t, s.peer, "key")
 }
 
-// endReadersTerms does what the cluster does when the terms of all readers are over.
-func endReadersTerms(t *testing.T, s fixture) {
+// expireReaderLeases does what the cluster does when the terms of all readers are over.
+func expireReaderLeases(t *testing.T, s fixture) {
 	t.Helper()
 	resp, err := s.client.Get(t.Context(), s.prefix+"locks/key/queue/~read1/", clientv3.WithPrefix())
 	must(t, err)
@@ -145,7 +145,7 @@ func testRevokedReadersKeepNewOnesOut(t *testing.T, s fixture) {
 		t.Errorf("got %+v, want a revoked lock", seen)
 	}
 	next := startWaiter(t.Context(), t, s.peer, newLease("key", longTTL))
-	endReadersTerms(t, s)
+	expireReaderLeases(t, s)
 	must(t, s.peer.Release(t.Context(), awaitGrant(t, next)))
 
 	second.Shared = false
@@ -206,7 +206,7 @@ func testReadersEnterTogether(t *testing.T, s fixture) {
 func testDeletedReaderIsNotGranted(t *testing.T, s fixture) {
 	writer := mustAcquire(t, s.peer, newLease("key", longTTL))
 	reader := startWaiter(t.Context(), t, s.b, newReader())
-	endReadersTerms(t, s)
+	expireReaderLeases(t, s)
 	must(t, s.peer.Release(t.Context(), writer))
 	if r := <-reader; r.err != nil || r.TTL != 0 {
 		t.Errorf("Wait returned the term %v and %v, want a hint", r.TTL, r.err)
@@ -290,13 +290,13 @@ func testReadersTokens(t *testing.T, s fixture) {
 	lost := awaitGrant(t, waiting)
 	wantToken("a reader that has waited for it", lost, written, false)
 
-	endReadersTerms(t, s)
+	expireReaderLeases(t, s)
 	next := mustAcquire(t, s.b, newReader())
 	wantToken("after a reader that is gone, and does not know it", next, lost, false)
 	wantToken("beside that one", mustAcquire(t, s.b, newReader()), next, true)
 }
 
-func testRefusalSaysThatReadersHold(t *testing.T, s fixture) {
+func testErrHeldReportsWhetherReadersHold(t *testing.T, s fixture) {
 	wantRefusal := func(by string, shared bool) {
 		t.Helper()
 		if got, err := s.peer.Acquire(t.Context(), newLease("key", longTTL)); !errors.Is(err, backend.ErrHeld) || got.Shared != shared {
@@ -315,13 +315,13 @@ func testRefusalSaysThatReadersHold(t *testing.T, s fixture) {
 }
 
 // A reader loses its lock only to a Revoke that happens during its own hold.
-func testEarlierRevokeEndsNoReader(t *testing.T, s fixture) {
+func testRevokeDoesNotAffectLaterReaders(t *testing.T, s fixture) {
 	ctx := t.Context()
 	writer := mustAcquire(t, s.peer, newLease("key", longTTL))
 	waiting := startWaiter(ctx, t, s.b, newReader())
 	_, err := s.peer.Revoke(ctx, "key", writer.Token)
 	must(t, err)
-	_, err = s.client.Revoke(ctx, s.leaseOfOldest(t))
+	_, err = s.client.Revoke(ctx, s.oldestEntryLease(t))
 	must(t, err)
 	first, second := awaitGrant(t, waiting), mustAcquire(t, s.b, newReader())
 	must(t, errors.Join(s.b.Renew(ctx, first), s.b.Renew(ctx, second)))
@@ -330,8 +330,8 @@ func testEarlierRevokeEndsNoReader(t *testing.T, s fixture) {
 	}
 }
 
-// leaseOfOldest returns the etcd lease of the oldest entry.
-func (s fixture) leaseOfOldest(t *testing.T) clientv3.LeaseID {
+// oldestEntryLease returns the etcd lease of the oldest entry.
+func (s fixture) oldestEntryLease(t *testing.T) clientv3.LeaseID {
 	t.Helper()
 	resp, err := s.client.Get(t.Context(), s.prefix+"locks/key/queue/", clientv3.WithFirstCreate()...)
 	must(t, err)
@@ -354,7 +354,7 @@ func testOldestReaderIsDescribed(t *testing.T, s fixture) {
 
 // The released client's Revoke marks only the oldest reader. The other readers are revoked when
 // they renew.
-func testReleasedOperator(t *testing.T, s fixture, operate func(verb string) string) {
+func testOldClientRevokesReaders(t *testing.T, s fixture, operate func(verb string) string) {
 	wantAnswer := func(verb, want string) {
 		t.Helper()
 		if got := operate(verb); !strings.HasPrefix(got, want) {
@@ -378,10 +378,10 @@ func testReleasedOperator(t *testing.T, s fixture, operate func(verb string) str
 	_, err = s.b.Acquire(t.Context(), newReader())
 	wantError(t, "a new reader", err, backend.ErrHeld)
 	wantCounts(t, s.b, 0, 0)
-	_, err = s.client.Revoke(t.Context(), s.leaseOfOldest(t))
+	_, err = s.client.Revoke(t.Context(), s.oldestEntryLease(t))
 	must(t, err)
 	wantAnswer("try", "held") // the other readers' terms are still running
 	wantAnswer("list", fmt.Sprint("key ", second.Token, " revoked=true"))
-	endReadersTerms(t, s)
+	expireReaderLeases(t, s)
 	wantAnswer("try", "granted")
 }

@@ -20,10 +20,10 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// testReleasedClients lets current clients contend with clients of the last release. It also has
+// testInteropWithOldClients lets current clients contend with clients of the last release. It also has
 // the last release without read locks revoke current readers. In each list of commits, all but the
 // first run only in make long.
-func testReleasedClients(t *testing.T, s fixture) {
+func testInteropWithOldClients(t *testing.T, s fixture) {
 	const withoutReaders = "dd2b8bc"
 	each := func(part string, commits []string, test func(t *testing.T, s fixture, program string)) {
 		for i, commit := range commits {
@@ -37,7 +37,7 @@ func testReleasedClients(t *testing.T, s fixture) {
 	}
 	each("contention", []string{"last", withoutReaders}, testContention)
 	each("operator", []string{withoutReaders}, func(t *testing.T, s fixture, program string) {
-		testReleasedOperator(t, s, func(verb string) string {
+		testOldClientRevokesReaders(t, s, func(verb string) string {
 			cmd := exec.CommandContext(t.Context(), program, s.client.Endpoints()[0], s.prefix, verb)
 			cmd.Stderr = t.Output()
 			out, err := cmd.Output()

@@ -82,7 +82,7 @@ func testWaitForLongerTerm(t *testing.T, s fixture) {
 		first := startWaiter(ctx, t, s.b, want)
 		cancel()
 		wantError(t, "a cancelled Wait", (<-first).err, context.Canceled)
-		term := s.leaseOfNewest(t)
+		term := s.newestEntryLease(t)
 		operator := newInterceptor(t, s.client.Endpoints()).client
 		release := sync.OnceValue(func() error { return s.peer.Release(t.Context(), held) })
 		endTerm := sync.OnceValue(func() error { _, err := operator.Revoke(t.Context(), term); return err })
@@ -116,7 +116,7 @@ func testWaitForLongerTerm(t *testing.T, s fixture) {
 // Behind a proxy, a waiter renews its place in the queue with a write. If a delayed write arrives
 // just before the next write, the entry ends up on the older etcd lease, and the granted term has
 // to count from that lease's start.
-func testOvertakenRebind(t *testing.T, s fixture) {
+func testDelayedWaiterRenewalBeforeGrant(t *testing.T, s fixture) {
 	ctx := t.Context()
 	s.imitateProxy.Store(true)
 	held := mustAcquire(t, s.peer, newLease("key", longTTL))
@@ -139,14 +139,14 @@ func testOvertakenRebind(t *testing.T, s fixture) {
 	turn := startWaiter(ctx, t, s.b, newLease("key", longTTL))
 	s.delayWrite.Store(true)
 	got := awaitGrant(t, turn)
-	began, _ := made.Load(s.leaseOfNewest(t))
+	began, _ := made.Load(s.newestEntryLease(t))
 	if over := got.Start.Add(got.TTL).Sub(began.(time.Time).Add(longTTL)); over > 0 {
 		t.Errorf("the term ends %v after its etcd lease", over)
 	}
 }
 
 // The watch reports nothing, so the waiter finds its entry gone only when it renews its place.
-func testWaiterDeletedUnseen(t *testing.T, s fixture) {
+func testWaiterDeletedWithoutAWatchEvent(t *testing.T, s fixture) {
 	s.silentStreams.Store(1 << 30)
 	testDeletedWaiter(t, s)
 }
@@ -181,7 +181,7 @@ func testParksWithinTheTerm(t *testing.T, s fixture) {
 }
 
 // Revoke ends a park. The lock stays taken for the holder's term, and the waiter is not touched.
-func testRevokeOfAPark(t *testing.T, s fixture) {
+func testRevokeOfAParkedLock(t *testing.T, s fixture) {
 	ctx := t.Context()
 	for _, termIsOver := range []bool{false, true} {
 		held := mustAcquire(t, s.b, newLease("key", longTTL))
@@ -219,7 +219,7 @@ func testRevokeOfAPark(t *testing.T, s fixture) {
 
 // A revoked or transferred owner may repeat its request until its term is over, and must not get a
 // new entry.
-func testSpentMarksOutlastTheTerm(t *testing.T, s fixture) {
+func testTombstonesOutlastTheTerm(t *testing.T, s fixture) {
 	ctx := t.Context()
 	first := mustAcquire(t, s.b, newLease("other", 2*longTTL))
 	transferred, err := s.b.Transfer(ctx, first, newLease("other", longTTL))
@@ -258,7 +258,7 @@ func testReadersEndDuringRevoke(t *testing.T, s fixture) {
 	for _, unanswered := range []bool{false, true} {
 		b, p := s.newResendingBackend(t, time.Minute)
 		reader := mustAcquire(t, s.peer, newReader())
-		term := s.leaseOfOldest(t)
+		term := s.oldestEntryLease(t)
 		p.onReceive(func(m any) {
 			if r, ok := m.(*pb.TxnResponse); ok && len(r.Responses) == 1 && r.Responses[0].GetResponseTxn().GetSucceeded() {
 				if _, err := s.client.Revoke(t.Context(), term); err != nil {

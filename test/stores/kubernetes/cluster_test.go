@@ -27,12 +27,12 @@ func TestKubernetes(t *testing.T) {
 	t.Run("apart", func(t *testing.T) {
 		c.candidatePath = buildCandidate(t)
 		for name, test := range map[string]func(*testing.T, testCluster){
-			"leader-first": testLeaderKeepsUsOut, "leader-second": testWeKeepTheLeaderOut, "leader-dead": testDeadLeader,
-			"leader-parked": testParkKeepsTheLeaderOut, "leader-readers": testReadersKeepTheLeaderOut, "leader-mixed": testMixedFleet,
+			"leader-first": testClientGoLeaderExcludesDistmutex, "leader-second": testDistmutexExcludesClientGoCandidate, "leader-dead": testDeadLeader,
+			"leader-parked": testParkedLockExcludesClientGoCandidate, "leader-readers": testReadersExcludeClientGoCandidate, "leader-mixed": testMixedFleet,
 			"kubectl": testKubectlShowsTheHolder, "metadata": testMetadataIsKept, "recreated": testRecreatedLease,
 			"sweep": testListAndSweep, "watch": testWatchWakes,
-			"rights": testEachRightIsNeeded, "refusals": testRefusals, "quota": testQuota, "throttled": testThrottled,
-			"cronjob": testCronJob, "manual": testManual, "elsewhere": testAccountOfAnotherNamespace,
+			"rights": testEachRoleVerbIsRequired, "refusals": testRefusals, "quota": testQuota, "throttled": testThrottled,
+			"cronjob": testCronJob, "manual": testExampleFromTheManual, "elsewhere": testAccountOfAnotherNamespace,
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()

@@ -30,8 +30,8 @@ func testConformance(t *testing.T, c testCluster) {
 		}
 		config := rest.CopyConfig(namespace.Config)
 		config.Dial = link.DialContext
-		config.Wrap(moveDate(&ahead))
-		config.Wrap(dropToken(&anonymous))
+		config.Wrap(shiftDateHeader(&ahead))
+		config.Wrap(dropAuthHeader(&anonymous))
 		b := openBackend(t, config, namespace.Name, kubernetes.Options{Timeout: 10 * time.Second})
 		eventually(t, "the API server answers", func() bool { return b.Check(context.Background()) == nil })
 		return b
@@ -57,9 +57,9 @@ func testConformance(t *testing.T, c testCluster) {
 	conformance.Run(t, h)
 }
 
-// moveDate shifts the Date header of replies. A Go server's clock can't be set from outside, and
+// shiftDateHeader shifts the Date header of replies. A Go server's clock can't be set from outside, and
 // that header is all that the backend sees of the server's clock.
-func moveDate(ahead *atomic.Int64) func(http.RoundTripper) http.RoundTripper {
+func shiftDateHeader(ahead *atomic.Int64) func(http.RoundTripper) http.RoundTripper {
 	return func(next http.RoundTripper) http.RoundTripper {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {
 			reply, err := next.RoundTrip(r)
@@ -77,8 +77,8 @@ func moveDate(ahead *atomic.Int64) func(http.RoundTripper) http.RoundTripper {
 	}
 }
 
-// dropToken removes the token of each request while on is true.
-func dropToken(on *atomic.Bool) func(http.RoundTripper) http.RoundTripper {
+// dropAuthHeader removes the token of each request while on is true.
+func dropAuthHeader(on *atomic.Bool) func(http.RoundTripper) http.RoundTripper {
 	return func(next http.RoundTripper) http.RoundTripper {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {
 			if on.Load() {

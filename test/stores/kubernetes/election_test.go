@@ -73,7 +73,7 @@ func (k *candidate) awaitElection(t *testing.T) time.Time {
 	}
 }
 
-func testLeaderKeepsUsOut(t *testing.T, c testCluster) {
+func testClientGoLeaderExcludesDistmutex(t *testing.T, c testCluster) {
 	leader := c.startCandidate(t, "old-pod", time.Hour)
 	leader.awaitElection(t)
 	b := c.newBackend(t, kubernetes.Options{})
@@ -103,7 +103,7 @@ func testLeaderKeepsUsOut(t *testing.T, c testCluster) {
 	}
 }
 
-func testWeKeepTheLeaderOut(t *testing.T, c testCluster) {
+func testDistmutexExcludesClientGoCandidate(t *testing.T, c testCluster) {
 	b := c.newBackend(t, kubernetes.Options{})
 	held := mustAcquire(t, b, electionKey, "new-pod")
 	rival := c.startCandidate(t, "old-pod", time.Hour)
@@ -143,7 +143,7 @@ func newReaderLease(key, owner string) backend.Lease {
 
 // Leader election sees all readers as one holder, whose term lasts as long as the longest reader's
 // term.
-func testReadersKeepTheLeaderOut(t *testing.T, c testCluster) {
+func testReadersExcludeClientGoCandidate(t *testing.T, c testCluster) {
 	b := c.newBackend(t, kubernetes.Options{})
 	read := func(owner string, term time.Duration) backend.Lease {
 		want := newReaderLease(electionKey, owner)
@@ -200,7 +200,7 @@ func testDeadLeader(t *testing.T, c testCluster) {
 	}
 }
 
-func testParkKeepsTheLeaderOut(t *testing.T, c testCluster) {
+func testParkedLockExcludesClientGoCandidate(t *testing.T, c testCluster) {
 	b := c.newBackend(t, kubernetes.Options{})
 	held := mustAcquire(t, b, electionKey, "job")
 	must(t, b.Park(t.Context(), held, time.Hour, backend.Holder{}))

@@ -20,9 +20,9 @@ import (
 	"github.com/distmutex/distmutex/backend/kubernetes"
 )
 
-// testEachRightIsNeeded removes one verb at a time from the shipped Role. The other tests show that
+// testEachRoleVerbIsRequired removes one verb at a time from the shipped Role. The other tests show that
 // the complete Role is enough.
-func testEachRightIsNeeded(t *testing.T, c testCluster) {
+func testEachRoleVerbIsRequired(t *testing.T, c testCluster) {
 	var role struct {
 		Rules []struct{ APIGroups, Resources, Verbs []string }
 	}

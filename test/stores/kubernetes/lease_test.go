@@ -123,7 +123,7 @@ func withClockADayAhead(config *rest.Config) *rest.Config {
 	var ahead atomic.Int64
 	ahead.Store(int64(24 * time.Hour))
 	config = rest.CopyConfig(config)
-	config.Wrap(moveDate(&ahead))
+	config.Wrap(shiftDateHeader(&ahead))
 	return config
 }
 

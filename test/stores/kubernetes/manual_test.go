@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/test/repo/manual/operator"
 )
 
-// testManual runs the Go code of doc/stores/kubernetes.md.
-func testManual(t *testing.T, c testCluster) {
+// testExampleFromTheManual runs the Go code of doc/stores/kubernetes.md.
+func testExampleFromTheManual(t *testing.T, c testCluster) {
 	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
 	led := false

@@ -76,7 +76,7 @@ func TestPgBouncer(t *testing.T) {
 	d.run(t, "errors", testPgBouncerErrors)
 	d.runIfLong(t, "abandoned statements", testAbandonedStatements)
 	d.run(t, "modes of pgx", testModesOfPgx)
-	d.run(t, "leaked SET", testFirstUseAfterALeakedSet)
+	d.run(t, "leaked SET", testFirstUseAfterALeakedSearchPath)
 	d.run(t, "leaked role", testFirstUseAfterALeakedRole)
 	d.run(t, "default role", testLoginWithADefaultRole)
 	d.run(t, "table of another role", testTableOfAnotherRole)
@@ -131,8 +131,8 @@ func TestSQLite(t *testing.T) {
 
 // runUnpooledTests runs the tests that need a connection without a pooler.
 func (d *database) runUnpooledTests(t *testing.T) {
-	d.run(t, "statements", testStatements)
-	d.run(t, "connection changes", testConnectionChanges)
+	d.run(t, "statements", testStatementCounts)
+	d.run(t, "connection changes", testAcquireFailsWhenWritesStopCommitting)
 }
 
 func (d *database) runCommonTests(t *testing.T) {

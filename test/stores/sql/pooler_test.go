@@ -144,7 +144,7 @@ func testTableOfAnotherRole(t *testing.T, d *database) {
 }
 
 // There is no table yet, and another client has left its search_path on the pooler's connection.
-func testFirstUseAfterALeakedSet(t *testing.T, d *database) {
+func testFirstUseAfterALeakedSearchPath(t *testing.T, d *database) {
 	pooler := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1", "ignore_startup_parameters = extra_float_digits")
 	stranger := pooler.Open(t)
 	mustExec(t, stranger, "CREATE SCHEMA tenant")

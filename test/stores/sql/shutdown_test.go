@@ -15,7 +15,7 @@ import (
 
 func testClosedDB(t *testing.T, d *database) {
 	db := d.openPool(t, "")
-	closeSessionAfter(t, d.newBackend(t, db, sqldb.Options{Table: uniqueName(), Retain: -1}), func() { must(t, db.Close()) })
+	checkSessionClosesAfterClient(t, d.newBackend(t, db, sqldb.Options{Table: uniqueName(), Retain: -1}), func() { must(t, db.Close()) })
 }
 
 // testClosedPgxPool closes the pool below a *sql.DB, which stays open.
@@ -24,12 +24,12 @@ func testClosedPgxPool(t *testing.T, d *database) {
 	must(t, err)
 	db := stdlib.OpenDBFromPool(pool)
 	defer db.Close()
-	closeSessionAfter(t, d.newBackend(t, db, sqldb.Options{Table: uniqueName(), Retain: -1}), pool.Close)
+	checkSessionClosesAfterClient(t, d.newBackend(t, db, sqldb.Options{Table: uniqueName(), Retain: -1}), pool.Close)
 }
 
-// closeSessionAfter closes the client during a hold, and then closes the session. The term is so
+// checkSessionClosesAfterClient closes the client during a hold, and then closes the session. The term is so
 // long that, if Close waited for it, Close's context would expire first.
-func closeSessionAfter(t *testing.T, b backend.Backend, closeClient func()) {
+func checkSessionClosesAfterClient(t *testing.T, b backend.Backend, closeClient func()) {
 	s, err := mutex.NewSession(b, &mutex.Options{TTL: 5 * time.Minute, Report: func(string, error) {}})
 	must(t, err)
 	wantError(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { closeClient(); return nil }), backend.ErrClientClosed)

@@ -61,7 +61,7 @@ func (c countingConn) Prepare(text string) (driver.Stmt, error) {
 	return c.Conn.Prepare(text)
 }
 
-func testStatements(t *testing.T, d *database) {
+func testStatementCounts(t *testing.T, d *database) {
 	var c statementCounter
 	var db *sql.DB
 	if d.dialect == sqldb.PostgreSQL {
@@ -117,7 +117,7 @@ func testStatements(t *testing.T, d *database) {
 
 // A client that has been writing without reading first must get no lock once its connection stops
 // writing or committing.
-func testConnectionChanges(t *testing.T, d *database) {
+func testAcquireFailsWhenWritesStopCommitting(t *testing.T, d *database) {
 	changes := map[sqldb.Dialect][][2]string{
 		sqldb.PostgreSQL: {{"SET default_transaction_read_only = on", "SELECT 1"}},
 		sqldb.MySQL:      {{"SET autocommit = 0", "SELECT 1"}, {"SET GLOBAL read_only = 1", "SET GLOBAL read_only = 0"}},

@@ -45,10 +45,10 @@ type Client struct {
 	survey    shardSurvey
 	inCluster atomic.Bool
 
-	calls      inflight.Counter // the calls in progress
-	background inflight.Counter // the goroutines that Go has started
-	lifetime   context.Context  // Close ends it
-	endLife    context.CancelFunc
+	calls          inflight.Counter // the calls in progress
+	background     inflight.Counter // the goroutines that Go has started
+	lifetime       context.Context  // Close ends it
+	cancelLifetime context.CancelFunc
 
 	dials               dialPacer // used only if Redis is owned and has one address
 	owned               bool      // Close closes Redis
@@ -64,7 +64,7 @@ type Client struct {
 // New returns a Client that sends through c, and leaves c open on Close.
 func New(c goredis.UniversalClient) *Client {
 	client := new(Client)
-	client.lifetime, client.endLife = context.WithCancel(context.Background())
+	client.lifetime, client.cancelLifetime = context.WithCancel(context.Background())
 	client.classify(c)
 	if client.single != nil {
 		client.soleNode = client.newNode(client.single)
@@ -93,7 +93,7 @@ func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 	}
 	switch n := c.routeAll(cmds); {
 	case n == nil:
-		err = c.doAlone(ctx, cmds...)
+		err = c.doInOwnPipeline(ctx, cmds...)
 	case c.Topology == Cluster:
 		err = c.doInCluster(ctx, n, cmds)
 	default:
@@ -133,9 +133,9 @@ func hasProvider(client goredis.UniversalClient) bool {
 	return false
 }
 
-// doAlone is like Do, but gives the commands a pipeline of their own. It is for a wrapper, whose
+// doInOwnPipeline is like Do, but gives the commands a pipeline of their own. It is for a wrapper, whose
 // Process has to see each command, and for commands whose node is not known.
-func (c *Client) doAlone(ctx context.Context, cmds ...goredis.Cmder) error {
+func (c *Client) doInOwnPipeline(ctx context.Context, cmds ...goredis.Cmder) error {
 	p := newPipeline(1, c.flusherFor(cmds))
 	p.add(request{ctx: ctx, cmds: cmds})
 	c.Go(func() {
@@ -174,7 +174,7 @@ func (c *Client) Drain(ctx context.Context) error {
 
 // Close closes the connections that belong to the Client.
 func (c *Client) Close() (err error) {
-	c.endLife()
+	c.cancelLifetime()
 	if c.owned {
 		err = c.Redis.Close()
 	}

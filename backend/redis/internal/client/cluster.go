@@ -8,10 +8,10 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// unsharedAfterRedirect is how long a node's requests stay out of shared pipelines after the node
+// pipelineBypassDuration is how long a node's requests stay out of shared pipelines after the node
 // has refused a key whose slot is moving. go-redis pauses before it follows a redirection in a
 // pipeline, which delays all other keys.
-const unsharedAfterRedirect = time.Second
+const pipelineBypassDuration = time.Second
 
 // SlotMoves reports whether a call has failed because its slot is between two nodes. Each node
 // refuses a command unless it has all of the command's keys, so only a command with a single key is
@@ -22,8 +22,8 @@ func (c *Client) SlotMoves(err error) bool { return !c.Single() && IsRedirect(er
 // doInCluster implements Do for a node of a cluster. A command that is redirected or fails
 // temporarily in the shared pipeline is sent again alone, with the retries of go-redis.
 func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder) error {
-	if at := n.redirectedAt.Load(); at != nil && time.Since(*at) < unsharedAfterRedirect {
-		return c.doAlone(ctx, cmds...)
+	if at := n.redirectedAt.Load(); at != nil && time.Since(*at) < pipelineBypassDuration {
+		return c.doInOwnPipeline(ctx, cmds...)
 	}
 	if err := n.pipelines.do(request{ctx: ctx, cmds: cmds}); err != nil {
 		return err
@@ -42,7 +42,7 @@ func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder)
 		return nil
 	}
 	setErrors(again, nil)
-	return c.doAlone(ctx, again...)
+	return c.doInOwnPipeline(ctx, again...)
 }
 
 // executeShared sends a pipeline of a node. It goes through the whole client, which runs the

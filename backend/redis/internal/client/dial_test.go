@@ -43,7 +43,7 @@ func TestHolderReachesAServerThatHasJustReturned(t *testing.T) {
 	})
 }
 
-func TestDialThatFailsAfterItsCallerHasLeftCostsNoLaterCall(t *testing.T) {
+func TestAbandonedDialFailureDoesNotFailTheNextCall(t *testing.T) {
 	inBubble(t, "pipeline", func(t *testing.T, s *slowServer, c *Client) {
 		s.dialTime = time.Second
 		s.down.Store(true)

@@ -142,7 +142,7 @@ func TestDrainWaitsForARequestThatIsLeftToFinish(t *testing.T) {
 	}
 }
 
-func TestRequestThatIsLeftToFinishStopsConnecting(t *testing.T) {
+func TestCancelledRequestStopsDialingAfterGracePeriod(t *testing.T) {
 	for way := range clientsByPath {
 		inBubble(t, way, func(t *testing.T, s *slowServer, c *Client) {
 			s.dialTime = time.Minute

@@ -8,9 +8,9 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// suspectAfter is how long a request may lack a reply before the idle connections are flushed. It
+// silentConnTimeout is how long a request may lack a reply before the idle connections are flushed. It
 // is less than the second that one attempt of a renewal gets.
-const suspectAfter = 750 * time.Millisecond
+const silentConnTimeout = 750 * time.Millisecond
 
 // connPool names one of the two pools that go-redis has for a server.
 type connPool struct {
@@ -44,7 +44,7 @@ func (c *Client) flushIdleConns(p connPool, maxConns uint32) {
 	})
 }
 
-// flusherFor returns a function that flushes the pool which doAlone uses for cmds. Without shared
+// flusherFor returns a function that flushes the pool which doInOwnPipeline uses for cmds. Without shared
 // pipelines each request takes a connection, so all of that pool may be idle.
 func (c *Client) flusherFor(cmds []goredis.Cmder) func() {
 	var key string

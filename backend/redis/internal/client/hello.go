@@ -33,7 +33,7 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 				return false, err
 			}
 			context.AfterFunc(ctx, func() { _ = nc.Close() })
-			if !answersRead(nc) {
+			if !respondsToReadCommand(nc) {
 				return false, nil
 			}
 			c.probeServed.Store(true)
@@ -41,14 +41,14 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 		}
 		older, newer := conns[0], conns[1] // a restart that closes the newer connection closes the older too
 		_, err := exchange(newer, "*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n")
-		return IsHangUp(err) && answersRead(older), nil
+		return IsHangUp(err) && respondsToReadCommand(older), nil
 	})
 	return refuses
 }
 
-// answersRead reports whether a read command is answered, or refused for lack of a password. It
+// respondsToReadCommand reports whether a read command is answered, or refused for lack of a password. It
 // does not send PING, since a proxy may answer PING without a server.
-func answersRead(nc net.Conn) bool {
+func respondsToReadCommand(nc net.Conn) bool {
 	reply, _ := exchange(nc, "*2\r\n$4\r\nPTTL\r\n$9\r\ndistmutex\r\n")
 	return strings.HasPrefix(reply, ":") || strings.HasPrefix(reply, "-NOAUTH")
 }

@@ -13,16 +13,16 @@ import (
 )
 
 var (
-	errMaySetTLS        = errors.New("the server hangs up (if it speaks TLS, set the client's TLSConfig)")
-	errMayUnsetTLS      = errors.New("the server does not answer (if it has no TLS, leave the client's TLSConfig nil)")
-	errUnsetTLS         = errors.New("the server does not speak TLS: leave the client's TLSConfig nil")
-	errSetCertificate   = errors.New("the server wants a client certificate: set one in the client's TLSConfig")
-	errSetPassword      = errors.New("the server wants a password: set the client's Password")
-	errSetSentinelLogin = errors.New("the sentinels refuse the login: check the client's SentinelUsername and SentinelPassword")
-	errUseFailover      = errors.New("the server is a sentinel: make the client with goredis.NewFailoverClient")
-	errNotForCluster    = errors.New("the server is not part of a cluster: make the client with goredis.NewClient")
-	errNotForFailover   = errors.New("the server is not a sentinel: make the client with goredis.NewClient")
-	errMasterName       = errors.New("the sentinels know no primary of the client's MasterName")
+	errTLSMayBeRequired    = errors.New("the server hangs up (if it speaks TLS, set the client's TLSConfig)")
+	errTLSMayBeUnsupported = errors.New("the server does not answer (if it has no TLS, leave the client's TLSConfig nil)")
+	errUnsetTLS            = errors.New("the server does not speak TLS: leave the client's TLSConfig nil")
+	errSetCertificate      = errors.New("the server wants a client certificate: set one in the client's TLSConfig")
+	errSetPassword         = errors.New("the server wants a password: set the client's Password")
+	errSetSentinelLogin    = errors.New("the sentinels refuse the login: check the client's SentinelUsername and SentinelPassword")
+	errUseFailover         = errors.New("the server is a sentinel: make the client with goredis.NewFailoverClient")
+	errNotForCluster       = errors.New("the server is not part of a cluster: make the client with goredis.NewClient")
+	errNotForFailover      = errors.New("the server is not a sentinel: make the client with goredis.NewClient")
+	errMasterName          = errors.New("the sentinels know no primary of the client's MasterName")
 )
 
 // Misfit takes the error of a call. If the error shows or suggests that the program's go-redis
@@ -32,20 +32,20 @@ func (c *Client) Misfit(ctx context.Context, err error) error {
 	if c.owned || ctx.Err() != nil || c.CredentialsLapsed(err) {
 		return nil
 	}
-	if misfit := c.misfitByText(err); misfit != nil {
+	if misfit := c.adviceFromErrorText(err); misfit != nil {
 		return misfit
 	}
 	if !goredis.HasErrorPrefix(err, "unknown command") {
 		return c.transportHint(err)
 	}
 	// Use Await, since the client may ignore ctx.
-	misfit, _ := Await(ctx, c, func(ctx context.Context) (error, error) { return c.askKind(ctx), nil })
+	misfit, _ := Await(ctx, c, func(ctx context.Context) (error, error) { return c.detectSentinelMismatch(ctx), nil })
 	return misfit
 }
 
-// misfitByText implements Misfit for the errors whose text shows the reason. go-redis has no types
+// adviceFromErrorText implements Misfit for the errors whose text shows the reason. go-redis has no types
 // for them.
-func (c *Client) misfitByText(err error) error {
+func (c *Client) adviceFromErrorText(err error) error {
 	text := strings.ToLower(err.Error())
 	switch {
 	case sentinelsRefuseLogin(text):
@@ -66,16 +66,16 @@ func (c *Client) misfitByText(err error) error {
 	return nil
 }
 
-// askKind finds out whether a server lacks a command because it is a sentinel, or is expected to be
+// detectSentinelMismatch finds out whether a server lacks a command because it is a sentinel, or is expected to be
 // one.
-func (c *Client) askKind(ctx context.Context) error {
+func (c *Client) detectSentinelMismatch(ctx context.Context) error {
 	if c.Below != Direct && c.Below != Sentinels {
 		return nil
 	}
 	info, err := c.Redis.Info(ctx, "server").Result()
 	switch {
 	case err != nil:
-		return c.misfitByText(err)
+		return c.adviceFromErrorText(err)
 	case strings.Contains(info, "_mode:sentinel"): // redis_mode, or Valkey's server_mode
 		return errUseFailover
 	}
@@ -102,11 +102,11 @@ func (c *Client) transportHint(err error) error {
 	handshakeTimedOut := errors.Is(err, context.DeadlineExceeded) && !IsDial(err)
 	switch {
 	case config == nil && IsHangUp(err):
-		return errMaySetTLS
+		return errTLSMayBeRequired
 	case config != nil && plainReply:
 		return errUnsetTLS
 	case config != nil && handshakeTimedOut:
-		return errMayUnsetTLS
+		return errTLSMayBeUnsupported
 	}
 	return nil
 }

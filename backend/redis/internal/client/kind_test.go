@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// explainPlain returns the explanation for a rediss URL of a server without TLS, which calls
+// explainNonTLSServer returns the explanation for a rediss URL of a server without TLS, which calls
 // answer once it has read a request.
-func explainPlain(ctx context.Context, t *testing.T, answer func(net.Conn)) error {
+func explainNonTLSServer(ctx context.Context, t *testing.T, answer func(net.Conn)) error {
 	t.Helper()
 	var served sync.WaitGroup
 	defer served.Wait()
@@ -42,9 +42,9 @@ func explainPlain(ctx context.Context, t *testing.T, answer func(net.Conn)) erro
 	return redis.ExplainKind(ctx, io.EOF)
 }
 
-func TestKindOfASlowServerIsFoundWithinTheURLsTimeout(t *testing.T) {
+func TestTLSMismatchProbeUsesTheURLsDialTimeout(t *testing.T) {
 	t.Parallel()
-	err := explainPlain(t.Context(), t, func(nc net.Conn) {
+	err := explainNonTLSServer(t.Context(), t, func(nc net.Conn) {
 		time.Sleep(1500 * time.Millisecond) // longer than the default
 		_, _ = io.WriteString(nc, "+PONG\r\n")
 	})
@@ -57,7 +57,7 @@ func TestProbeOfASilentServerEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	err := explainPlain(ctx, t, func(nc net.Conn) {
+	err := explainNonTLSServer(ctx, t, func(nc net.Conn) {
 		cancel()
 		_ = nc.SetDeadline(time.Now().Add(time.Minute))
 		if _, err := io.Copy(io.Discard, nc); err != nil {

@@ -56,7 +56,7 @@ type prefixEdit struct {
 // successful attempt in a pipeline that it then repeats.
 func (p *pinnedCmd) SetErr(err error) {
 	p.mu.Lock()
-	p.review()
+	p.undoRepeatedPrefixes()
 	p.attempted = true
 	p.mu.Unlock()
 	p.Cmder.SetErr(err)
@@ -67,20 +67,20 @@ func (p *pinnedCmd) SetErr(err error) {
 func (p *pinnedCmd) Args() []any {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.review()
+	p.undoRepeatedPrefixes()
 	return p.Cmder.Args()
 }
 
-// review notes the prefixes that were added since the last review, and undoes those that are
+// undoRepeatedPrefixes notes the prefixes that were added since the last review, and undoes those that are
 // repeated.
-func (p *pinnedCmd) review() {
+func (p *pinnedCmd) undoRepeatedPrefixes() {
 	args := p.Cmder.Args()
 	for i := range min(len(args), len(p.lastArgs)) {
 		before, _ := p.lastArgs[i].(string)
 		now, _ := args[i].(string)
 		if prefix, ok := strings.CutSuffix(now, before); ok && prefix != "" {
 			e := prefixEdit{index: i, prefix: prefix, result: now}
-			if p.repeats(e) {
+			if p.isRepeatedPrefix(e) {
 				args[i] = p.lastArgs[i]
 			} else {
 				p.edits = append(p.edits, e)
@@ -90,9 +90,9 @@ func (p *pinnedCmd) review() {
 	}
 }
 
-// repeats reports whether e adds a prefix that the argument still has from an earlier attempt. If
+// isRepeatedPrefix reports whether e adds a prefix that the argument still has from an earlier attempt. If
 // the hook has removed its prefix in between, the result is the same as before.
-func (p *pinnedCmd) repeats(e prefixEdit) bool {
+func (p *pinnedCmd) isRepeatedPrefix(e prefixEdit) bool {
 	samePrefix := func(earlier prefixEdit) bool { return earlier.index == e.index && earlier.prefix == e.prefix }
 	return p.attempted && slices.ContainsFunc(p.edits, samePrefix) && !slices.Contains(p.edits, e)
 }

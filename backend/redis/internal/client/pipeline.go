@@ -23,7 +23,7 @@ type pipeline struct {
 	mu   sync.Mutex
 	done chan struct{} // made by doneChan, so a prompt reply to a lazy context needs none
 
-	doneOrSlow sync.WaitGroup // ends with the pipeline, or after watchAfter if that is earlier
+	doneOrSlow sync.WaitGroup // ends with the pipeline, or after contextWatchDelay if that is earlier
 	slowTimer  *time.Timer
 
 	// users counts the callers that have not given up, and one more while requests can be added.
@@ -31,21 +31,21 @@ type pipeline struct {
 	expired chan struct{} // closed finishGrace after users has reached zero
 }
 
-// watchAfter is how long a reply may take before its callers watch their lazy contexts.
-const watchAfter = 10 * time.Millisecond
+// contextWatchDelay is how long a reply may take before its callers watch their lazy contexts.
+const contextWatchDelay = 10 * time.Millisecond
 
 // newPipeline returns an empty pipeline with room for size requests. It calls onSuspect if the
-// replies take longer than suspectAfter.
+// replies take longer than silentConnTimeout.
 func newPipeline(size int, onSuspect func()) *pipeline {
 	p := &pipeline{expired: make(chan struct{})}
 	p.requests = slices.Grow(p.inline[:0], size)
 	p.users.Store(1)
 	p.doneOrSlow.Add(1)
-	p.slowTimer = time.AfterFunc(watchAfter, func() {
+	p.slowTimer = time.AfterFunc(contextWatchDelay, func() {
 		p.doneOrSlow.Done()
 		select {
 		case <-p.doneChan():
-		case <-time.After(suspectAfter):
+		case <-time.After(silentConnTimeout):
 			onSuspect()
 		}
 	})

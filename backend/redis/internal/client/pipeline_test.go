@@ -216,7 +216,7 @@ func TestLoneRequestEndsWithItsCaller(t *testing.T) {
 }
 
 // The request of an abandoned call goes on, and WaitFor can wait for it.
-func TestCallReturnsWithItsContextAndGoesOn(t *testing.T) {
+func TestCancelledCallReturnsWhileItsRequestContinues(t *testing.T) {
 	t.Parallel()
 	s := startMiniredis(t)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -23,15 +23,15 @@ type pipeliner struct {
 	runSender func()
 	flushIdle func()
 
-	mu             sync.Mutex
-	senders        int
-	readySenders   int         // senders that are about to take a waiting pipeline
-	overdueSenders int         // senders that are so slow that new requests don't wait for them
-	lastSize       int         // the number of requests in the last pipeline
-	requests       int         // the number of requests in all pipelines that wait or are in flight
-	waiting        []*pipeline // the pipelines that are not sent yet, oldest first
-	singleUntil    time.Time   // until then one sender is the limit, since another got no connection
-	spareTimer     *time.Timer // runs startSpare when a pipeline has waited for spareSenderDelay
+	mu                sync.Mutex
+	senders           int
+	readySenders      int         // senders that are about to take a waiting pipeline
+	overdueSenders    int         // senders that are so slow that new requests don't wait for them
+	lastSize          int         // the number of requests in the last pipeline
+	requests          int         // the number of requests in all pipelines that wait or are in flight
+	waiting           []*pipeline // the pipelines that are not sent yet, oldest first
+	singleSenderUntil time.Time   // until then one sender is the limit, since another got no connection
+	spareTimer        *time.Timer // runs startSpare when a pipeline has waited for spareSenderDelay
 }
 
 const (
@@ -102,10 +102,10 @@ func (p *pipeliner) capacity() int {
 // findSender starts a sender for a new pipeline, if it needs one and there is room. p.mu is held.
 func (p *pipeliner) findSender() {
 	switch {
-	case p.unclaimed() <= 0:
+	case p.countUnclaimedPipelines() <= 0:
 	case p.senders < p.senderLimit():
 		p.startSender()
-	case p.unclaimed() == 1:
+	case p.countUnclaimedPipelines() == 1:
 		p.resetSpareTimer()
 	}
 }
@@ -113,14 +113,14 @@ func (p *pipeliner) findSender() {
 // senderLimit returns how many senders there may be now. p.mu is held.
 func (p *pipeliner) senderLimit() int {
 	limit := maxSenders
-	if time.Now().Before(p.singleUntil) {
+	if time.Now().Before(p.singleSenderUntil) {
 		limit = 1
 	}
 	return max(limit, p.overdueSenders+1)
 }
 
-// unclaimed counts the waiting pipelines for which no sender is ready. p.mu is held.
-func (p *pipeliner) unclaimed() int { return len(p.waiting) - p.readySenders }
+// countUnclaimedPipelines counts the waiting pipelines for which no sender is ready. p.mu is held.
+func (p *pipeliner) countUnclaimedPipelines() int { return len(p.waiting) - p.readySenders }
 
 // startSender starts one more sender. p.mu is held.
 func (p *pipeliner) startSender() {
@@ -143,7 +143,7 @@ func (p *pipeliner) resetSpareTimer() {
 func (p *pipeliner) startSpare() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.unclaimed() > 0 && p.senders < maxSenders+spareSenders {
+	if p.countUnclaimedPipelines() > 0 && p.senders < maxSenders+spareSenders {
 		p.overdueSenders = p.senders
 		p.startSender()
 	}
@@ -182,7 +182,7 @@ func (p *pipeliner) takeNext() (next *pipeline) {
 		p.lastSize = len(next.requests)
 		p.waiting = slices.Delete(p.waiting, 0, 1)
 	}
-	if p.unclaimed() > 0 {
+	if p.countUnclaimedPipelines() > 0 {
 		p.resetSpareTimer()
 	}
 	return next
@@ -194,7 +194,7 @@ func (p *pipeliner) putBack(unsent *pipeline) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.waiting = slices.Insert(p.waiting, 0, unsent)
-	p.singleUntil = time.Now().Add(singleSenderTime)
+	p.singleSenderUntil = time.Now().Add(singleSenderTime)
 	p.overdueSenders = 0
 	p.readySenders++
 }

@@ -61,11 +61,11 @@ func (c *Client) Route(key string) *Node {
 	if c.Topology == Opaque {
 		return nil
 	}
-	return c.routeBelow(key)
+	return c.routeUnwrapped(key)
 }
 
-// routeBelow is like Route, but also finds the shards of a wrapped cluster or Ring.
-func (c *Client) routeBelow(key string) *Node {
+// routeUnwrapped is like Route, but also finds the shards of a wrapped cluster or Ring.
+func (c *Client) routeUnwrapped(key string) *Node {
 	var server *goredis.Client
 	switch {
 	case c.Below == Cluster && c.credentialsAccepted.Load(): // before the first reply, go-redis may block to fetch the slots
@@ -134,7 +134,7 @@ func firstKey(args []any) (key string) {
 // subscription. For a client with one primary it returns all, the subscriber of the whole client. A
 // shard gets a subscriber of its own, with the same settings.
 func (c *Client) Subscriber(key string, all *wake.Subscriber) (*wake.Subscriber, error) {
-	n := c.routeBelow(key)
+	n := c.routeUnwrapped(key)
 	switch {
 	case n == nil && c.Below == Ring:
 		return nil, errRingDown // the Ring's Subscribe would panic

@@ -56,7 +56,7 @@ func TestCertificateForAHostOfTheURLIsAccepted(t *testing.T) {
 
 // The server's reason comes after the handshake, and may be overtaken by the end of the
 // connection.
-func TestServerThatWantsACertificateIsNamed(t *testing.T) {
+func TestMissingClientCertificateIsReported(t *testing.T) {
 	t.Parallel()
 	addr, trust := startTLS(t, tls.RequireAnyClientCert)
 	dial := client.Dialer(time.Minute, trust, "example.com")

@@ -41,15 +41,15 @@ func (c *Client) classify(client goredis.UniversalClient) {
 		c.Name = "redis"
 		c.Wrapped = true
 	}
-	c.classifyBelow(redisclient.Below(client))
+	c.classifyUnwrapped(redisclient.Below(client))
 	if !c.Wrapped {
 		c.Topology = c.Below
 	}
 }
 
-// classifyBelow sets Below and the related fields, from the go-redis client that c.Redis is or
+// classifyUnwrapped sets Below and the related fields, from the go-redis client that c.Redis is or
 // wraps.
-func (c *Client) classifyBelow(client goredis.UniversalClient) {
+func (c *Client) classifyUnwrapped(client goredis.UniversalClient) {
 	switch r := client.(type) {
 	case *goredis.Client:
 		c.Below = topologyAt(r.Options().Addr)

@@ -18,14 +18,14 @@ func (g *Guard) WasUsed() bool { return g.quorumUsed.Load() }
 
 // noteUse makes WasUsed return true if a check shows that the server was in use.
 func (g *Guard) noteUse(s snapshot, known lastSeen) {
-	if s.showsUse(known) {
+	if s.provesPriorUse(known) {
 		g.quorumUsed.Store(true)
 	}
 }
 
-// showsUse reports whether the snapshot proves that the server was in use, and is not a new server
+// provesPriorUse reports whether the snapshot proves that the server was in use, and is not a new server
 // in its first quarantine.
-func (s snapshot) showsUse(known lastSeen) bool {
+func (s snapshot) provesPriorUse(known lastSeen) bool {
 	switch {
 	case known.generation != "" && known.generation != s.marker.generation:
 		return true // it has lost the data that this client saw
@@ -39,7 +39,7 @@ func (s snapshot) showsUse(known lastSeen) bool {
 func (g *Guard) CheckNew(ctx context.Context) error {
 	_, err := g.onConn(ctx, func(conn *goredis.Tx) error {
 		s, err := g.snapshot(ctx, conn)
-		if err != nil || s.unguardable != "" {
+		if err != nil || s.unguardableReason != "" {
 			return err
 		}
 		keys, err := conn.DBSize(ctx).Result()
@@ -61,7 +61,7 @@ func (g *Guard) CheckNew(ctx context.Context) error {
 func (g *Guard) DeclareNew(ctx context.Context) error {
 	_, err := g.onConn(ctx, func(conn *goredis.Tx) error {
 		s, err := g.snapshot(ctx, conn)
-		if err != nil || s.unguardable != "" {
+		if err != nil || s.unguardableReason != "" {
 			return err
 		}
 		// Try DBSIZE before the script does, since a missing right has no error code within a

@@ -84,6 +84,6 @@ func ReadMarker(text string) (again string, maxTTL time.Duration) {
 // NewCheckedGuard returns a Guard that has just finished a check of its server.
 func NewCheckedGuard() *Guard {
 	g := NewGroup(1, time.Second).all[0]
-	g.adopt(snapshot{}, marker{}, 0, &Process{})
+	g.storeCheckResult(snapshot{}, marker{}, 0, &Process{})
 	return g
 }

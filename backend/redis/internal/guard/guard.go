@@ -181,11 +181,11 @@ func (g *Guard) Clock() (ahead, within time.Duration, ok bool) {
 	return (c.low + c.high) / 2, (c.high-c.low)/2 + slack, c.known
 }
 
-// freshCheckLife is the time for which Fresh returns the result of a check.
-const freshCheckLife = time.Second
+// identityCacheTTL is the time for which Fresh returns the result of a check.
+const identityCacheTTL = time.Second
 
 // Fresh returns the current process if the result of the last check is still fresh, and otherwise
-// nil. The result is fresh until a call fails, or until freshCheckLife after its first use.
+// nil. The result is fresh until a call fails, or until identityCacheTTL after its first use.
 //
 // While a node is quarantined, a quorum asks for its identity with each lock. That needs no new
 // check each time, because replies are bound to the named process. A check that outlasted its
@@ -193,7 +193,7 @@ const freshCheckLife = time.Second
 func (g *Guard) Fresh() *Process {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	expired := !g.firstNamedAt.IsZero() && time.Since(g.firstNamedAt) > freshCheckLife
+	expired := !g.firstNamedAt.IsZero() && time.Since(g.firstNamedAt) > identityCacheTTL
 	if g.stale || expired {
 		return nil
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // The caller gave up before the check ended, and comes back after a long pause.
-func TestCheckStaysFreshUntilItIsUsed(t *testing.T) {
+func TestCachedIdentityExpiresOnlyAfterFirstUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := guard.NewCheckedGuard()
 		time.Sleep(10 * time.Second)

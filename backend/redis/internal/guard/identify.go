@@ -42,7 +42,7 @@ func (g *Guard) identify(ctx context.Context) (p *Process, err error) {
 		return ErrUnsettled
 	})
 	if unguardable != "" {
-		return g.unguarded(snapshot{unguardable: unguardable})
+		return g.acceptUnguarded(snapshot{unguardableReason: unguardable})
 	}
 	return p, err
 }
@@ -64,17 +64,17 @@ func (g *Guard) onConn(ctx context.Context, f func(*goredis.Tx) error) (unguarda
 		return "", nil
 	case strings.Contains(err.Error(), "Watch requires at least one key"): // go-redis has no type for this error
 		return "the client reaches several servers", nil // the marker and a lock may be on different servers
-	case g.Optional && allowsNoGuard(err):
+	case g.Optional && isGuardUnsupported(err):
 		return err.Error(), nil
 	}
 	return "", err
 }
 
-// allowsNoGuard reports whether a check has failed because of a server's version, settings or
+// isGuardUnsupported reports whether a check has failed because of a server's version, settings or
 // rights.
-func allowsNoGuard(err error) bool {
+func isGuardUnsupported(err error) bool {
 	refused := goredis.HasErrorPrefix(err, "NOPERM") || goredis.HasErrorPrefix(err, "unknown ") || goredis.HasErrorPrefix(err, "MOVED")
-	return refused || errors.Is(err, errKeepsScripts) || errors.Is(err, ErrEviction) || errors.Is(err, errClusterNode)
+	return refused || errors.Is(err, errServerTooOld) || errors.Is(err, ErrEviction) || errors.Is(err, errClusterNode)
 }
 
 func (g *Guard) identifyOn(ctx context.Context, conn *goredis.Tx) (p *Process, settled bool, err error) {
@@ -82,8 +82,8 @@ func (g *Guard) identifyOn(ctx context.Context, conn *goredis.Tx) (p *Process, s
 	if err != nil {
 		return nil, false, err
 	}
-	if s.unguardable != "" {
-		p, err = g.unguarded(s)
+	if s.unguardableReason != "" {
+		p, err = g.acceptUnguarded(s)
 		return p, true, err
 	}
 	g.mu.Lock()
@@ -98,7 +98,7 @@ func (g *Guard) identifyOn(ctx context.Context, conn *goredis.Tx) (p *Process, s
 	}
 	settled, err = g.prepare(ctx, conn, s, p, one, many)
 	if settled {
-		g.adopt(s, m, intact, p)
+		g.storeCheckResult(s, m, intact, p)
 	}
 	return p, settled, err
 }
@@ -130,10 +130,10 @@ func (g *Guard) snapshot(ctx context.Context, conn *goredis.Tx) (snapshot, error
 		return snapshot{}, err
 	}
 	s := snapshotOf(text, g.Durable)
-	if refusal, _ := inScripts.Text(); refusal != "" && s.unguardable == "" {
-		s.unguardable = "scripts may not call INFO: " + refusal
+	if refusal, _ := inScripts.Text(); refusal != "" && s.unguardableReason == "" {
+		s.unguardableReason = "scripts may not call INFO: " + refusal
 	}
-	if text.InCluster() && s.unguardable == "" {
+	if text.InCluster() && s.unguardableReason == "" {
 		return snapshot{}, errClusterNode // no script may name both the marker and a lock
 	}
 	s.serverTime = clock.Val()
@@ -185,8 +185,8 @@ func wasWritten(cmd *goredis.Cmd) (bool, error) {
 	return status[0] == 1, nil
 }
 
-// adopt stores the result of a check. It never shortens a quarantine.
-func (g *Guard) adopt(s snapshot, m marker, intact time.Duration, p *Process) {
+// storeCheckResult stores the result of a check. It never shortens a quarantine.
+func (g *Guard) storeCheckResult(s snapshot, m marker, intact time.Duration, p *Process) {
 	g.clocks.raiseMaxTTL(m.maxTTL)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -206,18 +206,18 @@ func (g *Guard) setCurrentLocked(p *Process) {
 	g.stale = false
 }
 
-// unguarded returns the Process of a server that can't be guarded, or ErrSwitched if a guarded
+// acceptUnguarded returns the Process of a server that can't be guarded, or ErrSwitched if a guarded
 // server has answered at this address before.
-func (g *Guard) unguarded(s snapshot) (*Process, error) {
+func (g *Guard) acceptUnguarded(s snapshot) (*Process, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.known.generation != "" {
-		return nil, fmt.Errorf("%w: %s", ErrSwitched, s.unguardable)
+		return nil, fmt.Errorf("%w: %s", ErrSwitched, s.unguardableReason)
 	}
 	g.setCurrentLocked(&Process{runID: s.runID})
 	if !g.warned {
 		g.warned = true
-		g.Log.Warn("distmutex: the lock server can't be guarded, so it counts at once after a restart", "server", g.Server, "reason", s.unguardable)
+		g.Log.Warn("distmutex: the lock server can't be guarded, so it counts at once after a restart", "server", g.Server, "reason", s.unguardableReason)
 	}
 	return g.current, nil
 }

@@ -12,7 +12,7 @@ var (
 	ErrEviction = errors.New("the server may evict locks")
 
 	errClusterNode  = errors.New("the server is a node of a cluster: begin its URL with redis+cluster://, or use a goredis.ClusterClient")
-	errKeepsScripts = errors.New("the server is too old: a quorum needs Redis 7 or newer, or Valkey")
+	errServerTooOld = errors.New("the server is too old: a quorum needs Redis 7 or newer, or Valkey")
 )
 
 // Info is a server's reply to INFO.
@@ -50,13 +50,13 @@ func (i Info) Unfit() error {
 	return nil
 }
 
-// checkVersion returns errKeepsScripts if the server is so old that it keeps scripts with its data.
+// checkVersion returns errServerTooOld if the server is so old that it keeps scripts with its data.
 // Such a server would still know the script of a process that has ended, and the guard relies on a
 // restart to remove that script.
 func (i Info) checkVersion() error {
 	version := i.Field("redis_version") // Valkey has this field too
 	if major, _, ok := strings.Cut(version, "."); ok && len(major) == 1 && major < "7" {
-		return errKeepsScripts
+		return errServerTooOld
 	}
 	return nil
 }

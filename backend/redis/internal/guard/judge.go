@@ -12,9 +12,9 @@ const (
 	// allowedSkew is by how much the clocks of two machines may differ.
 	allowedSkew = time.Second
 
-	// markerDelay is the longest time in which a marker reaches the server. Replies are matched
+	// maxMarkerWriteDelay is the longest time in which a marker reaches the server. Replies are matched
 	// with the previous marker meanwhile, so a new marker may seem older than the last reply.
-	markerDelay = time.Second
+	maxMarkerWriteDelay = time.Second
 
 	// maxMarkerAge is the age of a marker whose server has never lost locks. It is longer than any
 	// lock lasts.
@@ -29,22 +29,22 @@ func Quarantine(maxTTL time.Duration) time.Duration {
 
 // snapshot is the state of a server at one check.
 type snapshot struct {
-	unguardable   string // why the server can't be guarded; empty if it can
-	runID, replID string
-	promoted      bool // the server was a replica before it got this replication ID
-	durable       bool // Options.Durable is set, and the server has an append-only file
-	hasKeys       bool // some database has a key
-	uptime        time.Duration
-	serverTime    time.Time
-	localTime     time.Time // read before serverTime
-	markerText    string    // the marker as it is stored; empty if there is none
-	marker        marker
+	unguardableReason string // why the server can't be guarded; empty if it can
+	runID, replID     string
+	promoted          bool // the server was a replica before it got this replication ID
+	durable           bool // Options.Durable is set, and the server has an append-only file
+	hasKeys           bool // some database has a key
+	uptime            time.Duration
+	serverTime        time.Time
+	localTime         time.Time // read before serverTime
+	markerText        string    // the marker as it is stored; empty if there is none
+	marker            marker
 }
 
 func snapshotOf(info Info, durable bool) snapshot {
 	s := snapshot{runID: info.Field("run_id"), replID: info.Field("master_replid")}
 	if s.runID == "" {
-		s.unguardable = "it has no run_id"
+		s.unguardableReason = "it has no run_id"
 	}
 	seconds, _ := strconv.ParseInt(info.Field("uptime_in_seconds"), 10, 64)
 	// The uptime may be negative after a step of the server's clock.
@@ -67,7 +67,7 @@ type lastSeen struct {
 func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact time.Duration) {
 	m = s.marker
 	maxTTL = max(maxTTL, m.maxTTL)
-	older := m.generation != known.generation && known.generation != "" && m.serverTime.Add(markerDelay).Before(known.serverTime)
+	older := m.generation != known.generation && known.generation != "" && m.serverTime.Add(maxMarkerWriteDelay).Before(known.serverTime)
 	switch {
 	case s.markerText == "" && known.generation == "" && s.hasLongUptime(maxTTL):
 		// The server was never used and has been up for long, so it needs no quarantine. If this
@@ -77,7 +77,7 @@ func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact 
 	case !s.hasSameData():
 		// The server was restarted, emptied or promoted, so the quarantine begins now.
 		m = s.newGeneration(s.serverTime, s.localTime)
-	case older && s.ageAtMost(m) > s.localTime.Sub(known.localTime)+markerDelay:
+	case older && s.ageAtMost(m) > s.localTime.Sub(known.localTime)+maxMarkerWriteDelay:
 		// An older copy of the data is back, so the quarantine begins now. A marker that only seems
 		// older, because the server's clock was set back, is kept. Otherwise each client that
 		// returns would begin a new quarantine.

@@ -12,7 +12,7 @@ import (
 func (g *Guard) Peek(ctx context.Context) error {
 	_, err := g.onConn(ctx, func(conn *goredis.Tx) error {
 		s, err := g.snapshot(ctx, conn)
-		if err != nil || s.unguardable != "" {
+		if err != nil || s.unguardableReason != "" {
 			return err
 		}
 		return g.quarantineOf(s, time.Now())

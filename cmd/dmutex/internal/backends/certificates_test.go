@@ -27,7 +27,7 @@ func newKeyPair(t *testing.T) (der, cert, key []byte) {
 
 func pemFileAt(path string) pemFile { return pemFile{setting: setting{path, "test"}} }
 
-func TestHalfRenewedFilesAreNotUsed(t *testing.T) {
+func TestPartlyRotatedCertificateFilesAreIgnored(t *testing.T) {
 	certFile, keyFile := filepath.Join(t.TempDir(), "cert"), filepath.Join(t.TempDir(), "key")
 	old, oldCert, oldKey := newKeyPair(t)
 	renewed, cert, key := newKeyPair(t)
@@ -58,7 +58,7 @@ func TestHalfRenewedFilesAreNotUsed(t *testing.T) {
 
 // This imitates --cert <(cat client-cert.pem client-key.pem) with MySQL's files. It also applies
 // environment defaults afterwards, as is done for etcd.
-func TestPipeIsReadOnce(t *testing.T) {
+func TestCertificateFromAPipeIsReadOnlyOnce(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("not checked: a pipe as a file, for want of Linux's /dev/fd")
 	}

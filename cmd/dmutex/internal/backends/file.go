@@ -30,13 +30,13 @@ func readConfigFile(path string) (settings, error) {
 		return s, err
 	}
 	secret := s.password.value != "" || slices.ContainsFunc(slices.Concat(s.urls, s.moveTo), func(u setting) bool { return hasPassword(u.value) })
-	return s, checkRights(f, secret)
+	return s, checkFilePermissions(f, secret)
 }
 
 // parseConfigFile reads lines of the form "name = value". Its errors repeat no value, since any of
 // them may be a password.
 func parseConfigFile(path, content string) (settings, error) {
-	p := configParser{settings: settings{dir: filepath.Dir(path)}, assigned: map[string]bool{}}
+	p := configParser{settings: settings{dir: filepath.Dir(path)}, setAsVariable: map[string]bool{}}
 	for i, line := range strings.Split(content, "\n") {
 		p.origin = fmt.Sprintf("%s:%d", path, i+1)
 		if err := p.parseLine(trimInvisible(line)); err != nil {
@@ -53,8 +53,8 @@ type configParser struct {
 	settings
 	origin string // file:line of the current line
 
-	// assigned records which URL settings were written as shell variables, such as DMUTEX_BACKEND.
-	assigned map[string]bool
+	// setAsVariable records which URL settings were written as shell variables, such as DMUTEX_BACKEND.
+	setAsVariable map[string]bool
 }
 
 var assignmentPattern = regexp.MustCompile(`^(?i:export[\s\pZ]+)?([A-Za-z][\w-]*)[\s\pZ]*=(.*)$`)
@@ -118,11 +118,11 @@ func (p *configParser) set(s *setting, name, value string) error {
 func (p *configParser) addURLs(list *[]setting, name string, values []string, isVariable bool) error {
 	// Refuse a second line: in a shell the last assignment wins, but here the lines would add up to
 	// a quorum.
-	if len(*list) > 0 && (isVariable || p.assigned[name]) {
+	if len(*list) > 0 && (isVariable || p.setAsVariable[name]) {
 		variable := map[string]string{"backend": BackendVariable, "move-to": MoveToVariable}[name]
 		return fmt.Errorf("%s has a %s already: with %s, write all URLs on one line", (*list)[0].origin, name, variable)
 	}
-	p.assigned[name] = isVariable
+	p.setAsVariable[name] = isVariable
 	for _, value := range values {
 		for _, u := range splitURLs(value) {
 			if i := strings.IndexFunc(u, func(r rune) bool { return r == utf8.RuneError || !unicode.IsPrint(r) }); i >= 0 {
@@ -131,7 +131,7 @@ func (p *configParser) addURLs(list *[]setting, name string, values []string, is
 			if strings.HasSuffix(u, `\`) {
 				return fmt.Errorf(`a line can't be continued with \: begin each line with %s =`, name)
 			}
-			if err := checkFolderEnd(u); err != nil {
+			if err := checkFolderURLSuffix(u); err != nil {
 				return err
 			}
 			switch hasSpace := strings.Contains(u, " "); {
@@ -153,8 +153,8 @@ var textAfterFolder = regexp.MustCompile(`;|\\ | (/|&&|\||[\w-]+ *=)`)
 
 func isFolder(u string) bool { return strings.HasPrefix(strings.ToLower(u), "file:") }
 
-// checkFolderEnd refuses the URL of a folder that ends with a separator or a quote.
-func checkFolderEnd(u string) error {
+// checkFolderURLSuffix refuses the URL of a folder that ends with a separator or a quote.
+func checkFolderURLSuffix(u string) error {
 	if isFolder(u) && strings.ContainsAny(u[len(u)-1:], `,;"'`) {
 		return fmt.Errorf("the folder's name ends with %c: delete that, or write it as %%%[1]X", u[len(u)-1])
 	}

@@ -39,7 +39,7 @@ func TestParseReadsURLsAsPeopleWriteThem(t *testing.T) {
 	}
 }
 
-func TestParseNamesTheLineAndTheCause(t *testing.T) {
+func TestConfigErrorsReportTheLineAndTheCause(t *testing.T) {
 	for content, want := range map[string]string{
 		"#\nbackend: redis://:secret@a":                          "c:2: a line has a name, = and a value",
 		"secret=":                                                "c:1: unknown setting",

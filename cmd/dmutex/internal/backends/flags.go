@@ -158,7 +158,7 @@ const configFileName = "dmutex.conf"
 
 // readDefaultFile reads the user's config file, or else the system's.
 func readDefaultFile(warn func(string)) (settings, error) {
-	files := []string{systemFile()}
+	files := []string{systemConfigPath()}
 	var lookupErr error // why the user's file could not be looked for
 	if home, listed, err := homeDir(); err != nil {
 		lookupErr = err

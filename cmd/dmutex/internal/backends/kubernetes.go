@@ -61,7 +61,7 @@ func parseKubernetes(c Config) (target, error) {
 
 var (
 	unreadableKubeconfig = regexp.MustCompile(`error loading config file (".*?"):`)
-	harmlessReason       = regexp.MustCompile(`yaml: line \d+|duplicate name "[^"]*"|permission denied|is a directory`)
+	safeToPrintReason    = regexp.MustCompile(`yaml: line \d+|duplicate name "[^"]*"|permission denied|is a directory`)
 )
 
 // kubeconfigProblem returns the message of a clientcmd error, without any text that it quotes from
@@ -71,7 +71,7 @@ func kubeconfigProblem(err error) string {
 	if file == nil {
 		return withoutPasswords(err.Error())
 	}
-	return file[1] + ": " + cmp.Or(harmlessReason.FindString(err.Error()), "wrong format") + " (kubectl config view says more)"
+	return file[1] + ": " + cmp.Or(safeToPrintReason.FindString(err.Error()), "wrong format") + " (kubectl config view says more)"
 }
 
 func (n kubernetesTarget) String() string { return "kubernetes://" + n.name }

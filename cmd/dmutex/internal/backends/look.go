@@ -14,10 +14,10 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// creatingTarget is a target whose first use creates a table, a file or a folder. The first user
+// autoCreatingTarget is a target whose first use creates a table, a file or a folder. The first user
 // would own it, so a read-only command must not create it. The other targets write nothing for
 // Inspect and List.
-type creatingTarget interface {
+type autoCreatingTarget interface {
 	// openExisting returns a backend that creates nothing for Inspect and List.
 	openExisting(ctx context.Context, log *slog.Logger) (*readOnlyBackend, error)
 }
@@ -27,7 +27,7 @@ type creatingTarget interface {
 func (c Config) OpenToLook(ctx context.Context, say func(string)) (Backend, error) {
 	log := slog.New(slog.DiscardHandler)
 	return c.open(ctx, func(t target) (Backend, error) {
-		creates, ok := t.(creatingTarget)
+		creates, ok := t.(autoCreatingTarget)
 		if !ok {
 			return t.open(ctx, log)
 		}

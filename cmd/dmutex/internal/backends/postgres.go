@@ -27,7 +27,7 @@ func parsePostgres(c Config) (target, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := l.checkSeparators(vitalPostgresParams...); err != nil {
+	if err := l.checkSeparators(criticalPostgresParams...); err != nil {
 		return nil, err
 	}
 	d, err := newSQLTarget(l, sqldb.PostgreSQL)

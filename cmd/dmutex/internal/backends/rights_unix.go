@@ -7,11 +7,11 @@ import (
 	"syscall"
 )
 
-func systemFile() string { return "/etc/dmutex.conf" }
+func systemConfigPath() string { return "/etc/dmutex.conf" }
 
-// checkRights refuses a config file with which others could redirect the locks, or that shows them
+// checkFilePermissions refuses a config file with which others could redirect the locks, or that shows them
 // a password. Its group may read it, so that several users can share it.
-func checkRights(f *os.File, hasPassword bool) error {
+func checkFilePermissions(f *os.File, hasPassword bool) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err

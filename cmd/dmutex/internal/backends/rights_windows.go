@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 )
 
-func systemFile() string { return filepath.Join(os.Getenv("ProgramData"), "dmutex.conf") }
+func systemConfigPath() string { return filepath.Join(os.Getenv("ProgramData"), "dmutex.conf") }
 
-// checkRights checks nothing: the mode of a file does not show its access list.
-func checkRights(*os.File, bool) error { return nil }
+// checkFilePermissions checks nothing: the mode of a file does not show its access list.
+func checkFilePermissions(*os.File, bool) error { return nil }

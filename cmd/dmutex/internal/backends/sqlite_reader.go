@@ -19,7 +19,7 @@ type sqliteReader struct{ sqliteFile }
 
 // SQLite's readers lock these bytes, and a writer that removes -wal and -shm needs them exclusively
 // (sqlite.org/lockingv3.html, sqlite.org/walformat.html).
-const sharedFirst, sharedSize = 1<<30 + 2, 510
+const sharedLockOffset, sharedLockSize = 1<<30 + 2, 510
 
 func (r sqliteReader) Connect(ctx context.Context) (_ driver.Conn, err error) {
 	if err := r.checkFolder(); err != nil {
@@ -78,9 +78,9 @@ func awaitReadLock(ctx context.Context, file *os.File) error {
 // statements.
 type readerConn struct {
 	driver.Conn
-	locked *os.File
+	lockedFile *os.File
 }
 
 func (*readerConn) IsValid() bool { return false }
 
-func (c *readerConn) Close() error { return errors.Join(c.Conn.Close(), c.locked.Close()) }
+func (c *readerConn) Close() error { return errors.Join(c.Conn.Close(), c.lockedFile.Close()) }

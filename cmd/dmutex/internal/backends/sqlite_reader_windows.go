@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-func tryReadLock(file *os.File) (locked bool, err error) {
-	err = windows.LockFileEx(windows.Handle(file.Fd()), windows.LOCKFILE_FAIL_IMMEDIATELY, 0, sharedSize, 0, &windows.Overlapped{Offset: sharedFirst})
+func tryReadLock(file *os.File) (lockedFile bool, err error) {
+	err = windows.LockFileEx(windows.Handle(file.Fd()), windows.LOCKFILE_FAIL_IMMEDIATELY, 0, sharedLockSize, 0, &windows.Overlapped{Offset: sharedLockOffset})
 	if errors.Is(err, windows.ERROR_LOCK_VIOLATION) {
 		return false, nil
 	}

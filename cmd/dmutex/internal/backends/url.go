@@ -82,8 +82,8 @@ func (c Config) checkURL() error {
 // options.
 var misjoinedParam = regexp.MustCompile(`(-c +|[;?&, ])([\w-]+)=`)
 
-// noteMisjoined looks for parameters within a path or a value that still has its escapes.
-func (l *parsedURL) noteMisjoined(part string) {
+// recordMisjoinedParams looks for parameters within a path or a value that still has its escapes.
+func (l *parsedURL) recordMisjoinedParams(part string) {
 	for _, match := range misjoinedParam.FindAllStringSubmatch(part, -1) {
 		if separator, name := match[1], match[2]; !strings.HasPrefix(separator, "-c") {
 			l.misjoinedParams = append(l.misjoinedParams, name)
@@ -101,7 +101,7 @@ func (l *parsedURL) parseTail(tail string) error {
 	}
 	path, query, _ := strings.Cut(tail, "?")
 	l.user, l.password, l.path, l.params = unescape(l.user), unescape(l.password), unescape(path), map[string]string{}
-	l.noteMisjoined(path)
+	l.recordMisjoinedParams(path)
 	for pair := range strings.FieldsFuncSeq(query, func(r rune) bool { return r == '&' }) {
 		name, value, _ := strings.Cut(pair, "=")
 		if name == "" || value == "" { // an unset shell variable must not select different locks
@@ -111,7 +111,7 @@ func (l *parsedURL) parseTail(tail string) error {
 			return l.errorf("the URL has the same parameter twice")
 		}
 		l.params[name] = unescape(value)
-		l.noteMisjoined(value)
+		l.recordMisjoinedParams(value)
 	}
 	if !valid {
 		return l.errorf("the URL has a %% that begins no valid escape: write it as %%25")

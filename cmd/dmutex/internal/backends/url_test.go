@@ -227,7 +227,7 @@ func TestDatabasesAreNamedByTheirAddresses(t *testing.T) {
 	}
 }
 
-func TestSilentPostgreSQLHostIsPassedOver(t *testing.T) {
+func TestUnresponsivePostgreSQLHostIsSkipped(t *testing.T) {
 	if testing.Short() {
 		t.Skip("not checked with -short")
 	}

@@ -79,7 +79,7 @@ func (a *acquireRequest) execute(ctx context.Context, w io.Writer) error {
 	if s.config.EndsWithProcess() {
 		return exitErrorf(codeUsage, "a lock of this kind ends with its process, so acquire can't keep it: use dmutex run, or a lock server")
 	}
-	return a.withLock(ctx, s, catchEndingSignals(), consequence, func(g grant) error {
+	return a.withLock(ctx, s, catchTerminationSignals(), consequence, func(g grant) error {
 		began := time.Now()
 		credential, until, err := g.heldLock.(*mutex.Hold).Export(ctx, a.duration)
 		if err != nil {

@@ -37,7 +37,7 @@ func doctorCommand() *cli.Command {
 				return err
 			}
 			if err := backend.ValidateKey(name); err != nil {
-				return exitFor(err)
+				return toExitError(err)
 			}
 			report, err := examineStores(ctx, config, name)
 			if err != nil {
@@ -90,7 +90,7 @@ func examineStore(ctx context.Context, config backends.Config, name string) (doc
 	var log doctor.Log
 	b, err := config.Open(ctx, slog.New(&log))
 	if isUsageError(err) {
-		return nil, exitFor(err)
+		return nil, toExitError(err)
 	} else if err != nil {
 		report.AddRefusal(err)
 		return report, nil

@@ -21,7 +21,7 @@ func (r *runRequest) execute(ctx context.Context) error {
 	// Find the command first, so that a host that lacks it does not take the lock.
 	path, err := job.Find(r.argv[0])
 	if err != nil {
-		return exitForNotRun(err)
+		return exitErrorForStartFailure(err)
 	}
 	consequence := r.argv[0] + " was not run"
 	s, err := r.openSession(ctx, r.options, consequence)
@@ -29,7 +29,7 @@ func (r *runRequest) execute(ctx context.Context) error {
 		return err
 	}
 	defer s.close()
-	signals := catchEndingSignals()
+	signals := catchTerminationSignals()
 	return r.withLock(ctx, s, signals, consequence, func(g grant) error {
 		return r.runJob(s, g, path, signals)
 	})
@@ -44,7 +44,7 @@ func (r *runRequest) runJob(s *session, g grant, path string, signals chan os.Si
 	}
 	j, err := job.Start(path, r.argv, r.jobEnvironment(g), g.Until())
 	if err != nil {
-		return exitForNotRun(err)
+		return exitErrorForStartFailure(err)
 	}
 	var warnings sync.WaitGroup // stderr may block, and the supervision must not
 	end := supervise.Run(g, j, signals, r.killAfter, func(p job.Process) {
@@ -56,7 +56,7 @@ func (r *runRequest) runJob(s *session, g grant, path string, signals chan os.Si
 	loss := g.Unlock(ctx) // after any error but ErrLost, the lock expires
 	warnings.Wait()
 
-	e := r.exitAfter(j, end, took, loss)
+	e := r.exitErrorAfterJob(j, end, took, loss)
 	if !end.Signalled && !errors.Is(loss, mutex.ErrLost) && time.Since(granted) < r.minHold {
 		if e.err != nil { // print it now, since the wait can be long
 			printMessage(explain.Error(e.err))
@@ -67,8 +67,8 @@ func (r *runRequest) runJob(s *session, g grant, path string, signals chan os.Si
 	return e
 }
 
-// exitAfter decides how dmutex exits after the job has ended. loss is the error from Unlock.
-func (r *runRequest) exitAfter(j *job.Job, end supervise.Outcome, took time.Duration, loss error) *exitError {
+// exitErrorAfterJob decides how dmutex exits after the job has ended. loss is the error from Unlock.
+func (r *runRequest) exitErrorAfterJob(j *job.Job, end supervise.Outcome, took time.Duration, loss error) *exitError {
 	why := r.whyLost(loss)
 	if end.Lost && took+r.killAfter+time.Second > r.maxHold {
 		why = fmt.Sprintf("it ran for longer than --max-hold %v", r.maxHold)
@@ -113,7 +113,7 @@ func (r *runRequest) whyLost(loss error) string {
 // lock is parked or lost. Until then the session renews it. A signal that ends programs ends the
 // wait too.
 func (r *runRequest) awaitMinHold(s *session, g grant, granted time.Time, signals <-chan os.Signal) {
-	ctx, cancel := context.WithDeadline(s.minHoldLost, granted.Add(r.minHold))
+	ctx, cancel := context.WithDeadline(s.minHoldCtx, granted.Add(r.minHold))
 	defer cancel()
 	go func() {
 		// The session retries a park that has failed, so inspect the lock repeatedly.
@@ -129,14 +129,14 @@ func (r *runRequest) awaitMinHold(s *session, g grant, granted time.Time, signal
 		case <-ctx.Done():
 			return
 		case sig := <-signals:
-			if slices.Contains(endingSignals, sig) {
+			if slices.Contains(terminationSignals, sig) {
 				return
 			}
 		}
 	}
 }
 
-func exitForNotRun(err error) error {
+func exitErrorForStartFailure(err error) error {
 	if e, ok := errors.AsType[*job.NotRun](err); ok {
 		return &exitError{code: e.Code, err: err}
 	}

@@ -57,8 +57,8 @@ func exitErrorf(code int, format string, args ...any) error {
 	return &exitError{code: code, err: fmt.Errorf(format, args...)}
 }
 
-// exitFor returns the *exitError for a backend's error, or nil if err is nil.
-func exitFor(err error) error {
+// toExitError returns the *exitError for a backend's error, or nil if err is nil.
+func toExitError(err error) error {
 	if _, done := errors.AsType[*exitError](err); done || err == nil {
 		return err
 	}

@@ -46,7 +46,7 @@ func listCommand() *cli.Command {
 				}
 				var all []lockStatus
 				for _, l := range found {
-					if !isAuxiliary(l.Key) || l.Key == c.Args().First() {
+					if !isInternalLock(l.Key) || l.Key == c.Args().First() {
 						all = append(all, newStatus(l.Key, l.Inspection))
 					}
 				}
@@ -64,10 +64,10 @@ func listCommand() *cli.Command {
 	}
 }
 
-// isAuxiliary reports whether key names an internal lock, which guards no job. A mutex.Semaphore
+// isInternalLock reports whether key names an internal lock, which guards no job. A mutex.Semaphore
 // uses such locks to order its waiters and compare its size, and a waiting writer uses one to stop
 // new readers.
-func isAuxiliary(key string) bool {
+func isInternalLock(key string) bool {
 	return slices.ContainsFunc([]string{"#door", "#n1", "#n2", "#turnstile"}, func(suffix string) bool {
 		return strings.HasSuffix(key, suffix)
 	})

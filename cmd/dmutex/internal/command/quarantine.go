@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// whyQuarantined says what has happened to servers in quarantine.
-const whyQuarantined = "a server that is new, has restarted or has taken over grants no lock for a while, " +
+// quarantineExplanation says what has happened to servers in quarantine.
+const quarantineExplanation = "a server that is new, has restarted or has taken over grants no lock for a while, " +
 	"and that time may begin only with the first attempt to lock"
 
 // quarantineLeft returns the remaining time of the quarantine that caused err. It returns zero if
@@ -38,7 +38,7 @@ func (r *lockRequest) withQuarantineAdvice(refusal error, waited time.Duration) 
 	}
 	const margin = 3 * time.Second // servers count their uptime in whole seconds
 	enough := (waited + left + margin).Truncate(time.Second)
-	return fmt.Errorf("%w; %s; to wait until it is over, use %s %v or more", refusal, whyQuarantined, flag, enough)
+	return fmt.Errorf("%w; %s; to wait until it is over, use %s %v or more", refusal, quarantineExplanation, flag, enough)
 }
 
 // quarantineWatch knows whether the last attempt to lock has met a quarantine, which Inspect does

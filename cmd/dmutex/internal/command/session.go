@@ -21,9 +21,9 @@ type session struct {
 	backend backends.Backend
 	config  backends.Config
 
-	// minHoldLost ends when the session has reported that a MinHold has ended early. Only
+	// minHoldCtx ends when the session has reported that a MinHold has ended early. Only
 	// lockRequest.openSession sets it.
-	minHoldLost context.Context
+	minHoldCtx context.Context
 
 	quarantine *quarantineWatch // sees attempts only if stderr is a terminal
 }
@@ -47,7 +47,7 @@ func newSession(ctx context.Context, config backends.Config, b backends.Backend,
 	s, err := mutex.NewSession(store, o)
 	if err != nil {
 		_ = b.Close(ctx)
-		return nil, exitFor(err)
+		return nil, toExitError(err)
 	}
 	return &session{Session: s, backend: b, config: config, quarantine: quarantine}, nil
 }
@@ -78,12 +78,12 @@ func withOpenedSession(ctx context.Context, flags backends.Flags, open func(back
 	}
 	b, err := open(config)
 	if err != nil {
-		return exitFor(err)
+		return toExitError(err)
 	}
 	s, err := newSession(ctx, config, b, nil)
 	if err != nil {
 		return err
 	}
 	defer s.close()
-	return exitFor(f(s))
+	return toExitError(f(s))
 }

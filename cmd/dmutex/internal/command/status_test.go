@@ -13,7 +13,7 @@ var (
 	foreignHolder = &backend.Holder{Label: "old-pod"}
 )
 
-func TestEachStateIsDescribed(t *testing.T) {
+func TestStatusAndListDescribeEachLockState(t *testing.T) {
 	const by, term = "report (process 7) on web-1 since 2026-03-01 09:00:00", 9 * time.Second
 	identities := map[string]string{}
 	for _, c := range []struct {
@@ -46,7 +46,7 @@ func TestEachStateIsDescribed(t *testing.T) {
 	}
 }
 
-func TestAdviceNeverLetsInASecondHolder(t *testing.T) {
+func TestAdviceOnAnUnrevocableLockIsToStopTheHolderFirst(t *testing.T) {
 	for _, c := range []struct {
 		lockStatus
 		endsWithProcess bool

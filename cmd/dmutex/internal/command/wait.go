@@ -72,7 +72,7 @@ func (r *lockRequest) validate() error {
 	case r.conflictCode < 0 || r.conflictCode > 255:
 		return exitErrorf(codeUsage, "an exit code is 0 to 255, not %d", r.conflictCode)
 	}
-	return exitFor(backend.ValidateKey(r.name))
+	return toExitError(backend.ValidateKey(r.name))
 }
 
 func (r *lockRequest) log() *slog.Logger {
@@ -122,7 +122,7 @@ func (r *lockRequest) openSession(ctx context.Context, options optionsFunc, cons
 	}
 	s, err := newSession(ctx, config, b, &o)
 	if err == nil {
-		s.minHoldLost = minHoldLost
+		s.minHoldCtx = minHoldLost
 	}
 	return s, err
 }
@@ -143,7 +143,7 @@ func (r *lockRequest) openBackend(ctx context.Context, config backends.Config, c
 			r.maxWait = max(patience-time.Since(began), 0)
 		}
 	}
-	return b, exitFor(err)
+	return b, toExitError(err)
 }
 
 // keysOf returns the keys of a lock, or of its slots.
@@ -160,14 +160,14 @@ func keysOf(name string, slots int) (keys []string) {
 // slotKey returns the key that a mutex.Semaphore uses for a slot.
 func slotKey(name string, slot int) string { return fmt.Sprintf("%s#%d", name, slot) }
 
-// endingSignals end a program that does not handle them.
-var endingSignals = []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM}
+// terminationSignals end a program that does not handle them.
+var terminationSignals = []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM}
 
-// catchEndingSignals returns a channel that receives endingSignals, except those that this process
+// catchTerminationSignals returns a channel that receives terminationSignals, except those that this process
 // was told to ignore, as by nohup.
-func catchEndingSignals() chan os.Signal {
+func catchTerminationSignals() chan os.Signal {
 	signals := make(chan os.Signal, 64)
-	for _, s := range endingSignals {
+	for _, s := range terminationSignals {
 		if !signal.Ignored(s) {
 			signal.Notify(signals, s)
 		}
@@ -238,7 +238,7 @@ func (r *lockRequest) withLock(ctx context.Context, s *session, signals <-chan o
 	case interrupted != nil, deadlocked != nil:
 		return cmp.Or(interrupted, deadlocked)
 	case isUsageError(refusal), errors.As(refusal, new(*exitError)):
-		return exitFor(refusal)
+		return toExitError(refusal)
 	case errors.Is(refusal, mutex.ErrHeld) && !errors.Is(refusal, backend.ErrUnavailable):
 		r.reportSkipped(s, time.Since(began))
 		return &exitError{code: r.conflictCode}
@@ -246,7 +246,7 @@ func (r *lockRequest) withLock(ctx context.Context, s *session, signals <-chan o
 	return exitErrorf(codeUnreachable, "%s: %w", consequence, r.withQuarantineAdvice(refusal, time.Since(began)))
 }
 
-func (r *lockRequest) onlyTries() bool { return r.noWait || r.maxWait == 0 }
+func (r *lockRequest) isTryLock() bool { return r.noWait || r.maxWait == 0 }
 
 // lock takes the lock, calls f, and unlocks. Even a try waits for a server that is unavailable:
 // otherwise a restart at the wrong moment would drop a job on all hosts.
@@ -262,7 +262,7 @@ func (r *lockRequest) lock(ctx context.Context, s *session, f func(grant)) error
 	// A nested reader must not wait. Whatever keeps it out is waiting for the current readers, and
 	// those include the outer dmutex.
 	nested := r.shared && outerHolds().hasLiveReader(r.name)
-	if r.onlyTries() || nested {
+	if r.isTryLock() || nested {
 		do, ctx = try, filelock.WithGapLimit(ctx, 0)
 	} else if r.maxWait > 0 {
 		ctx = filelock.WithGapLimit(ctx, r.maxWait/2)
@@ -272,7 +272,7 @@ func (r *lockRequest) lock(ctx context.Context, s *session, f func(grant)) error
 		f(grant{heldLock: h, key: r.name, token: h.Token()})
 		return nil
 	})
-	if nested && !r.onlyTries() && errors.Is(err, mutex.ErrHeld) && !errors.Is(err, backend.ErrUnavailable) {
+	if nested && !r.isTryLock() && errors.Is(err, mutex.ErrHeld) && !errors.Is(err, backend.ErrUnavailable) {
 		return r.selfDeadlockError()
 	}
 	return err
@@ -285,7 +285,7 @@ func (r *lockRequest) selfDeadlockError() error {
 func (r *lockRequest) lockSlot(ctx context.Context, s *session, f func(grant)) error {
 	semaphore := s.Semaphore(r.name, r.slots)
 	acquire := semaphore.Acquire
-	if r.onlyTries() {
+	if r.isTryLock() {
 		acquire = semaphore.TryAcquire
 	}
 	giveUp := time.Now().Add(r.patience)
@@ -293,7 +293,7 @@ func (r *lockRequest) lockSlot(ctx context.Context, s *session, f func(grant)) e
 	mayEndInTime := func(err error) bool {
 		return errors.Is(err, backend.ErrUnavailable) && backend.UnavailableFor(err) < time.Until(giveUp)
 	}
-	for r.onlyTries() && mayEndInTime(err) && sleepContext(ctx, 250*time.Millisecond) {
+	for r.isTryLock() && mayEndInTime(err) && sleepContext(ctx, 250*time.Millisecond) {
 		hs, err = acquire(ctx, 1) // TryAcquire does not wait for a server
 	}
 	if err != nil {
@@ -359,7 +359,7 @@ func (r *lockRequest) watchHolders(ctx context.Context, s *session) error {
 		}
 		howLong := r.describeWaitLimit(ctx, err)
 		if left := s.quarantine.left(); left > 0 {
-			now, who = "quarantine", whyQuarantined
+			now, who = "quarantine", quarantineExplanation
 			howLong = fmt.Sprintf("until a quarantine ends in %v", left.Round(time.Second))
 		}
 		if tell && now != told {
@@ -393,7 +393,7 @@ func (r *lockRequest) reportSkipped(s *session, waited time.Duration) {
 	if err == nil && slices.ContainsFunc(all, func(st lockStatus) bool { return st.Held }) {
 		who = describeStatuses(all)
 	}
-	if r.onlyTries() {
+	if r.isTryLock() {
 		printMessage(fmt.Sprintf("did not get %q: %s", r.name, who))
 	} else {
 		printMessage(fmt.Sprintf("did not get %q in %v: %s", r.name, waited.Round(time.Second/10), who))

@@ -34,9 +34,9 @@ type Finding struct {
 	Verdict Verdict `json:"verdict"`
 	Text    string  `json:"text"` // the finding and its remedy
 
-	blocking       bool // the server can't grant locks for this reason
-	logged         bool // the backend logs this too
-	trialForbidden bool // the user may take some locks, but not doctor's trial lock
+	preventsLocking bool // the server can't grant locks for this reason
+	loggedByBackend bool // the backend logs this too
+	testLockDenied  bool // the user may take some locks, but not doctor's trial lock
 }
 
 // Report is a list of findings, with one finding for each cause.
@@ -49,7 +49,7 @@ func (r Report) Broken() bool {
 
 // AllowsTrial reports whether the user may take doctor's trial lock, as far as the findings show.
 func (r Report) AllowsTrial() bool {
-	return !slices.ContainsFunc(r, func(f Finding) bool { return f.trialForbidden })
+	return !slices.ContainsFunc(r, func(f Finding) bool { return f.testLockDenied })
 }
 
 func (r *Report) add(v Verdict, format string, args ...any) {
@@ -153,7 +153,7 @@ func (r *Report) AddRefusal(err error) {
 		if e, ok := errors.AsType[*quorum.UncountedError](err); ok {
 			quarantined, longest = append(quarantined, node.Node), max(longest, e.Left)
 		} else {
-			*r = append(*r, Finding{Server: node.Node, Verdict: Broken, Text: explain.Error(node.Err) + remedyFor(err), blocking: true})
+			*r = append(*r, Finding{Server: node.Node, Verdict: Broken, Text: explain.Error(node.Err) + remedyFor(err), preventsLocking: true})
 		}
 	}
 	if len(quarantined) > 0 {
@@ -168,7 +168,7 @@ func (r *Report) AddRefusal(err error) {
 // found any.
 func (r Report) markBroken(matches func(Finding) bool) (found bool) {
 	for i, f := range r {
-		if f.blocking && matches(f) {
+		if f.preventsLocking && matches(f) {
 			r[i].Verdict, found = Broken, true
 		}
 	}

@@ -37,7 +37,7 @@ func Etcd(ctx context.Context, connect func() (*clientv3.Client, error), prefix,
 	first := slices.IndexFunc(members, func(m etcdMember) bool { return m.status.GetLeader() != 0 })
 	for _, m := range members {
 		for _, f := range m.findings {
-			f.blocking = f.blocking && first < 0 // if any member has a leader, this member is not why locks fail
+			f.preventsLocking = f.preventsLocking && first < 0 // if any member has a leader, this member is not why locks fail
 			all = append(all, f)
 		}
 		if first >= 0 && m.status != nil && m.status.GetHeader().GetClusterId() != members[first].status.GetHeader().GetClusterId() {

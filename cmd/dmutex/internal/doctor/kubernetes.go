@@ -29,7 +29,7 @@ func Kubernetes(ctx context.Context, config *rest.Config, namespace, lease, name
 		a.addUnusable(err)
 		return a.findings
 	}
-	a.compareDate(a.sent, a.date)
+	a.checkDateHeader(a.sent, a.date)
 	a.add(Healthy, "is in the cluster at %s, with Kubernetes %s", a.host, version.GitVersion)
 	a.checkRights(ctx, namespace, lease)
 	return a.findings
@@ -86,7 +86,7 @@ func (a *kubernetesChecker) checkRights(ctx context.Context, namespace, lease st
 	if !slices.ContainsFunc(denied, blocks) {
 		for _, verb := range denied {
 			a.add(AtRisk, "does not let this user %s leases, so %s: %s", verb, lost[verb], cure)
-			a.findings[len(a.findings)-1].logged = true
+			a.findings[len(a.findings)-1].loggedByBackend = true
 		}
 		return
 	}
@@ -95,7 +95,7 @@ func (a *kubernetesChecker) checkRights(ctx context.Context, namespace, lease st
 	if named := a.namedLeases(ctx, namespace); len(named) > 0 {
 		if denied, err := a.deniedVerbs(ctx, namespace, named[0]); err == nil && !slices.ContainsFunc(denied, blocks) {
 			a.add(Unknown, "lets this user take only some Leases (%s), so no lock was tried: name one with --lock", strings.Join(named, ", "))
-			a.findings[len(a.findings)-1].trialForbidden = true
+			a.findings[len(a.findings)-1].testLockDenied = true
 			return
 		}
 	}

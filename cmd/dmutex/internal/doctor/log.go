@@ -21,7 +21,7 @@ func (l *Log) Enabled(_ context.Context, level slog.Level) bool { return level >
 
 // Handle stores a log record as a finding.
 func (l *Log) Handle(_ context.Context, r slog.Record) error {
-	f := Finding{Verdict: AtRisk, logged: true, Text: strings.TrimPrefix(r.Message, "distmutex: ")}
+	f := Finding{Verdict: AtRisk, loggedByBackend: true, Text: strings.TrimPrefix(r.Message, "distmutex: ")}
 	r.Attrs(func(a slog.Attr) bool {
 		switch a.Key {
 		case "server", "node":
@@ -57,7 +57,7 @@ func (r *Report) AddLog(l *Log) {
 	}
 	for _, f := range l.all {
 		if !slices.ContainsFunc(*r, func(known Finding) bool {
-			return known.Server == f.Server && (known.blocking || known.logged)
+			return known.Server == f.Server && (known.preventsLocking || known.loggedByBackend)
 		}) {
 			*r = append(*r, f)
 		}

@@ -112,7 +112,7 @@ func (d *sqlChecker) checkNotifications(ctx context.Context) {
 			default:
 				d.add(Healthy, "does not wake waiters by LISTEN (%v), so they poll, and get a lock up to 100 ms late", err)
 			}
-			d.findings[len(d.findings)-1].logged = !heard
+			d.findings[len(d.findings)-1].loggedByBackend = !heard
 			return
 		}
 	}

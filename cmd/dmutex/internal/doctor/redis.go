@@ -20,7 +20,7 @@ func Redis(ctx context.Context, o *redis.Options, urls []string) (all []Finding)
 		if scheme, _, _ := strings.Cut(u, "://"); strings.Contains(scheme, "+") {
 			all = append(all, Finding{Server: hostOf(u), Verdict: Unknown, Text: "memory, disk and clocks were not checked: name one server by redis:// to see those"})
 			if len(urls) == 1 {
-				all = append(all, checkRedisGroup(ctx, o, u)...)
+				all = append(all, checkClusterOrSentinels(ctx, o, u)...)
 			}
 			continue
 		}
@@ -116,7 +116,7 @@ func (s *redisChecker) checkEviction() {
 	policy := s.info["maxmemory_policy"]
 	if limit := s.info["maxmemory"]; limit != "" && limit != "0" && policy != "noeviction" {
 		s.add(Broken, "deletes locks when its memory is full (%s): CONFIG SET maxmemory-policy noeviction", policy)
-		s.findings[len(s.findings)-1].blocking = s.inQuorum // a single server grants locks all the same
+		s.findings[len(s.findings)-1].preventsLocking = s.inQuorum // a single server grants locks all the same
 	}
 }
 

@@ -9,9 +9,9 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// checkRedisGroup says what a failover does to the locks of a cluster, or of a primary behind
+// checkClusterOrSentinels says what a failover does to the locks of a cluster, or of a primary behind
 // sentinels.
-func checkRedisGroup(ctx context.Context, o *redis.Options, address string) []Finding {
+func checkClusterOrSentinels(ctx context.Context, o *redis.Options, address string) []Finding {
 	b, err := redis.Open(ctx, o, address)
 	if err != nil {
 		return nil // the caller's own Open reports it

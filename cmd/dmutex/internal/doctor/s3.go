@@ -39,7 +39,7 @@ func S3(ctx context.Context, client *s3.Client, bucket, prefix, name string) []F
 		n.addUnusable(err)
 		return n.findings
 	} else if reply, ok := middleware.GetRawResponse(listing.ResultMetadata).(*smithyhttp.Response); ok {
-		n.compareDate(sent, reply.Header.Get("Date"))
+		n.checkDateHeader(sent, reply.Header.Get("Date"))
 	}
 	switch v, err := client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: &bucket}, once); {
 	case err != nil:

@@ -36,7 +36,7 @@ func (n *serverFindings) add(v Verdict, format string, args ...any) {
 // addBlocking adds a finding that explains why the server grants no locks.
 func (n *serverFindings) addBlocking(v Verdict, format string, args ...any) {
 	n.add(v, format, args...)
-	n.findings[len(n.findings)-1].blocking = true
+	n.findings[len(n.findings)-1].preventsLocking = true
 }
 
 // measureLatency adds a finding about the median time of a request, or returns the request's error.
@@ -86,8 +86,8 @@ func (n *serverFindings) compareClock(sent, server time.Time) {
 	}
 }
 
-// compareDate is compareClock for the Date header of a reply, which has whole seconds.
-func (n *serverFindings) compareDate(sent time.Time, header string) {
+// checkDateHeader is compareClock for the Date header of a reply, which has whole seconds.
+func (n *serverFindings) checkDateHeader(sent time.Time, header string) {
 	if date, err := http.ParseTime(header); err != nil {
 		n.add(AtRisk, "sends no Date header, without which dmutex run -n never gets the lock of a dead host: check the proxy before it")
 	} else {

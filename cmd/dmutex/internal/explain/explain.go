@@ -46,7 +46,7 @@ func Error(err error) string {
 	if before, _, quotesOutput := strings.Cut(message, "getting credentials: decoding stdout: "); quotesOutput { // the quoted output may contain a token
 		message = before + "getting credentials: the kubeconfig's plugin did not print an ExecCredential"
 	}
-	message = inOperatorsWords(message)
+	message = replaceGoNames(message)
 	if len(advice) > 0 {
 		message += " (" + strings.Join(advice, "; ") + ")"
 	}
@@ -60,7 +60,7 @@ func Attr(_ []string, a slog.Attr) slog.Attr {
 		return slog.String(a.Key, Error(err))
 	}
 	if a.Key == "advice" {
-		return slog.String(a.Key, inOperatorsWords(a.Value.String()))
+		return slog.String(a.Key, replaceGoNames(a.Value.String()))
 	}
 	return a
 }

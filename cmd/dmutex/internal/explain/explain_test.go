@@ -18,7 +18,7 @@ import (
 )
 
 // The messages for programmers are made up here, since no result may depend on their words.
-func TestErrorsAreWordedByTheirTypes(t *testing.T) {
+func TestErrorsAreRewordedByTypeNotByText(t *testing.T) {
 	cause := errors.New("refused")
 	noCertificate := func(node string) error {
 		return &backend.Error{Op: "acquire", Key: "a", Node: node, Err: fmt.Errorf("%w, so edit your program: %w", redis.ErrClientCertificate, cause)}

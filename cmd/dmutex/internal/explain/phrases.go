@@ -28,4 +28,4 @@ var phrases = []string{
 	"MinHold is not confirmed", "--min-hold is not confirmed",
 }
 
-var inOperatorsWords = strings.NewReplacer(phrases...).Replace
+var replaceGoNames = strings.NewReplacer(phrases...).Replace

@@ -16,9 +16,9 @@ import (
 var goNamePattern = regexp.MustCompile(`\b(Options|goredis|sqldb|clientv3|backend|mutex|redis|quorum)\.[A-Z]|` +
 	`\b(DeclareNew|MinHold|MaxHold|MaxTTL|MaxInFlight|NodeTimeout|Patience|Unguarded|Addr)\b`)
 
-// neverShown lists parts of messages that contain a Go name but need no entry in phrases, grouped
+// exemptMessageParts lists parts of messages that contain a Go name but need no entry in phrases, grouped
 // by reason.
-var neverShown = []string{
+var exemptMessageParts = []string{
 	// reword replaces them.
 	"so set one in Options.TLS", "sqldb.Schema",
 	// dmutex has no such client, layer or option.
@@ -27,15 +27,15 @@ var neverShown = []string{
 	"leave out s3://", "more than the MaxTTL of", "MinHold ends at most",
 }
 
-func TestNoMessageOfTheLibraryNamesGoToAnOperator(t *testing.T) {
+func TestOperatorMessagesContainNoGoIdentifiers(t *testing.T) {
 	messages := libraryMessages(t)
 	for _, message := range messages {
-		exempt := slices.ContainsFunc(neverShown, func(part string) bool { return strings.Contains(message, part) })
-		if name := goNamePattern.FindString(inOperatorsWords(message)); name != "" && !exempt {
-			t.Errorf("%s names %s: add a pair to phrases, or a reason to neverShown", message, name)
+		exempt := slices.ContainsFunc(exemptMessageParts, func(part string) bool { return strings.Contains(message, part) })
+		if name := goNamePattern.FindString(replaceGoNames(message)); name != "" && !exempt {
+			t.Errorf("%s names %s: add a pair to phrases, or a reason to exemptMessageParts", message, name)
 		}
 	}
-	parts := slices.Clone(neverShown)
+	parts := slices.Clone(exemptMessageParts)
 	for pair := range slices.Chunk(phrases, 2) {
 		parts = append(parts, pair[0])
 	}

@@ -36,8 +36,8 @@ type hold struct {
 	// lockedFile is the key's file for a writer, and the reader's own file for a reader.
 	*lockedFile
 
-	sharedFile *lockedFile // the key's file for a reader; nil for a writer
-	about      holderDescription
+	sharedFile  *lockedFile // the key's file for a reader; nil for a writer
+	description holderDescription
 	lockState
 	timer     *time.Timer // unlocks the file at the end of the term
 	stopWatch func()      // set only for a reader: see yieldToOldWriters

@@ -35,14 +35,14 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 		if h == nil {
 			return backend.ErrLost
 		}
-		h.about.Holder = by
-		h.about.Key = []byte(held.Key)
+		h.description.Holder = by
+		h.description.Key = []byte(held.Key)
 		return h.describe()
 	})
 }
 
 func (h *hold) describe() error {
-	line, err := json.Marshal(h.about)
+	line, err := json.Marshal(h.description)
 	if err == nil {
 		_, err = h.WriteAt(append(line, '\n'), stateLength)
 	}

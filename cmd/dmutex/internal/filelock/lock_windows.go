@@ -17,8 +17,8 @@ const (
 	exclusive lockKind = windows.LOCKFILE_EXCLUSIVE_LOCK
 )
 
-// share does nothing: a new file inherits the access list of its folder.
-func share(*os.File) {}
+// grantFolderUsersAccess does nothing: a new file inherits the access list of its folder.
+func grantFolderUsersAccess(*os.File) {}
 
 // tryLock locks a file until it is closed, or the process ends. It locks a byte far beyond the end
 // of the file, since other processes can't read a locked byte.

@@ -44,17 +44,17 @@ func (b *Backend) lockToRead(ctx context.Context, path, key string, now time.Tim
 	if err != nil {
 		return nil, err
 	}
-	h := &hold{about: holderDescription{Key: []byte(key), Run: now, First: true}}
+	h := &hold{description: holderDescription{Key: []byte(key), Run: now, First: true}}
 	for _, other := range others {
 		if !other.Run.IsZero() { // zero if that reader has not written its description yet
-			h.about.Run = other.Run
-			h.about.First = false
+			h.description.Run = other.Run
+			h.description.First = false
 		}
 	}
 	if turnstileOf(path).isClosed(now) {
 		return nil, backend.ErrHeld
 	}
-	if h.stopWatch, err = b.yieldToOldWriters(ctx, path, others, now.Sub(h.about.Run)); err != nil {
+	if h.stopWatch, err = b.yieldToOldWriters(ctx, path, others, now.Sub(h.description.Run)); err != nil {
 		return nil, err
 	}
 	defer func() {

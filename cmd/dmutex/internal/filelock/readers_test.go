@@ -102,14 +102,14 @@ func TestWaitingWriterStopsNewReaders(t *testing.T) {
 
 func noWatch(string) (w writerWatch, ok bool) { return w, false }
 
-func needsWatch(t *testing.T) {
+func skipWithoutInotify(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("not checked: watching for writers, which needs Linux")
 	}
 }
 
 func TestReadersAloneAreNeverRefused(t *testing.T) {
-	needsWatch(t)
+	skipWithoutInotify(t)
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		inside, next, writer := newFakeProcess(t, dir, true), newFakeProcess(t, dir, true), newFakeProcess(t, dir, false)
@@ -129,13 +129,13 @@ func TestReadersAloneAreNeverRefused(t *testing.T) {
 // An old version, without shared locks, only tries to lock the file again and again.
 func TestOverlappingReadersMakeWayForAWriterThatPolls(t *testing.T) {
 	t.Run("watched", func(t *testing.T) {
-		needsWatch(t)
-		pollAmongReaders(t, watchWriters, 45*time.Second)
+		skipWithoutInotify(t)
+		checkPollingWriterGetsLock(t, watchWriters, 45*time.Second)
 	})
-	t.Run("unwatched", func(t *testing.T) { pollAmongReaders(t, noWatch, 10*time.Minute) })
+	t.Run("unwatched", func(t *testing.T) { checkPollingWriterGetsLock(t, noWatch, 10*time.Minute) })
 }
 
-func pollAmongReaders(t *testing.T, watch func(string) (writerWatch, bool), limit time.Duration) {
+func checkPollingWriterGetsLock(t *testing.T, watch func(string) (writerWatch, bool), limit time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -170,7 +170,7 @@ func pollAmongReaders(t *testing.T, watch func(string) (writerWatch, bool), limi
 	})
 }
 
-func TestLongReaderKeepsNoReaderOut(t *testing.T) {
+func TestLongRunningReaderDoesNotBlockOtherReaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		long, short := newFakeProcess(t, dir, true), newFakeProcess(t, dir, true)

@@ -92,7 +92,7 @@ func openOrCreate(path string) (f *os.File, err error) {
 			return f, err
 		}
 		if f, err = os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o666); err == nil {
-			share(f)
+			grantFolderUsersAccess(f)
 		}
 		if !errors.Is(err, fs.ErrExist) {
 			break

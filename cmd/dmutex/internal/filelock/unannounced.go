@@ -15,9 +15,9 @@ import (
 // the key's file for writing, at least four times a second. This file gives such an old writer its
 // turn.
 
-// watchAfterOverlap is how long readers overlap before they start to watch for old writers. Most
+// writerWatchDelay is how long readers overlap before they start to watch for old writers. Most
 // runs of readers end sooner, and a user may have only 128 watches by default.
-const watchAfterOverlap = 3 * time.Second
+const writerWatchDelay = 3 * time.Second
 
 // yieldToOldWriters returns ErrHeld if a new reader should stay out, to leave a gap for an old
 // writer. Otherwise the reader calls stop when it leaves. run is how long the other readers have
@@ -28,13 +28,13 @@ func (b *Backend) yieldToOldWriters(ctx context.Context, path string, others []h
 	limit, limited := ctx.Value(gapLimitKey{}).(time.Time)
 	patient := !limited || now.Before(limit)
 	refused := patient && gap.isClosed(now)
-	if run >= watchAfterOverlap {
+	if run >= writerWatchDelay {
 		w, ok := b.watch(path)
 		switch {
 		case ok && refused:
 			w.close()
 		case ok:
-			return closeWhileWriterPolls(gap, w), nil
+			return blockReadersWhileWriterPolls(gap, w), nil
 		case patient && gapIsDue(run) && !slices.ContainsFunc(others, func(h holderInfo) bool { return h.First }):
 			gap.closeUntil(now.Add(turnstileTTL)) // each refusal extends this, until the last reader has left
 			refused = true
@@ -46,10 +46,10 @@ func (b *Backend) yieldToOldWriters(ctx context.Context, path string, others []h
 	return func() {}, nil
 }
 
-// closeWhileWriterPolls closes a turnstile at each try of a writer, until stop is called or the
+// blockReadersWhileWriterPolls closes a turnstile at each try of a writer, until stop is called or the
 // tries end. A writer that comes later is noticed by the next reader, and without a next reader it
 // needs no help.
-func closeWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
+func blockReadersWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
 	watching.Go(func() {
@@ -57,7 +57,7 @@ func closeWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
 		lastTry := time.Now()
 		for reading := true; reading && time.Since(lastTry) < 2*turnstileTTL; {
 			reading = sleep.For(ctx, maxPollInterval)
-			if w.tried() {
+			if w.sawWriteAttempt() {
 				lastTry = time.Now()
 				t.closeUntil(lastTry.Add(turnstileTTL))
 			}

@@ -21,9 +21,9 @@ func watchWriters(path string) (w writerWatch, ok bool) {
 	return writerWatch(fd), true
 }
 
-// tried reports whether a process has closed the file since the last call, after opening it for
+// sawWriteAttempt reports whether a process has closed the file since the last call, after opening it for
 // writing.
-func (w writerWatch) tried() bool {
+func (w writerWatch) sawWriteAttempt() bool {
 	var events [1024]byte // the kernel merges equal events
 	n, _ := unix.Read(int(w), events[:])
 	return n > 0

@@ -7,5 +7,5 @@ type writerWatch struct{}
 
 func watchWriters(string) (w writerWatch, ok bool) { return w, false }
 
-func (writerWatch) tried() bool { return false }
-func (writerWatch) close()      {}
+func (writerWatch) sawWriteAttempt() bool { return false }
+func (writerWatch) close()                {}

@@ -25,8 +25,8 @@ type guard struct {
 	pipe *os.File // carries orders to the guard; EOF means that dmutex has ended
 }
 
-// guardOrder is a line in the guard's pipe. It replaces the orders before it.
-type guardOrder struct {
+// guardMessage is a line in the guard's pipe. It replaces the orders before it.
+type guardMessage struct {
 	Tree     *processTree  // nil: the job has ended, and the guard exits
 	Deadline time.Duration // a time from monotonicNow; zero if there is none yet
 }
@@ -73,7 +73,7 @@ func startGuard(sameSession bool) *guard {
 // send writes an order to the guard. It drops the order if the pipe is full, since a stopped guard
 // must not block the supervision of the job. It uses no write deadline, since a pause of this
 // process could use that up before the write.
-func (g *guard) send(o guardOrder) {
+func (g *guard) send(o guardMessage) {
 	if g == nil {
 		return
 	}
@@ -93,7 +93,7 @@ func Guard(args []string) bool {
 	}
 	signal.Ignore(Signals()...) // a service manager or pkill may signal every process of dmutex
 	signal.Ignore(syscall.SIGTTIN, syscall.SIGTTOU)
-	var last guardOrder
+	var last guardMessage
 	for orders := bufio.NewReader(os.Stdin); ; {
 		if last.Deadline != 0 && orders.Buffered() == 0 && !stdinReadableBefore(last.Deadline) {
 			last.Tree.kill()

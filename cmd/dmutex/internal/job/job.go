@@ -54,10 +54,10 @@ func Find(name string) (string, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return "", &NotRun{127, fmt.Errorf("%s: there is no such file", name)}
 	}
-	return "", notStarted(name, errors.Unwrap(err))
+	return "", startError(name, errors.Unwrap(err))
 }
 
-func notStarted(name string, err error) *NotRun {
+func startError(name string, err error) *NotRun {
 	if errors.Is(err, syscall.ENOENT) { // the command's own file exists
 		return &NotRun{127, fmt.Errorf("%s: the interpreter that it names does not exist", name)}
 	}

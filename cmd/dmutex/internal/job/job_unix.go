@@ -32,13 +32,13 @@ type Job struct {
 	// The caller then calls Follow.
 	Moved <-chan struct{}
 
-	tree      processTree
-	group     int // the process group of the command
-	homeGroup int // the process group in which this process was started
+	tree          processTree
+	group         int // the process group of the command
+	originalGroup int // the process group in which this process was started
 
-	// relays means that homeGroup keeps the terminal, and this process forwards the terminal's
+	// relaysSignals means that originalGroup keeps the terminal, and this process forwards the terminal's
 	// signals.
-	relays bool
+	relaysSignals bool
 
 	tty   *terminal
 	guard *guard
@@ -63,7 +63,7 @@ func Start(path string, args, env []string, until time.Time) (*Job, error) {
 			signal.Notify(make(chan os.Signal, 1), s)
 		}
 	}
-	j := &Job{tree: processTree{Parent: os.Getpid(), Foreign: inheritedChildren()}, homeGroup: unix.Getpgrp(), tty: openTerminal()}
+	j := &Job{tree: processTree{Parent: os.Getpid(), Foreign: inheritedChildren()}, originalGroup: unix.Getpgrp(), tty: openTerminal()}
 	adoptOrphans()
 	share := j.tty != nil && othersMayNeedTerminal() && canListProcesses()
 	if j.guard = startGuard(share); j.guard != nil {
@@ -72,7 +72,7 @@ func Start(path string, args, env []string, until time.Time) (*Job, error) {
 		share = false
 	}
 	if share {
-		j.tree.Shared = j.homeGroup
+		j.tree.Shared = j.originalGroup
 	}
 	// The variable's name includes the PID, so that it does not replace an outer dmutex's mark.
 	j.tree.Mark = fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonicNow())
@@ -88,17 +88,17 @@ func Start(path string, args, env []string, until time.Time) (*Job, error) {
 	signal.Ignore(syscall.SIGTTIN, syscall.SIGTTOU)
 	if err != nil {
 		if attr.Sys.Foreground {
-			j.tty.giveTo(j.homeGroup)
+			j.tty.giveTo(j.originalGroup)
 		}
-		j.guard.send(guardOrder{})
-		return nil, notStarted(args[0], err)
+		j.guard.send(guardMessage{})
+		return nil, startError(args[0], err)
 	}
 	afterFork()
-	j.tree.Starting, j.tree.Command, j.group = false, pid, j.homeGroup
+	j.tree.Starting, j.tree.Command, j.group = false, pid, j.originalGroup
 	if !share {
 		j.tree.Group, j.group = pid, pid
 	}
-	j.guard.send(guardOrder{Tree: &j.tree, Deadline: j.deadline})
+	j.guard.send(guardMessage{Tree: &j.tree, Deadline: j.deadline})
 	j.leaveSharedGroup()
 	ended, stopped := make(chan End, 1), make(chan syscall.Signal, 1)
 	j.Ended, j.Stopped = ended, stopped
@@ -106,14 +106,14 @@ func Start(path string, args, env []string, until time.Time) (*Job, error) {
 	if share {
 		moved := make(chan struct{})
 		j.Moved = moved
-		go watchGroup(pid, moved)
+		go watchForNewProcessGroup(pid, moved)
 	}
 	return j, nil
 }
 
-// watchGroup closes moved when a process leads a group. It polls, since no signal reports that.
+// watchForNewProcessGroup closes moved when a process leads a group. It polls, since no signal reports that.
 // Most programs that make a group do so at once.
-func watchGroup(pid int, moved chan<- struct{}) {
+func watchForNewProcessGroup(pid int, moved chan<- struct{}) {
 	for wait := time.Millisecond; ; wait = min(wait+wait/2, 250*time.Millisecond) {
 		time.Sleep(wait)
 		if group, err := syscall.Getpgid(pid); err != nil {
@@ -132,24 +132,24 @@ func (j *Job) Follow() {
 	}
 	j.joinSharedGroup()
 	j.tree.Group, j.group = j.tree.Command, j.tree.Command
-	j.relays = inPipeline() // a pager needs the terminal, and a script that waits does not
-	if !j.relays && j.tty.inForeground() {
+	j.relaysSignals = inPipeline() // a pager needs the terminal, and a script that waits does not
+	if !j.relaysSignals && j.tty.inForeground() {
 		j.Resume()
 	}
-	j.guard.send(guardOrder{Tree: &j.tree, Deadline: j.deadline})
+	j.guard.send(guardMessage{Tree: &j.tree, Deadline: j.deadline})
 }
 
-func (j *Job) sharesGroup() bool { return j.group == j.homeGroup }
+func (j *Job) sharesProcessGroup() bool { return j.group == j.originalGroup }
 
 func (j *Job) leaveSharedGroup() {
-	if j.sharesGroup() && j.tree.Command != 0 {
+	if j.sharesProcessGroup() && j.tree.Command != 0 {
 		_ = syscall.Setpgid(0, j.guard.pid) // if the guard is gone, the job gets some signals twice
 	}
 }
 
 func (j *Job) joinSharedGroup() {
-	if j.sharesGroup() {
-		_ = syscall.Setpgid(0, j.homeGroup) // fails if nobody is left in it
+	if j.sharesProcessGroup() {
+		_ = syscall.Setpgid(0, j.originalGroup) // fails if nobody is left in it
 	}
 }
 
@@ -181,7 +181,7 @@ func reapChildren(pid int, ended chan<- End, stopped chan<- syscall.Signal) {
 func (j *Job) CommandEnded() {
 	j.tree.Command = 0
 	j.joinSharedGroup()
-	if !j.sharesGroup() {
+	if !j.sharesProcessGroup() {
 		j.tty.takeFrom(j.group)
 	}
 }
@@ -217,7 +217,7 @@ func (j *Job) Kill() (denied []Process) { return j.tree.kill() }
 // time of an earlier call.
 func (j *Job) KillAt(t time.Time) {
 	j.deadline = monotonicNow() + time.Until(t)
-	j.guard.send(guardOrder{Tree: &j.tree, Deadline: j.deadline})
+	j.guard.send(guardMessage{Tree: &j.tree, Deadline: j.deadline})
 }
 
 // Alive reports whether a process of the job is left.
@@ -248,12 +248,12 @@ func (j *Job) Suspends(s syscall.Signal) bool {
 // stop. The caller then calls Resume or Kill. signals is the channel that the caller has registered
 // for Signals.
 func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
-	if j.tty == nil || s != syscall.SIGTSTP && s != syscall.SIGSTOP && !j.relays && j.tty.foregroundGroup() == j.homeGroup {
+	if j.tty == nil || s != syscall.SIGTSTP && s != syscall.SIGSTOP && !j.relaysSignals && j.tty.foregroundGroup() == j.originalGroup {
 		return // the command wanted the terminal, and can have it now
 	}
-	if session, err := unix.Getsid(0); err != nil || session == j.homeGroup {
-		if j.sharesGroup() { // no shell has started this group, so none would continue it
-			_ = syscall.Kill(-j.homeGroup, syscall.SIGCONT)
+	if session, err := unix.Getsid(0); err != nil || session == j.originalGroup {
+		if j.sharesProcessGroup() { // no shell has started this group, so none would continue it
+			_ = syscall.Kill(-j.originalGroup, syscall.SIGCONT)
 		}
 		return
 	}
@@ -262,14 +262,14 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 	// The guard of an inner dmutex has to stay awake, since its lock may end first.
 	j.stopProcesses(slices.DeleteFunc(j.tree.scan(), func(p process) bool { return p.group == j.group || isGuard(p) }), syscall.SIGSTOP)
 	command, stopped := j.stoppedCommand()
-	j.resumedByFg = j.sharesGroup() && (!stopped || command.group == j.homeGroup)
+	j.resumedByFg = j.sharesProcessGroup() && (!stopped || command.group == j.originalGroup)
 	if canListProcesses() && !stopped {
 		return // it was continued or killed meanwhile
 	}
 	// Ignore SIGCONT: Resume will continue the job, and continuing it twice could undo the next
 	// Ctrl-Z.
 	defer ignoreSignal(syscall.SIGCONT, signals)()
-	if j.sharesGroup() {
+	if j.sharesProcessGroup() {
 		defer ignoreSignal(syscall.SIGTSTP, signals)() // in the job's group, this process would get a copy of each Ctrl-Z
 		j.joinSharedGroup()
 		// The others got the signal from the terminal, so the shell may continue them at any
@@ -313,7 +313,7 @@ func ignoreSignal(s os.Signal, c chan<- os.Signal) (restore func()) {
 // PID argument of kill(2).
 func stopSelf(whom int) {
 	_ = syscall.Kill(whom, syscall.SIGSTOP)
-	awaitDelivery()
+	awaitSignalDelivery()
 }
 
 // stopProcesses sends the stop signal s, and records which processes were running, so that Resume
@@ -353,7 +353,7 @@ func (j *Job) Resume() {
 	stopped := slices.DeleteFunc(j.tree.scan(), func(p process) bool {
 		return !slices.Contains(j.stoppedPIDs, p.PID) && (afterFg || j.outsideGroup(p))
 	})
-	if !j.sharesGroup() && !j.relays && j.tree.Command != 0 && j.tty.inForeground() {
+	if !j.sharesProcessGroup() && !j.relaysSignals && j.tree.Command != 0 && j.tty.inForeground() {
 		j.tty.giveTo(j.group)
 	}
 	j.tree.sendSignal(stopped, syscall.SIGCONT)
@@ -365,15 +365,15 @@ func (j *Job) HasTerminal() bool { return j.tty.foregroundGroup() == j.group }
 
 // Relays reports whether the terminal's input goes to this process, which forwards the signals to
 // the command.
-func (j *Job) Relays() bool { return j.relays && j.tty.inForeground() }
+func (j *Job) Relays() bool { return j.relaysSignals && j.tty.inForeground() }
 
 // Leave dismisses the guard, so that the processes that the command has left behind live on.
-func (j *Job) Leave() { j.guard.send(guardOrder{}) }
+func (j *Job) Leave() { j.guard.send(guardMessage{}) }
 
 // Interrupt ends this process with SIGINT, after Ctrl-C has ended the command. A script that called
 // dmutex ends only if it gets the signal too, and sees its child die of it.
 func (j *Job) Interrupt() {
-	if j.sharesGroup() || j.relays {
+	if j.sharesProcessGroup() || j.relaysSignals {
 		Interrupt() // the terminal has sent the signal to the rest of the group
 		return
 	}
@@ -386,6 +386,6 @@ func Interrupt() { dieOfSIGINT(os.Getpid()) }
 func dieOfSIGINT(pid int) {
 	signal.Reset(syscall.SIGINT)
 	_ = syscall.Kill(pid, syscall.SIGINT)
-	awaitDelivery()
+	awaitSignalDelivery()
 	time.Sleep(time.Second) // another thread may have taken the signal, and be about to end the process
 }

@@ -28,7 +28,7 @@ type Job struct {
 func Start(path string, args, env []string, _ time.Time) (*Job, error) {
 	object, err := windows.CreateJobObject(nil, nil)
 	if err != nil {
-		return nil, notStarted(args[0], err)
+		return nil, startError(args[0], err)
 	}
 	j := &Job{object: object}
 	j.diesWithParent(true)
@@ -38,12 +38,12 @@ func Start(path string, args, env []string, _ time.Time) (*Job, error) {
 		Sys:   &syscall.SysProcAttr{CreationFlags: windows.CREATE_NEW_PROCESS_GROUP},
 	})
 	if err != nil {
-		return nil, notStarted(args[0], err)
+		return nil, startError(args[0], err)
 	}
 	j.group = uint32(p.Pid)
 	if err := j.add(); err != nil {
 		_ = p.Kill()
-		return nil, notStarted(args[0], err)
+		return nil, startError(args[0], err)
 	}
 	ended := make(chan End, 1)
 	j.Ended = ended

@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 	switch {
 	case Guard(os.Args):
 	case os.Args[0] == "stopper":
-		runStopper(os.Args[1])
+		runSelfStoppingChild(os.Args[1])
 	case os.Args[0] == "starter":
 		signal, _ := strconv.Atoi(os.Args[1])
 		term, _ := time.ParseDuration(os.Args[2])
@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-func TestJobEndsIfDmutexFailsWhileItStartsIt(t *testing.T) {
+func TestJobIsKilledIfDmutexDiesOrStopsDuringStart(t *testing.T) {
 	for name, c := range map[string]struct {
 		signal syscall.Signal
 		term   string
@@ -100,7 +100,7 @@ func TestGuardKillsAJobThatStartsAfterTheLockHasEnded(t *testing.T) {
 	defer syscall.Kill(g.pid, syscall.SIGKILL)
 	defer g.pipe.Close()
 	mark := fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonicNow())
-	g.send(guardOrder{Tree: &processTree{Starting: true, Mark: mark}, Deadline: monotonicNow()})
+	g.send(guardMessage{Tree: &processTree{Starting: true, Mark: mark}, Deadline: monotonicNow()})
 	for _, which := range []string{"first", "second"} { // the first process's death shows that the guard has acted
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
@@ -115,7 +115,7 @@ func TestGuardKillsAJobThatStartsAfterTheLockHasEnded(t *testing.T) {
 	}
 }
 
-func TestStoppedGuardDoesNotBlockOrders(t *testing.T) {
+func TestSendDoesNotBlockWhenTheGuardsPipeIsFull(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -123,7 +123,7 @@ func TestStoppedGuardDoesNotBlockOrders(t *testing.T) {
 	defer r.Close()
 	g := &guard{pipe: w}
 	for range 10_000 { // more than the pipe holds
-		g.send(guardOrder{})
+		g.send(guardMessage{})
 	}
 	w.Close()
 	sent, _ := io.ReadAll(r)

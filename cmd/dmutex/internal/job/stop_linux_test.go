@@ -23,11 +23,11 @@ var stopCases = map[string]struct {
 	}, stops: 1},
 }
 
-func runStopper(name string) {
+func runSelfStoppingChild(name string) {
 	signal.Ignore(syscall.SIGTSTP, syscall.SIGCONT)
 	stopSelfIf(stopCases[name].needed)
 	_ = syscall.Kill(os.Getpid(), syscall.SIGTSTP) // SIGTSTP must be ignored again by now
-	awaitDelivery()
+	awaitSignalDelivery()
 }
 
 func TestProcessDoesNotStopItselfAfterItWasContinued(t *testing.T) {

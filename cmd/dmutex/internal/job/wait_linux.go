@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// helperGrace is how long waitChild leaves an ended helper process to be reaped by the goroutine
+// helperReapDelay is how long waitChild leaves an ended helper process to be reaped by the goroutine
 // that started it.
-var helperGrace = 200 * time.Millisecond
+var helperReapDelay = 200 * time.Millisecond
 
 // waitChild waits until the command or an adopted process ends or stops, and returns its PID.
 //
@@ -24,7 +24,7 @@ func waitChild(command int, status *syscall.WaitStatus) (int, error) {
 			return 0, err
 		}
 		if group, err := unix.Getpgid(pid); err == nil && group == unix.Getpgrp() && pid != command {
-			for end := time.Now().Add(helperGrace); time.Now().Before(end); time.Sleep(time.Millisecond) {
+			for end := time.Now().Add(helperReapDelay); time.Now().Before(end); time.Sleep(time.Millisecond) {
 				if ended, _ := peekChild(unix.P_PID, pid, unix.WEXITED|unix.WNOHANG); ended != pid {
 					break
 				}
@@ -37,10 +37,10 @@ func waitChild(command int, status *syscall.WaitStatus) (int, error) {
 	}
 }
 
-// awaitDelivery returns when a signal that this process has sent to itself has been delivered. The
+// awaitSignalDelivery returns when a signal that this process has sent to itself has been delivered. The
 // kernel may have left it to a thread that gets no processor for a long time. But a thread that
 // unblocks signals takes the pending ones before it goes on.
-func awaitDelivery() {
+func awaitSignalDelivery() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var some, before unix.Sigset_t

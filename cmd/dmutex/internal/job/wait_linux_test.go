@@ -10,14 +10,14 @@ import (
 
 // Kubernetes' exec plugins and AWS's credential_process are run again whenever their credentials
 // expire.
-func TestHelpersOfClientsKeepTheirExitStatus(t *testing.T) {
+func TestReaperLeavesCredentialHelpersAlone(t *testing.T) {
 	command := exec.Command("sleep", "600")
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := command.Start(); err != nil {
 		t.Fatal(err)
 	}
-	defer func(usual time.Duration) { helperGrace = usual }(helperGrace)
-	helperGrace = time.Minute // a loaded machine may stall a helper's goroutine for longer than usual
+	defer func(usual time.Duration) { helperReapDelay = usual }(helperReapDelay)
+	helperReapDelay = time.Minute // a loaded machine may stall a helper's goroutine for longer than usual
 	ended := make(chan End, 1)
 	var reaper sync.WaitGroup
 	reaper.Go(func() { reapChildren(command.Process.Pid, ended, nil) })

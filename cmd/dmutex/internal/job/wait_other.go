@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// awaitDelivery gives a signal that this process has sent to itself time to reach each thread.
-func awaitDelivery() { time.Sleep(10 * time.Millisecond) }
+// awaitSignalDelivery gives a signal that this process has sent to itself time to reach each thread.
+func awaitSignalDelivery() { time.Sleep(10 * time.Millisecond) }
 
 // waitChild waits until the command ends or stops, and returns its PID. It leaves other children
 // alone: this system gives dmutex no orphans, and a backend's client waits for its own helpers.

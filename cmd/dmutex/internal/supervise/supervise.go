@@ -74,11 +74,11 @@ func Run(lock Lock, j *job.Job, signals chan os.Signal, killAfter time.Duration,
 			case byItself && e.Code == 0:
 				return s.outcome(false)
 			case byItself: // it may have handled a Ctrl-C, which does not reach this process
-				s.stopRestAt = time.Now().Add(min(lingerTime, killAfter/2))
+				s.stopRemainingAt = time.Now().Add(min(lingerTime, killAfter/2))
 			default:
 				s.stop()
 			}
-			s.killRestAt = time.Now().Add(killAfter)
+			s.killRemainingAt = time.Now().Add(killAfter)
 		case <-moved:
 			moved = nil
 			j.Follow()
@@ -116,8 +116,8 @@ type supervisor struct {
 	stopGrace     time.Duration // how long before guardDeadline the job is asked to stop
 
 	commandEnd        *job.End  // how the command ended; other processes of the job may go on
-	killRestAt        time.Time // when the job's remaining processes are killed
-	stopRestAt        time.Time // when they are asked to stop; zero if that is not pending
+	killRemainingAt   time.Time // when the job's remaining processes are killed
+	stopRemainingAt   time.Time // when they are asked to stop; zero if that is not pending
 	relayedCtrlC      bool
 	toldToEnd         bool      // the job got a signal that ends most programs
 	signalled         bool      // dmutex got such a signal, and passed it on
@@ -125,7 +125,7 @@ type supervisor struct {
 	expiring          bool      // the job is being stopped because the lock ends
 	killedAt          time.Time // when the job was first killed
 	deniedPIDs        []int     // the processes that could not be signalled
-	overran           bool      // one of deniedPIDs was alive while the lock was ending
+	outlivedLock      bool      // one of deniedPIDs was alive while the lock was ending
 }
 
 func (s *supervisor) outcome(survivors bool) Outcome {
@@ -133,7 +133,7 @@ func (s *supervisor) outcome(survivors bool) Outcome {
 		End:       *s.commandEnd,
 		Lost:      s.expiring || s.lock.Err() != nil,
 		Signalled: s.signalled || s.commandEnd.Typed,
-		Overran:   s.overran,
+		Overran:   s.outlivedLock,
 		Survivors: survivors,
 	}
 }
@@ -163,9 +163,9 @@ func (s *supervisor) check() time.Duration {
 	case left <= s.stopGrace && !s.expiring:
 		s.expiring = true
 		s.stop()
-	case s.commandEnd != nil && time.Until(s.killRestAt) <= 0:
+	case s.commandEnd != nil && time.Until(s.killRemainingAt) <= 0:
 		s.kill()
-	case !s.stopRestAt.IsZero() && time.Until(s.stopRestAt) <= 0:
+	case !s.stopRemainingAt.IsZero() && time.Until(s.stopRemainingAt) <= 0:
 		s.stop()
 	}
 	switch {
@@ -182,7 +182,7 @@ func (s *supervisor) check() time.Duration {
 }
 
 func (s *supervisor) stop() {
-	s.toldToEnd, s.stopRestAt = true, time.Time{}
+	s.toldToEnd, s.stopRemainingAt = true, time.Time{}
 	s.reportDenied(s.job.Stop())
 }
 
@@ -197,7 +197,7 @@ func (s *supervisor) kill() {
 }
 
 func (s *supervisor) reportDenied(denied []job.Process) {
-	s.overran = s.overran || s.expiring && len(denied) > 0
+	s.outlivedLock = s.outlivedLock || s.expiring && len(denied) > 0
 	for _, p := range denied {
 		if !slices.Contains(s.deniedPIDs, p.PID) {
 			s.deniedPIDs = append(s.deniedPIDs, p.PID)

@@ -30,8 +30,8 @@ func (l Limits) latestEnd(began time.Time, term time.Duration) time.Time {
 	return began.Add(term + l.Late)
 }
 
-// lateAdvice is appended to a fault that a late expiry would explain.
-const lateAdvice = " (if the store frees keys that late, set Harness.Late)"
+// lateExpiryAdvice is appended to a fault that a late expiry would explain.
+const lateExpiryAdvice = " (if the store frees keys that late, set Harness.Late)"
 
 // hold is what the model knows of one owner.
 type hold struct {
@@ -53,14 +53,14 @@ type hold struct {
 
 	termEnd, parkEnd time.Time // the key was promised to stay locked until these times
 	validUntil       time.Time // the end of the validity; a repeated Acquire promises more
-	overBy           time.Time // the latest time at which the hold may end
+	expiresBy        time.Time // the latest time at which the hold may end
 }
 
 func (h *hold) promisedUntil() time.Time { return later(h.termEnd, h.parkEnd) }
 
 // surelyLocks reports whether h had to lock the key during all of c; mayLock, whether it could.
 func (h *hold) surelyLocks(c *call) bool { return c.answered.Before(h.promisedUntil()) }
-func (h *hold) mayLock(c *call) bool     { return c.asked.Before(h.overBy) }
+func (h *hold) mayLock(c *call) bool     { return c.asked.Before(h.expiresBy) }
 
 // surelyOwns reports whether h had to be the holder during all of c; mayOwn, whether it could.
 func (h *hold) surelyOwns(c *call) bool { return h.surelyLocks(c) && !h.revoked }
@@ -76,7 +76,7 @@ func (h *hold) lose() {
 // end records that h no longer locks the key.
 func (h *hold) end() {
 	h.lose()
-	h.overBy = time.Time{}
+	h.expiresBy = time.Time{}
 }
 
 // keyState is the model of one key. Its methods judge a call and, if it has no fault, apply it.
@@ -92,11 +92,11 @@ func (s *keyState) judge(c *call) *model.Fault {
 	if f := s.judgeError(c); f != nil {
 		return f
 	}
-	overdue := s.find(func(h *hold) bool { return !h.overBy.IsZero() && !h.mayLock(c) }) != nil
+	overdue := s.find(func(h *hold) bool { return !h.expiresBy.IsZero() && !h.mayLock(c) }) != nil
 	granted := c.verb == acquireVerb && c.err == nil
 	f := s.judgeAnswer(c)
-	if f != nil && overdue && !granted && !strings.HasSuffix(f.Text, lateAdvice) {
-		f.Text += lateAdvice
+	if f != nil && overdue && !granted && !strings.HasSuffix(f.Text, lateExpiryAdvice) {
+		f.Text += lateExpiryAdvice
 	}
 	return f
 }
@@ -214,7 +214,7 @@ func (s *keyState) allowNewTerm(h *hold, c *call) {
 
 // allowLockedFor notes that c may have locked the key for h for the duration d.
 func (s *keyState) allowLockedFor(h *hold, c *call, d time.Duration) {
-	h.overBy = later(h.overBy, s.latestEnd(c.answered, d))
+	h.expiresBy = later(h.expiresBy, s.latestEnd(c.answered, d))
 }
 
 // judgeFields compares a grant with the lease that was asked for.
@@ -293,7 +293,7 @@ func (s *keyState) judgeRefusalFields(c *call) *model.Fault {
 	case got.Token < 0 || got.Token > backend.MaxToken:
 		return model.Faultf(model.Tokens, "the lease that comes with ErrHeld has the token %d", got.Token)
 	case s.exceedsEveryTerm(c, got.TTL):
-		return model.Faultf(model.Validity, "the lease that comes with ErrHeld has a TTL of %v, want the rest of the holder's term"+lateAdvice, got.TTL)
+		return model.Faultf(model.Validity, "the lease that comes with ErrHeld has a TTL of %v, want the rest of the holder's term"+lateExpiryAdvice, got.TTL)
 	case holder == nil || errors.Is(c.err, backend.ErrSplit):
 		return nil
 	case got.Shared:

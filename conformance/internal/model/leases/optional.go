@@ -63,7 +63,7 @@ func (s *keyState) judgeRevoke(c *call) *model.Fault {
 	case c.answered.Before(h.termEnd) && c.answered.Add(c.revokeLeft).Before(h.termEnd):
 		return model.Faultf(model.Exclusion, "%s may rely on the key for another %v", h.name, h.termEnd.Sub(c.answered).Round(time.Microsecond))
 	case s.exceedsEveryTerm(c, c.revokeLeft):
-		return model.Faultf(model.Validity, "no term of the key was that long"+lateAdvice)
+		return model.Faultf(model.Validity, "no term of the key was that long"+lateExpiryAdvice)
 	}
 	h.revoked = true
 	h.parkEnd = time.Time{}
@@ -90,7 +90,7 @@ func (s *keyState) judgeInspect(c *call) *model.Fault {
 	case seen.Endless:
 		return nil
 	case s.exceedsEveryTerm(c, seen.Left), !h.parked && c.answered.Add(seen.Left+s.Late).Before(h.termEnd):
-		return model.Transientf(model.Validity, "want Left to be about the %v that %s was promised"+lateAdvice, h.promisedUntil().Sub(c.answered).Round(time.Millisecond), h.name)
+		return model.Transientf(model.Validity, "want Left to be about the %v that %s was promised"+lateExpiryAdvice, h.promisedUntil().Sub(c.answered).Round(time.Millisecond), h.name)
 	}
 	return nil
 }

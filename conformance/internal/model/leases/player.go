@@ -94,10 +94,10 @@ func (p *player) play(s Step) {
 		p.exchange(s, &call{verb: inspectVerb, client: p.clientOf(s), lease: backend.Lease{Key: p.key}})
 	case pause:
 		p.sleep(partOf(time.Until(p.latestOf((*hold).promisedUntil)), s))
-	case pausePastPromise:
+	case pausePastExpiry:
 		p.sleep(time.Until(p.latestOf((*hold).promisedUntil)) + partOf(p.lastGranted.lease.TTL, s))
 	case pauseUntilOver:
-		p.sleep(time.Until(p.latestOf(func(h *hold) time.Time { return h.overBy })) + time.Millisecond)
+		p.sleep(time.Until(p.latestOf(func(h *hold) time.Time { return h.expiresBy })) + time.Millisecond)
 	}
 }
 
@@ -299,7 +299,7 @@ func (p *player) cleanUp() {
 	defer cancel()
 	for _, o := range p.owners {
 		unanswered := !o.granted && !o.refused
-		if unanswered || time.Now().Before(o.overBy) {
+		if unanswered || time.Now().Before(o.expiresBy) {
 			o.lease.Token = 0
 			_ = o.client.Basic.Release(ctx, o.lease) // if this fails, the lease expires
 		}

@@ -37,9 +37,9 @@ const (
 	transfer
 	revoke
 	inspect
-	pause            // pause for a fraction of the time until the promised end
-	pausePastPromise // pause until shortly after the promised end
-	pauseUntilOver   // pause until every hold has to be over
+	pause           // pause for a fraction of the time until the promised end
+	pausePastExpiry // pause until shortly after the promised end
+	pauseUntilOver  // pause until every hold has to be over
 )
 
 // tokenChoice selects a call's token, relative to the largest token that the caller knows.
@@ -71,7 +71,7 @@ type Step struct {
 	term        time.Duration // zero is the owner's last term, or the shortest for a new owner
 
 	// fraction is the part of the remaining time that a pause takes, or the part of the last term
-	// by which acquireBeforeEnd is early or pausePastPromise is late.
+	// by which acquireBeforeEnd is early or pausePastExpiry is late.
 	fraction float64
 
 	shortenBy float64 // if set, the term is the promised time left, less this fraction
@@ -124,7 +124,7 @@ func beginsTerm(a action) bool {
 }
 
 func endsHold(a action) bool {
-	return slices.Contains([]action{release, abandon, pausePastPromise, pauseUntilOver}, a)
+	return slices.Contains([]action{release, abandon, pausePastExpiry, pauseUntilOver}, a)
 }
 
 // generator makes the steps of one sequence.
@@ -140,7 +140,7 @@ type generator struct {
 // too (A. Groce and others, "Swarm testing", 2012).
 func (g *generator) chooseMix() {
 	g.actions = []action{acquire, reacquire, renew, renew, release}
-	further := []action{acquire, reacquire, renew, release, abandon, pausePastPromise, pauseUntilOver, inspect}
+	further := []action{acquire, reacquire, renew, release, abandon, pausePastExpiry, pauseUntilOver, inspect}
 	g.shortTerms = g.IntN(4) == 0
 	switch g.IntN(4) {
 	case 0:
@@ -179,7 +179,7 @@ func (g *generator) step(a action) Step {
 		s.fraction = model.OneOf(g.Rand, g.logUniform(0.002, 0.2), g.Float64(), g.Float64())
 	case acquireBeforeEnd:
 		s.fraction = model.OneOf(g.Rand, 0, 0, g.logUniform(0.001, 0.2))
-	case pausePastPromise:
+	case pausePastExpiry:
 		s.fraction = g.logUniform(0.005, 0.5)
 	}
 	return s

@@ -111,23 +111,23 @@ const (
 	noFault
 )
 
-// drawRequest picks the fate of a request.
-func (p *Proxy) drawRequest() faultKind {
+// pickRequestFault picks the fate of a request.
+func (p *Proxy) pickRequestFault() faultKind {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.draw(loseRequest, p.rates.LoseRequest, p.rates.LoseReply, p.rates.Late, p.rates.Twice)
+	return p.pickFault(loseRequest, p.rates.LoseRequest, p.rates.LoseReply, p.rates.Late, p.rates.Twice)
 }
 
-// drawPush picks the fate of a push.
-func (p *Proxy) drawPush() faultKind {
+// pickPushFault picks the fate of a push.
+func (p *Proxy) pickPushFault() faultKind {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.draw(losePush, p.rates.LosePush, p.rates.LatePush, p.rates.TwicePush)
+	return p.pickFault(losePush, p.rates.LosePush, p.rates.LatePush, p.rates.TwicePush)
 }
 
-// draw picks a fault at random. shares are the probabilities of first and of the constants that
+// pickFault picks a fault at random. shares are the probabilities of first and of the constants that
 // follow it. p.mu must be held.
-func (p *Proxy) draw(first faultKind, shares ...float64) faultKind {
+func (p *Proxy) pickFault(first faultKind, shares ...float64) faultKind {
 	at := p.rng.Float64()
 	for i, share := range shares {
 		if at < share {

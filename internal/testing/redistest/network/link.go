@@ -85,7 +85,7 @@ func (l *link) read(dir int, next func(*bufio.Reader) (chunk, error), out chan<-
 	in := bufio.NewReaderSize(l.ends[1-dir], 64<<10)
 	for {
 		pc, err := next(in)
-		pc.due = time.Now().Add(l.p.drawDelay(dir))
+		pc.due = time.Now().Add(l.p.pickDelay(dir))
 		if len(pc.requests)+len(pc.replies)+len(pc.opaque) > 0 {
 			select {
 			case out <- pc:

@@ -88,7 +88,7 @@ func TestHeldMessagesArriveLate(t *testing.T) {
 	}
 }
 
-func TestTrapComesAfterTheReply(t *testing.T) {
+func TestTrapFiresAfterTheReply(t *testing.T) {
 	p, _, through, _ := startProxy(t)
 	sprung := make(chan struct{})
 	p.Trap(network.Reply, 2, func() { close(sprung) })
@@ -105,7 +105,7 @@ func TestTrapComesAfterTheReply(t *testing.T) {
 	<-sprung
 }
 
-func TestLeadGoesToAnotherServer(t *testing.T) {
+func TestProxyRedirectsNewConnections(t *testing.T) {
 	p, counts, through, direct := startProxy(t)
 	other := redistest.Start(t, redistest.Flavours()[0], 1)[0]
 	if err := incr(t, through); err != nil {

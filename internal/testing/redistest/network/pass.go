@@ -21,7 +21,7 @@ func (l *link) readRequests(in *bufio.Reader) (pc chunk, err error) {
 // the connection has to end.
 func (l *link) passRequests(pc chunk) bool {
 	l.p.countRequests(len(pc.requests))
-	if l.p.keepsBack(pc.requests) {
+	if l.p.holdBackIfMatched(pc.requests) {
 		return false
 	}
 	if l.nextReplyLoss.Load() == nil { // otherwise this connection has a fault already
@@ -62,7 +62,7 @@ func (l *link) applyRandomFault(r request) bool {
 		return true
 	}
 	l.awaitsLockReply.Store(true)
-	switch l.p.drawRequest() {
+	switch l.p.pickRequestFault() {
 	case loseRequest:
 		l.p.counts.LostRequests.Add(1)
 		return false
@@ -161,7 +161,7 @@ func (l *link) send(raw []byte) bool {
 // passPush applies a random fault to a push, and reports whether to forward the push now. The
 // connection stays open in any case.
 func (l *link) passPush(raw []byte) bool {
-	switch l.p.drawPush() {
+	switch l.p.pickPushFault() {
 	case losePush:
 		l.p.counts.LostPushes.Add(1)
 		return false

@@ -126,8 +126,8 @@ func (p *Proxy) Lag(share float64, by time.Duration) {
 	p.lag = lag{share, by}
 }
 
-// drawDelay returns the time for which a message in that direction is held back.
-func (p *Proxy) drawDelay(dir int) time.Duration {
+// pickDelay returns the time for which a message in that direction is held back.
+func (p *Proxy) pickDelay(dir int) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delay := p.delay[dir]

@@ -53,9 +53,9 @@ func deliverAll(target string, requests []request) bool {
 	return true
 }
 
-// keepsBack holds back requests that were sent together, if any of them matches a KeepBack. It
+// holdBackIfMatched holds back requests that were sent together, if any of them matches a KeepBack. It
 // reports whether it did.
-func (p *Proxy) keepsBack(together []request) bool {
+func (p *Proxy) holdBackIfMatched(together []request) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, s := range p.heldRequests {

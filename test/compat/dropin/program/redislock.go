@@ -44,7 +44,7 @@ func redislockCycle() {
 	printResult("after the release", describeTTL(l), describeError(l.Refresh(ctx, time.Hour, nil)), describeError(l.Release(ctx)), describeTTL(next))
 }
 
-func redislockTries() {
+func redislockRetries() {
 	for _, s := range []redislock.RetryStrategy{
 		redislock.NoRetry(), redislock.LinearBackoff(time.Second), redislock.ExponentialBackoff(0, 0),
 		redislock.ExponentialBackoff(10*time.Millisecond, time.Second), redislock.ExponentialBackoff(time.Minute, time.Second),

@@ -44,7 +44,7 @@ func redsyncCycle() {
 
 func callValid(m interface{ Valid() (bool, error) }) (bool, error) { return m.Valid() }
 
-func redsyncTries() {
+func redsyncRetries() {
 	holder := newMutex("k")
 	printResult("lock", describeError(holder.Lock()))
 	var calls []int
@@ -171,7 +171,7 @@ func (c spyConn) SetNX(name, value string, expiry time.Duration) (bool, error) {
 	return c.Conn.SetNX(name, value, expiry)
 }
 
-func redsyncOwnPool() {
+func redsyncCustomPool() {
 	pool := spyPool{newPool(clients[0])}
 	m := redsync.New(pool).NewMutex("k", redsync.WithTimeoutFactor(1), redsync.WithTries(2))
 	printResult("lock", describeError(m.Lock()))

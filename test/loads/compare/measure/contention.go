@@ -135,7 +135,7 @@ func startContender[H hold](w *simulation, lock func(context.Context) (H, error)
 			}
 		}
 		if !c.excludedFromShare {
-			w.tally.recordTurns(turns)
+			w.tally.recordAcquisitionCount(turns)
 		}
 	})
 }

@@ -86,12 +86,12 @@ func slowKeysLoad(w *simulation) {
 
 // silentKeysLoad locks free keys while calls for other keys get no answer. The unanswered calls are
 // not counted.
-func silentKeysLoad(w *simulation) { lockBesideSilentKeys(w, 20, 150) }
+func silentKeysLoad(w *simulation) { lockWhileOtherCallsHang(w, 20, 150) }
 
 // hangingCallsLoad is like silentKeysLoad, but most of the calls get no answer.
-func hangingCallsLoad(w *simulation) { lockBesideSilentKeys(w, 110, 200) }
+func hangingCallsLoad(w *simulation) { lockWhileOtherCallsHang(w, 110, 200) }
 
-func lockBesideSilentKeys(w *simulation, leastRate, mostRate int) {
+func lockWhileOtherCallsHang(w *simulation, leastRate, mostRate int) {
 	const length = 6 * sec
 	s := w.newHolder(20)
 	w.network.setLatency(w.drawLatency(5*ms, 50*ms, 0.5))
@@ -106,8 +106,8 @@ func lockBesideSilentKeys(w *simulation, leastRate, mostRate int) {
 func exodusLoad(w *simulation) {
 	const waitFor = 4 * sec
 	s := w.newHolder(10)
-	taken := w.takeKeys(drawParam(w, "waiters", 200, 600))
-	next := w.newNearSession()
+	taken := w.lockKeysInOtherProcess(drawParam(w, "waiters", 200, 600))
+	next := w.newLowLatencySession()
 	w.network.setLatency(w.drawLatency(10*ms, 150*ms, 0.5))
 	unlockAfter := drawParam(w, "unlock", 100*ms, sec)
 	w.startAtOnce(len(taken), func(i int) {
@@ -124,7 +124,7 @@ func exodusLoad(w *simulation) {
 // waitersLoad has many callers that wait for held keys, give up, and try again.
 func waitersLoad(w *simulation) {
 	s, capacity := w.newHolderOnLimitedStore()
-	taken := w.takeKeys(drawParam(w, "waiters", 2*capacity, 5*capacity))
+	taken := w.lockKeysInOtherProcess(drawParam(w, "waiters", 2*capacity, 5*capacity))
 	deadline := drawParam(w, "deadline", 2*sec, 8*sec)
 	w.startLoops(len(taken), 20*sec, func(i int) { _ = withLock(s.Mutex(taken[i].Key()).Hold, deadline, workBriefly) })
 }
@@ -184,9 +184,9 @@ func (w *simulation) newHolderOnLimitedStore() (s *mutex.Session, capacity int) 
 	return w.newHolder(10), w.network.connectionsPerLink * int(sec/roundTrip)
 }
 
-// takeKeys has another process lock n keys.
-func (w *simulation) takeKeys(n int) []*mutex.Hold {
-	rival := w.newNearSession()
+// lockKeysInOtherProcess has another process lock n keys.
+func (w *simulation) lockKeysInOtherProcess(n int) []*mutex.Hold {
+	rival := w.newLowLatencySession()
 	holds := make([]*mutex.Hold, n)
 	for i := range holds {
 		m := rival.Mutex(fmt.Sprint("taken/", i)).With(mutex.LockOptions{TTL: time.Hour})

@@ -8,10 +8,10 @@ import (
 
 // tally counts what the callers of a load see. It is safe for concurrent use.
 type tally struct {
-	mu     sync.Mutex
-	ratios map[string]ratio // by the name of the figure
-	kept   []hold           // holds that should last until the load ends
-	turns  []int            // the number of turns of each contender
+	mu                sync.Mutex
+	ratios            map[string]ratio // by the name of the figure
+	kept              []hold           // holds that should last until the load ends
+	acquisitionCounts []int            // the number of turns of each contender
 }
 
 type ratio struct{ part, whole float64 }
@@ -53,11 +53,11 @@ func (t *tally) trackUntilEnd(h hold) {
 	t.kept = append(t.kept, h)
 }
 
-// recordTurns notes how many turns a contender has had.
-func (t *tally) recordTurns(turns int) {
+// recordAcquisitionCount notes how many turns a contender has had.
+func (t *tally) recordAcquisitionCount(turns int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.turns = append(t.turns, turns)
+	t.acquisitionCounts = append(t.acquisitionCounts, turns)
 }
 
 // figures returns the percentages that apply to the load. It is called once, when all callers have
@@ -66,8 +66,8 @@ func (t *tally) figures() map[string]float64 {
 	for _, h := range t.kept {
 		t.recordHold(h)
 	}
-	for _, turns := range t.turns {
-		t.add("share", float64(slices.Min(t.turns)), float64(turns))
+	for _, turns := range t.acquisitionCounts {
+		t.add("share", float64(slices.Min(t.acquisitionCounts)), float64(turns))
 	}
 	figures := make(map[string]float64)
 	for name, r := range t.ratios {

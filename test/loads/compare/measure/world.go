@@ -60,8 +60,8 @@ func (w *simulation) drawLatency(least, most time.Duration, maxSpread float64) l
 // newSession returns a new session that reaches the store over the simulated network.
 func (w *simulation) newSession() *mutex.Session { return w.newSessionOn(w.network) }
 
-// newNearSession returns a new session whose requests take next to no time, and no capacity.
-func (w *simulation) newNearSession() *mutex.Session {
+// newLowLatencySession returns a new session whose requests take next to no time, and no capacity.
+func (w *simulation) newLowLatencySession() *mutex.Session {
 	return w.newSessionOn(&network{random: w.newRandom(), latency: latency{median: 10 * time.Microsecond}})
 }
 

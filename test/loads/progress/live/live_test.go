@@ -34,21 +34,21 @@ import (
 
 var loadNames = []string{"deadlines", "reads after a slow hold", "standbys", "dead waiters", "1000 waiters"}
 
-// slowMachineCycle is a limit on the time to lock and unlock a free key. A slower machine can't
+// slowMachineThreshold is a limit on the time to lock and unlock a free key. A slower machine can't
 // show whether waiters are served promptly.
-const slowMachineCycle = 10 * time.Millisecond
+const slowMachineThreshold = 10 * time.Millisecond
 
 // server is a running store.
 type server struct {
 	addr    string
 	connect func(t *testing.T, way route) (backend.Backend, error)
 
-	// idleAfterDeaths replaces the bound on the lock's idle time in the load "dead waiters", unless
+	// maxIdleWithDeadWaiters replaces the bound on the lock's idle time in the load "dead waiters", unless
 	// it is zero.
-	idleAfterDeaths float64
+	maxIdleWithDeadWaiters float64
 
-	// idleRequests raises the bound on the requests of a waiter for a long hold.
-	idleRequests float64
+	// maxWaiterRequests raises the bound on the requests of a waiter for a long hold.
+	maxWaiterRequests float64
 }
 
 // route describes how a client connects to the server.
@@ -102,10 +102,10 @@ func TestEtcd(t *testing.T) {
 		},
 		// The first key in the queue is the holder, so nobody may remove a dead waiter's key before
 		// its term ends. Together the dead waiters cost one term, which is half of the run.
-		idleAfterDeaths: 0.65,
+		maxIdleWithDeadWaiters: 0.65,
 		// The first waiters renew and read their places once a second, so that a hand-over needs no
 		// request.
-		idleRequests: 2.5,
+		maxWaiterRequests: 2.5,
 	}
 	s.checkAllLoads(t)
 
@@ -190,10 +190,10 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 		// A slow machine excuses Idle and Share, since calls then miss their deadlines. Only a
 		// stall of seconds excuses the other figures.
 		timed := miss.Figure == progress.Idle || miss.Figure == progress.Share
-		slow := mean > slowMachineCycle || worst > 200*time.Millisecond
+		slow := mean > slowMachineThreshold || worst > 200*time.Millisecond
 		switch {
-		case miss.Figure == progress.Idle && miss.Got <= s.idleBound(load, miss.Bound, min(mean, slowMachineCycle)):
-		case miss.Figure == progress.Requests && miss.Got <= s.idleRequests:
+		case miss.Figure == progress.Idle && miss.Got <= s.idleBound(load, miss.Bound, min(mean, slowMachineThreshold)):
+		case miss.Figure == progress.Requests && miss.Got <= s.maxWaiterRequests:
 		case timed && slow, worst > 2*time.Second:
 			defer t.Skipf("not checked: the machine is too slow to judge %v", miss)
 		default:
@@ -206,7 +206,7 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 // takes the time cycle. The model's bound assumes that a request takes a millisecond.
 func (s server) idleBound(load progress.Load, model float64, cycle time.Duration) float64 {
 	if load.Name == "dead waiters" {
-		return cmp.Or(s.idleAfterDeaths, model)
+		return cmp.Or(s.maxIdleWithDeadWaiters, model)
 	}
 	const hold = 50 * time.Millisecond
 	// A hand-over has up to six requests, and a cycle two. The real timers of a link add up to 2 ms

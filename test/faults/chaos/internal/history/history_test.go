@@ -123,7 +123,7 @@ func TestPictureShowsWhatHappened(t *testing.T) {
 }
 
 // A hold expires during a pause and is given up. Then the machine sleeps, and the loss is noted.
-func TestSleepAfterTheReleaseProlongsNoHold(t *testing.T) {
+func TestSuspendAfterReleaseDoesNotExtendHold(t *testing.T) {
 	all, err := history.Read(strings.NewReader("1 invoke a k\n50 grant a 7 35\n54 release a 35\n199 lose a 174\n"))
 	if err != nil || all[0].End() != 35 {
 		t.Errorf("%+v, %v; want that it ended at 35", all, err)

@@ -122,7 +122,7 @@ func (p *process) suspendFor(d time.Duration) {
 }
 
 // The monotonic clock and timers skip a suspension; the other clocks include it.
-func TestMonotonicClockStandsStillInASleep(t *testing.T) {
+func TestMonotonicClockStopsWhileSuspended(t *testing.T) {
 	p := startChild(t, idleChild)
 	var mono, wall, boot, napped int64
 	ask := func() { fmt.Fprintln(p.in); p.readDurations(&mono, &wall, &boot) }

@@ -7,23 +7,23 @@ import (
 	"unsafe"
 )
 
-// alarm sleeps for fractions of a millisecond. Go's timers round those up in an idle process, and
+// preciseTimer sleeps for fractions of a millisecond. Go's timers round those up in an idle process, and
 // nanosleep would keep the processor from the other goroutines.
-type alarm struct {
+type preciseTimer struct {
 	*os.File
 	fd uintptr
 }
 
-func newAlarm() (alarm, error) {
+func newPreciseTimer() (preciseTimer, error) {
 	const monotonic = 1
 	fd, _, errno := syscall.RawSyscall(syscall.SYS_TIMERFD_CREATE, monotonic, syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
 	if errno != 0 {
-		return alarm{}, errno
+		return preciseTimer{}, errno
 	}
-	return alarm{os.NewFile(fd, "timerfd"), fd}, nil
+	return preciseTimer{os.NewFile(fd, "timerfd"), fd}, nil
 }
 
-func (a alarm) sleep(d time.Duration) error {
+func (a preciseTimer) sleep(d time.Duration) error {
 	if d <= 0 {
 		return nil
 	}

@@ -4,8 +4,8 @@ package contest
 
 import "time"
 
-type alarm struct{}
+type preciseTimer struct{}
 
-func newAlarm() (alarm, error)            { return alarm{}, nil }
-func (alarm) sleep(d time.Duration) error { time.Sleep(d); return nil }
-func (alarm) Close() error                { return nil }
+func newPreciseTimer() (preciseTimer, error)     { return preciseTimer{}, nil }
+func (preciseTimer) sleep(d time.Duration) error { time.Sleep(d); return nil }
+func (preciseTimer) Close() error                { return nil }

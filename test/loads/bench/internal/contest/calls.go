@@ -17,25 +17,25 @@ const callTimeout = 2 * time.Second
 type openLoadJob struct {
 	s      *jobSpec
 	client Client
-	checks *checks
+	checks *sharedState
 
 	// Alarms replace Go's timers, which could double a hold of 1 ms. An alarm serves one sleeper at
 	// a time, so each key has its own.
-	nextCall  alarm
-	endOfHold []alarm
+	nextCall  preciseTimer
+	endOfHold []preciseTimer
 }
 
 func newOpenLoadJob(s *jobSpec) (*openLoadJob, error) {
-	all, err := openChecks(s.Shared)
+	all, err := openSharedState(s.Shared)
 	if err != nil {
 		return nil, err
 	}
-	j := &openLoadJob{s: s, checks: all, endOfHold: make([]alarm, s.Keys)}
-	if j.nextCall, err = newAlarm(); err != nil {
+	j := &openLoadJob{s: s, checks: all, endOfHold: make([]preciseTimer, s.Keys)}
+	if j.nextCall, err = newPreciseTimer(); err != nil {
 		return nil, err
 	}
 	for key := range j.endOfHold {
-		if j.endOfHold[key], err = newAlarm(); err != nil {
+		if j.endOfHold[key], err = newPreciseTimer(); err != nil {
 			return nil, err
 		}
 	}
@@ -67,7 +67,7 @@ type callOutcome struct {
 	alarmErr error
 }
 
-func (j *openLoadJob) round(o roundOrder, r *roundReport) error {
+func (j *openLoadJob) round(o roundRequest, r *roundReport) error {
 	var outcomes []*callOutcome
 	var due time.Time
 	var running sync.WaitGroup

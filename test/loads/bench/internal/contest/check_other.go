@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-type check struct{ inside, token, holder, released, cycles int64 }
+type sharedKeyState struct{ inside, token, holder, released, cycles int64 }
 
-type checks struct{}
+type sharedState struct{}
 
-func openChecks(string) (*checks, error) {
+func openSharedState(string) (*sharedState, error) {
 	return nil, errors.New("bench takes a Unix: its processes check each other in shared memory")
 }
 
-func (*checks) cycles() int64 { return 0 }
+func (*sharedState) cycles() int64 { return 0 }
 
-func (*checks) of(int) *check { return nil }
+func (*sharedState) of(int) *sharedKeyState { return nil }
 
 func cpuTime() time.Duration { return 0 }

@@ -11,8 +11,8 @@ import (
 	"unsafe"
 )
 
-// check is the state of one key that all processes of a scenario share in memory.
-type check struct {
+// sharedKeyState is the state of one key that all processes of a scenario share in memory.
+type sharedKeyState struct {
 	inside   int64 // the number of goroutines in the critical section
 	token    int64 // the last hold's token
 	holder   int64 // the number of the process that held the key last
@@ -23,16 +23,16 @@ type check struct {
 
 const maxChecks = 1024
 
-// checks is a file that all processes map into memory.
-type checks struct{ all []check }
+// sharedState is a file that all processes map into memory.
+type sharedState struct{ all []sharedKeyState }
 
-func openChecks(path string) (*checks, error) {
+func openSharedState(path string) (*sharedState, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	size := maxChecks * int(unsafe.Sizeof(check{}))
+	size := maxChecks * int(unsafe.Sizeof(sharedKeyState{}))
 	if err := f.Truncate(int64(size)); err != nil {
 		return nil, err
 	}
@@ -40,18 +40,18 @@ func openChecks(path string) (*checks, error) {
 	if err != nil {
 		return nil, fmt.Errorf("share %s: %w", path, err)
 	}
-	return &checks{unsafe.Slice((*check)(unsafe.Pointer(&b[0])), maxChecks)}, nil
+	return &sharedState{unsafe.Slice((*sharedKeyState)(unsafe.Pointer(&b[0])), maxChecks)}, nil
 }
 
 // cycles returns the number of cycles of all keys.
-func (c *checks) cycles() (n int64) {
+func (c *sharedState) cycles() (n int64) {
 	for i := range c.all {
 		n += atomic.LoadInt64(&c.all[i].cycles)
 	}
 	return n
 }
 
-func (c *checks) of(key int) *check { return &c.all[key%maxChecks] }
+func (c *sharedState) of(key int) *sharedKeyState { return &c.all[key%maxChecks] }
 
 // cpuTime is the processor time that this process has used.
 func cpuTime() time.Duration {

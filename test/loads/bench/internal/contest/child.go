@@ -19,7 +19,7 @@ const childEnv = "DISTMUTEX_BENCH_PROCESS"
 
 // job is what a process does in each round.
 type job interface {
-	round(o roundOrder, r *roundReport) error
+	round(o roundRequest, r *roundReport) error
 	close()
 }
 
@@ -62,13 +62,13 @@ func runChild(in io.Reader, out io.Writer) error {
 		return err
 	}
 	for {
-		var o roundOrder
+		var o roundRequest
 		if err := dec.Decode(&o); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
 			return err
 		}
-		if err := enc.Encode(runOrder(j, o)); err != nil {
+		if err := enc.Encode(runRequestedRound(j, o)); err != nil {
 			return err
 		}
 	}
@@ -93,9 +93,9 @@ func startProfile(name string) (end func(), err error) {
 	}, nil
 }
 
-// runOrder runs one round of j, and returns its report. Allocations and processor time are counted
+// runRequestedRound runs one round of j, and returns its report. Allocations and processor time are counted
 // around the job, so they include a little of the harness's own.
-func runOrder(j job, o roundOrder) *roundReport {
+func runRequestedRound(j job, o roundRequest) *roundReport {
 	r := &roundReport{Sums: map[string]float64{}, Samples: map[string][]float64{}}
 	runtime.GC()
 	var before, after runtime.MemStats

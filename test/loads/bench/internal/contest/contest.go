@@ -66,7 +66,7 @@ func Main() {
 		return
 	}
 	s := parseFlags()
-	pinned, err := pin()
+	pinned, err := pinToCores()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "bench: pin to cores:", err)
 		os.Exit(1)

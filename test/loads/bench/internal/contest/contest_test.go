@@ -120,7 +120,7 @@ func smallScenario(t *testing.T, name string, processes, goroutines int) scenari
 
 // The harness reports real violations, and only those.
 func TestRunnerDetectsTwoHoldersAndAStaleToken(t *testing.T) {
-	all, err := openChecks(filepath.Join(t.TempDir(), "shared"))
+	all, err := openSharedState(filepath.Join(t.TempDir(), "shared"))
 	if err != nil {
 		t.Skip("not checked: ", err)
 	}

@@ -24,10 +24,10 @@ func (c *cpuSet) affinitySyscall(trap uintptr, thread int) error {
 	return nil
 }
 
-// pin gives half of the cores to the clients. This process keeps the other half, for its links and
+// pinToCores gives half of the cores to the clients. This process keeps the other half, for its links and
 // for the servers that it starts. Otherwise a round's result would mostly depend on how the
 // scheduler has placed the processes.
-func pin() (how string, err error) {
+func pinToCores() (how string, err error) {
 	n := runtime.NumCPU()
 	if n < 2 {
 		return "one core", nil

@@ -4,7 +4,7 @@ package contest
 
 import "os/exec"
 
-func pin() (how string, err error) { return "not pinned", nil }
+func pinToCores() (how string, err error) { return "not pinned", nil }
 
 func startClient(cmd *exec.Cmd) error { return cmd.Start() }
 

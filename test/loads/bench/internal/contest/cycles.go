@@ -12,7 +12,7 @@ type closedLoopJob struct {
 	s                *jobSpec
 	clients          []Client
 	locks            []Lock
-	checks           *checks
+	checks           *sharedState
 	distinctKeyCount atomic.Int64
 }
 
@@ -30,7 +30,7 @@ func newClosedLoopJob(s *jobSpec) (*closedLoopJob, error) {
 		}
 	}
 	var err error
-	j.checks, err = openChecks(s.Shared)
+	j.checks, err = openSharedState(s.Shared)
 	return j, err
 }
 
@@ -40,7 +40,7 @@ func (j *closedLoopJob) close() {
 	}
 }
 
-func (j *closedLoopJob) round(o roundOrder, r *roundReport) error {
+func (j *closedLoopJob) round(o roundRequest, r *roundReport) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer time.AfterFunc(o.For, cancel).Stop()
 	waiting := ctx
@@ -84,7 +84,7 @@ func (j *closedLoopJob) round(o roundOrder, r *roundReport) error {
 type cycleRunner struct {
 	j          *closedLoopJob
 	l          Lock
-	check      *check
+	check      *sharedKeyState
 	reader     bool
 	lockCtx    context.Context // passed to each Lock
 	steadyFrom time.Time       // if the processes queue, cycles count only from this time

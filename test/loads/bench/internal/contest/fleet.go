@@ -22,7 +22,7 @@ type fleet struct {
 	faulty         bool    // some of the servers will not answer
 	traffic        traffic // the next round's calls, under an open load
 	processes      []*childProcess
-	checks         *checks
+	checks         *sharedState
 	slowRoundCount int // rounds so far that took far too long
 	failed         bool
 }
@@ -40,7 +40,7 @@ func (h *fakeTB) startFleet(ctx context.Context, sc scenario, peer, profile stri
 	f := &fleet{scenario: sc.name, peer: peer, servers: s, minRoundLength: sc.minRoundLength, faulty: sc.fault != nil}
 	shared := h.TempDir() + "/checks"
 	var err error
-	if f.checks, err = openChecks(shared); err != nil {
+	if f.checks, err = openSharedState(shared); err != nil {
 		return nil, err
 	}
 	each := sc.job
@@ -125,7 +125,7 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (roundRecord, e
 	sent := f.servers.requestCount()
 	inTime := f.killAfter(stepTimeout/2 + 10*length)
 	defer inTime()
-	o := roundOrder{At: time.Now().Add(20*time.Millisecond + time.Duration(len(f.processes))*time.Millisecond/2), For: length, Traffic: f.traffic}
+	o := roundRequest{At: time.Now().Add(20*time.Millisecond + time.Duration(len(f.processes))*time.Millisecond/2), For: length, Traffic: f.traffic}
 	for _, p := range f.processes {
 		if err := p.enc.Encode(&o); err != nil {
 			return r, err
@@ -186,7 +186,7 @@ func (f *fleet) deleteRedsyncLeftovers(ctx context.Context) error {
 // measureMidRound measures the servers in the middle half of a round. Waiters that are just
 // starting, or are cut off, cost commands that belong to no cycle. An open load has no such
 // waiters, and the measurement would delay its calls.
-func (f *fleet) measureMidRound(ctx context.Context, o roundOrder) (serverStats, error) {
+func (f *fleet) measureMidRound(ctx context.Context, o roundRequest) (serverStats, error) {
 	if f.faulty || f.traffic.Calls > 0 || len(f.servers.clients) == 0 {
 		return serverStats{}, nil
 	}

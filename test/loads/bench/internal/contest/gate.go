@@ -13,7 +13,7 @@ type gatedClient struct {
 	firstByKey sync.Map // maps each key to its channel gateLock.first
 }
 
-func behindGate(c Client) *gatedClient { return &gatedClient{Client: c} }
+func withLocalQueue(c Client) *gatedClient { return &gatedClient{Client: c} }
 
 func (g *gatedClient) Mutex(key string) Lock {
 	first, _ := g.firstByKey.LoadOrStore(key, make(chan struct{}, 1))

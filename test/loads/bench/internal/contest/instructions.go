@@ -39,7 +39,7 @@ func (h *fakeTB) countInstructions(ctx context.Context, s settings, sc scenario,
 		for cycles, sign := range map[int]float64{fewCycles: -1, manyCycles: 1} {
 			job.Cycles = cycles
 			dir := h.TempDir()
-			if err := runCounted(ctx, command, dir, job); err != nil {
+			if err := runUnderValgrind(ctx, command, dir, job); err != nil {
 				return nil, err
 			}
 			for _, who := range []string{"client", "server"} {
@@ -65,8 +65,8 @@ func (h *fakeTB) serverCommand(ctx context.Context, f redistest.Flavour) ([]stri
 	return strings.Split(command, "\x00"), err
 }
 
-// runCounted runs a job on a new server, and leaves the counts in dir, as "client" and "server".
-func runCounted(ctx context.Context, command []string, dir string, job jobSpec) error {
+// runUnderValgrind runs a job on a new server, and leaves the counts in dir, as "client" and "server".
+func runUnderValgrind(ctx context.Context, command []string, dir string, job jobSpec) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
 	defer cancel()
 	valgrind := func(who string) []string {
@@ -104,7 +104,7 @@ func runCounted(ctx context.Context, command []string, dir string, job jobSpec) 
 		return err
 	}
 	var ready, done roundReport
-	err = errors.Join(p.enc.Encode(&roundOrder{}), p.dec.Decode(&ready), p.dec.Decode(&done), p.in.Close(), p.cmd.Wait())
+	err = errors.Join(p.enc.Encode(&roundRequest{}), p.dec.Decode(&ready), p.dec.Decode(&done), p.in.Close(), p.cmd.Wait())
 	if done.Err != "" {
 		return errors.New(done.Err)
 	}

@@ -43,7 +43,7 @@ func (h *fakeTB) startLink(on storeKind, server string, delay time.Duration) *de
 // relay serves one connection until either side closes it.
 func (l *delayLink) relay(client net.Conn) {
 	defer client.Close()
-	alarm, err := newAlarm()
+	alarm, err := newPreciseTimer()
 	if err != nil {
 		return
 	}

@@ -59,7 +59,7 @@ func TestGateQueuesOnlyCallsForTheSameKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		g := behindGate(grantingClient{})
+		g := withLocalQueue(grantingClient{})
 		var got []error
 		for _, key := range []string{"a", "b", "a"} {
 			got = append(got, g.Mutex(key).Lock(ctx))
@@ -92,7 +92,7 @@ func roundWith(median, tail float64) roundRecord {
 	return roundRecord{Waits: waits, Values: map[string]float64{requestsPerLockColumn.key: 3, failedCallsColumn.key: 1}}
 }
 
-func TestWaitsArePooledAndNoneIsWithheld(t *testing.T) {
+func TestWaitTablesPoolAllRoundsAndShowEveryPeer(t *testing.T) {
 	a := results{usualHoldScenarios[0].name: {
 		distmutexPeer:               {roundWith(6, 20), roundWith(7, 21), roundWith(8, 22), roundWith(9, 30), roundWith(9, 900)},
 		redsyncPeer + gatedSuffix:   {roundWith(5, 11), roundWith(5, 17)},
@@ -122,7 +122,7 @@ func TestWaitsArePooledAndNoneIsWithheld(t *testing.T) {
 }
 
 // make bench writes both files, so a figure that differs was changed by hand.
-func TestReadmeHasTheWaitsOfThePage(t *testing.T) {
+func TestReadmeWaitTimesMatchPerformancePage(t *testing.T) {
 	figuresOf := func(path, section string) (figures []string) {
 		_, table, _ := strings.Cut(mustReadFile(t, path), "<!-- "+section+" -->")
 		table, _, _ = strings.Cut(table, "<!-- end of "+section+" -->")

@@ -57,7 +57,7 @@ func uniformResults(v float64) results {
 	return a
 }
 
-func TestPasteReplacesOnlyWholeTables(t *testing.T) {
+func TestPublishSkipsTablesWithMissingResults(t *testing.T) {
 	path := copyOfPage(t)
 	partial := uniformResults(222e6)
 	delete(partial, "etcd-32")
@@ -107,7 +107,7 @@ func TestSavedResultsRewriteThePage(t *testing.T) {
 	wantContains(t, mustReadFile(t, s.pagePath), "| **cluster** | **distmutex** | 444 (444–444) | 888 (888–888) |", otherTables)
 }
 
-func TestTablesNameScenariosAndTheirPeers(t *testing.T) {
+func TestTableRowsReferToExistingScenariosAndPeers(t *testing.T) {
 	for _, l := range slices.Concat(redisRateRows, nativeLockRateRows) {
 		if sc, _ := findScenario(l.scenario); !slices.Contains(sc.peers, l.ourPeer) {
 			t.Errorf("no scenario %q measures %s", l.scenario, l.ourPeer)
@@ -115,7 +115,7 @@ func TestTablesNameScenariosAndTheirPeers(t *testing.T) {
 	}
 }
 
-func TestRatiosFollowFromTheCells(t *testing.T) {
+func TestRatioUsesTheRoundedValues(t *testing.T) {
 	for _, c := range []struct {
 		ours, other float64
 		want        string
@@ -160,7 +160,7 @@ func TestRateTableShowsAFailedTuningInsteadOfTheNextBest(t *testing.T) {
 }
 
 func TestFailedPeerDoesNotStopTheOthers(t *testing.T) {
-	if _, err := openChecks(filepath.Join(t.TempDir(), "shared")); err != nil {
+	if _, err := openSharedState(filepath.Join(t.TempDir(), "shared")); err != nil {
 		t.Skip("not checked: ", err)
 	}
 	redistest.NeedsControl(t, redistest.Redis8)
@@ -179,7 +179,7 @@ func TestFailedPeerDoesNotStopTheOthers(t *testing.T) {
 	}
 }
 
-func TestRunAtItsLimitWritesThePageAndFails(t *testing.T) {
+func TestTimedOutRunFailsButStillWritesThePage(t *testing.T) {
 	s := settings{scenarios: everyStoreScenario, timeLimit: time.Nanosecond, outDir: t.TempDir(), pagePath: copyOfPage(t), log: io.Discard}
 	if err := run(t.Context(), s, io.Discard); err == nil {
 		t.Error("the run has succeeded")

@@ -53,7 +53,7 @@ func openClient(s *jobSpec) (Client, error) {
 	case err != nil:
 		return nil, err
 	case s.isGated():
-		return behindGate(c), nil
+		return withLocalQueue(c), nil
 	case s.isTuned() && s.Distinct:
 		return withAsyncUnlock(c), nil
 	}

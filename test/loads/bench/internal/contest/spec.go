@@ -56,8 +56,8 @@ func (s *jobSpec) formsQueue() bool { return s.Patient && s.Processes > 1 }
 // lockTTL is the term of every lock.
 const lockTTL = 8 * time.Second
 
-// roundOrder tells a child process to run a round. All processes start at the time At.
-type roundOrder struct {
+// roundRequest tells a child process to run a round. All processes start at the time At.
+type roundRequest struct {
 	At      time.Time
 	For     time.Duration // the duration, for a closed loop
 	Traffic traffic       // the calls, for an open load

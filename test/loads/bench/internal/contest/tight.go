@@ -22,7 +22,7 @@ func newTightLoopJob(s *jobSpec) (*tightLoopJob, error) {
 
 func (j *tightLoopJob) close() { j.c.Close() }
 
-func (j *tightLoopJob) round(roundOrder, *roundReport) error {
+func (j *tightLoopJob) round(roundRequest, *roundReport) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	for range j.cycles {

@@ -42,7 +42,7 @@ func (t topology) start(h *fakeTB, f redistest.Flavour, n int) (primaries []*red
 // their clients where the primaries are, so they have to name the links.
 func (t topology) routeOverLinks(ctx context.Context, s *serverSet) error {
 	if t == sentinelTopology {
-		return watchOverLink(ctx, s.addrs, s.links[0])
+		return monitorThroughLink(ctx, s.addrs, s.links[0])
 	}
 	for i, l := range s.links {
 		s.addrs[i] = l.addr
@@ -53,8 +53,8 @@ func (t topology) routeOverLinks(ctx context.Context, s *serverSet) error {
 	return nil
 }
 
-// watchOverLink makes the sentinels monitor the link's address as the primary.
-func watchOverLink(ctx context.Context, sentinels []string, l *delayLink) error {
+// monitorThroughLink makes the sentinels monitor the link's address as the primary.
+func monitorThroughLink(ctx context.Context, sentinels []string, l *delayLink) error {
 	host, port, _ := net.SplitHostPort(l.addr)
 	for _, addr := range sentinels {
 		c := goredis.NewSentinelClient(&goredis.Options{Addr: addr})
