@@ -106,8 +106,9 @@ func TestWrapOrdersLayersAndAsLooksBelowThem(t *testing.T) {
 	}
 }
 
-// One node's answer does not decide the quorum's answer (case 36). The table lists which errors
-// each QuorumError matches (case 40).
+// A QuorumError must match ErrHeld or ErrLost only if that is the verdict of the whole quorum,
+// never because of a single node. The table lists which errors each QuorumError matches. See cases
+// 36 and 40 in doc/dev/background/cases.md.
 func TestQuorumErrorMatchesTheVerdictOfTheMajority(t *testing.T) {
 	on := func(node string, err error) error {
 		return &backend.Error{Op: "acquire", Key: "k", Node: node, Err: err}

@@ -28,10 +28,10 @@ const (
 // makes single calls, but may ask again for each batch. So if a backend needed a request to learn
 // that it must decline, it remembers the result.
 type Batcher interface {
-	// Batches reports whether self offers batches. It returns false if self is not the receiver
-	// itself, or if all batches would be declined. A type that embeds a Batcher inherits this
-	// method and so gets false, which keeps batches from bypassing the methods that the type
-	// overrides. Batches sends no request.
+	// Batches reports whether self, the backend on which the caller invokes this method, supports
+	// batches. It returns false if self is not the receiver, or if all batches would be declined.
+	// So a wrapper that only inherits the method by embedding a Batcher reports false, and batches
+	// can't bypass the methods that the wrapper overrides. Batches sends no request.
 	Batches(self Backend) bool
 
 	// AcquireBatch makes one Acquire for each of 1 to MaxBatch leases with different keys, and

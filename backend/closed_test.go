@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A session that is closing gives up a release with this error, and does not repeat it.
+// If a Release fails with this error, a session that is closing does not retry it.
 func ExampleClientClosed() {
 	err := backend.WrapError(context.Background(), "release", "report", "", backend.ClientClosed(errors.New("the pool is closed")))
 	fmt.Println(err)

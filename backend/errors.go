@@ -28,7 +28,7 @@ func (splitError) Unwrap() error { return ErrHeld }
 
 // InvalidError reports bad input: nothing was sent.
 type InvalidError struct {
-	Field string // the field or argument
+	Field string // the name of the field or argument
 
 	// Reason says what is wrong with the field, as the rest of a sentence, such as "is empty".
 	Reason string

@@ -26,13 +26,14 @@ func ExampleReceipt() {
 		return nil
 	}
 
-	ctx, receipt := backend.WithReceipt(context.Background()) // as Unlock does
+	ctx, receipt := backend.WithReceipt(context.Background()) // Unlock does the same
 	err := release(ctx, backend.Lease{Key: "report", Owner: "me"})
 	fmt.Println(err, receipt.Gone())
 	// Output: <nil> true
 }
 
-// A store that may forget a park, or end it late, asks the session for help.
+// A store that may forget a parked lock asks the session to repeat the Park. A store that may keep
+// the lock too long asks the session to release it on time.
 func ExampleRepeatPark() {
 	parked := make(chan struct{}, 1)
 	forgetful := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {

@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// A holder gives up a hundredth of the term plus two milliseconds, since clocks run at different
-// rates.
+// A holder does not rely on the last 1% of the TTL plus two milliseconds, since clocks run at
+// different rates.
 func ExampleDrift() {
 	fmt.Println(backend.Drift(10 * time.Second))
 	// Output: 102ms

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Validate refuses exactly the invalid leases, and its error names an invalid field (cases 15, 17
-// and 18).
+// Validate must reject exactly the invalid leases, and its error must name an invalid field. See
+// cases 15, 17 and 18 in doc/dev/background/cases.md.
 func FuzzValidate(f *testing.F) {
 	f.Add("k", "o", int64(time.Second), int64(0))
 	f.Add("", "o", int64(time.Second), int64(0))

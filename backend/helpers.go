@@ -35,7 +35,8 @@ func WrapError(ctx context.Context, op, key, node string, err error) error {
 	return &Error{Op: op, Key: key, Node: node, Err: classifyError(ctx, err)}
 }
 
-// Unavailable marks err as [ErrUnavailable]. It returns nil and a marked error unchanged.
+// Unavailable wraps err so that it matches [ErrUnavailable]. If err is nil or matches already, it
+// is returned unchanged.
 func Unavailable(err error) error {
 	if err == nil || errors.Is(err, ErrUnavailable) {
 		return err
@@ -46,7 +47,8 @@ func Unavailable(err error) error {
 func classifyError(ctx context.Context, err error) error {
 	ended := ctx.Err()
 	if deadline, ok := ctx.Deadline(); ended == nil && ok && !time.Now().Before(deadline) {
-		ended = context.DeadlineExceeded // a socket with this deadline can notice it before ctx does
+		// A socket with this deadline can notice it before ctx does.
+		ended = context.DeadlineExceeded
 	}
 	switch {
 	case IsDefinite(err), ended != nil && errors.Is(err, ended):

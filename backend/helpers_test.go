@@ -34,7 +34,9 @@ func ExampleUnavailable() {
 	// Output: renew "report": unavailable: the database system is starting up
 }
 
-// A Release has deleted nothing. If the key is free within the term, an earlier Release freed it.
+// A Release has found nothing to delete. If the key is free and the lease has not expired, an
+// earlier Release must have freed it, so the answer is nil. If another owner has the key, it is
+// ErrLost.
 func ExampleReleaseAnswer() {
 	held := backend.Lease{Key: "report", Owner: "a", Token: 7, Start: time.Now(), TTL: time.Hour}
 	fmt.Println(backend.ReleaseAnswer(held, false))

@@ -61,7 +61,8 @@ type inspectorWithoutWait struct {
 	backend.Describer
 }
 
-// A caller that inspects "report" through a layer must not see the "report" below it.
+// A layer renames keys, and has no Inspect or Describe. Both calls must be unsupported, since
+// skipping the layer would reach the wrong key.
 func TestInspectDoesNotBypassALayerThatChangesKeys(t *testing.T) {
 	m := memory.New(nil)
 	for name, b := range map[string]backend.Backend{

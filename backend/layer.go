@@ -145,8 +145,8 @@ func (c Call) sendWithStoredKey(ctx context.Context) (r Reply) {
 	return r
 }
 
-// aroundCall identifies one call of Around. Its stages count from baseStage, so the next call can
-// reuse the counter.
+// aroundCall identifies one call of Hooks.Around. The call's progress is stage minus baseStage, so
+// a later call can reuse the pooled aroundState without resetting it.
 type aroundCall struct {
 	*aroundState
 	baseStage uint64
@@ -197,7 +197,8 @@ func (s *Stack) sendThroughHooks(ctx context.Context, c Call, send func(context.
 	failure := state.lastFailure.Swap(nil)
 	aroundStatePool.Put(state)
 	if err != nil && r.around != c.around && failure != nil {
-		r = *failure // the lease that comes with an error describes the holder
+		// Restore the reply that Around dropped, since its lease describes the current holder.
+		r = *failure
 	}
 	if r.around != c.around {
 		r = Reply{}

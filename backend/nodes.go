@@ -76,7 +76,8 @@ func (e *QuorumError) Unwrap() []error {
 		case invalid:
 			refused = append(refused, err)
 		default:
-			// QuorumError.Is decides these two marks for the quorum as a whole.
+			// Hide these two errors of a single node. QuorumError.Is decides whether the quorum as
+			// a whole matches them.
 			all = append(all, errmask.Errors(err, ErrUnavailable, ErrClientClosed))
 		}
 	}

@@ -55,7 +55,8 @@ func (h *Hooks) blameLayer(made string, err error) error {
 	return &InvalidError{Field: field, Reason: "leads to a " + made + " that " + err.(*InvalidError).Reason}
 }
 
-// restoreKey puts the caller's key into an answer. An empty Key has a meaning, so it stays empty.
+// restoreKey replaces the stored key with the caller's key in got and err. An empty got.Key stays
+// empty, since callers of Wait test whether it is set.
 func restoreKey(got Lease, err error, stored, key string) (Lease, error) {
 	if got.Key != "" {
 		got.Key = key
@@ -140,7 +141,8 @@ func (e *renamedError) Error() string {
 
 func (e *renamedError) Unwrap() error { return e.err }
 
-// As returns copies of the two error types that have a key, with the caller's key.
+// As supports errors.As for *Error and *QuorumError. It sets target to a copy whose Key is the
+// caller's key.
 func (e *renamedError) As(target any) bool {
 	return asCopy(e.err, target, func(c *Error) { c.Key = e.callerKey }) || asCopy(e.err, target, func(c *QuorumError) { c.Key = e.callerKey })
 }

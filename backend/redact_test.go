@@ -21,7 +21,8 @@ func TestLoggedCallsAndRepliesHideTheOwner(t *testing.T) {
 		for _, v := range []any{c, &c, reply, &reply, reply.Lease(), new(reply.Lease()), reply.Results()} {
 			fmt.Fprintf(&log, "%v %+[1]v %#[1]v %[1]s %[1]q\n", v)
 			slog.New(slog.NewTextHandler(&log, nil)).Info("call", "value", v)
-			if _, keepsOwner := v.([]backend.Result); !keepsOwner { // see TestResultKeepsItsOwnerInJSON
+			// Results are exempt: see TestResultKeepsItsOwnerInJSON.
+			if _, keepsOwner := v.([]backend.Result); !keepsOwner {
 				slog.New(slog.NewJSONHandler(&log, nil)).Info("call", "value", v)
 			}
 		}
@@ -48,7 +49,8 @@ func TestLoggedCallsAndRepliesHideTheOwner(t *testing.T) {
 	}
 }
 
-// A released backend may send the results of a batch as JSON.
+// An already published backend may send the results of a batch as JSON, so JSON must not redact the
+// owner.
 func TestResultKeepsItsOwnerInJSON(t *testing.T) {
 	want := backend.Result{Lease: backend.Lease{Key: "report", Owner: "s3cret"}}
 	var got backend.Result

@@ -29,8 +29,8 @@ type Stack struct {
 	parker      route[Parker]
 	lister      route[Lister]
 
-	// skippingDisabled is set once a Renew has contradicted the answer of any route. From then on,
-	// no call skips a layer.
+	// skippingDisabled is set once verifyByRenew has found that a call gave a wrong answer because
+	// it bypassed a layer. From then on, no call skips a layer.
 	skippingDisabled atomic.Bool
 
 	// uncheckedWaits has the owners that noteUncheckedWait has noted within the last term.
@@ -58,7 +58,8 @@ func Resolve(b Backend) *Stack {
 	return s
 }
 
-// resolveUnchecked resolves b for a single call, whose answer is not verified with a Renew.
+// resolveUnchecked finds the optional calls of b, but does not detect which of them may bypass a
+// layer. So the returned Stack never verifies an answer with a Renew.
 func resolveUnchecked(b Backend) *Stack {
 	s := &Stack{top: b}
 	s.waiter.find(b, nil)
@@ -75,8 +76,8 @@ func resolveUnchecked(b Backend) *Stack {
 	return s
 }
 
-// As finds the outermost T among b and what it wraps. For calls with a key use [Resolve], since As
-// looks below layers that change keys.
+// As returns the outermost of b and the backends that it wraps that implements T. To make a call
+// with a key, use [Resolve] instead, since As may skip a layer that renames keys.
 func As[T any](b Backend) (T, bool) {
 	var r route[T]
 	r.find(b, nil)
@@ -90,7 +91,8 @@ func unwrap(b Backend) Backend {
 	return nil
 }
 
-// route is the path of an optional call through the layers.
+// route records which layer or backend implements the optional interface T, and whether a call to
+// it bypasses other layers.
 type route[T any] struct {
 	target T
 	found  bool
@@ -129,9 +131,10 @@ func (r *route[T]) find(b Backend, stop func(Backend) bool) {
 	}
 }
 
-// detectBypass sets mayBypass and bypassTarget. It follows the call down to a layer that does its
-// own checks. It continues below a third-party layer that has the method, since that layer may use
-// As to find the next layer.
+// detectBypass finds out whether a call of T may bypass a layer's code, and sets mayBypass and
+// bypassTarget. It walks down the layers, and stops at a bypass.Safe layer that implements T, since
+// that layer verifies its own calls. It does not stop at a third-party layer that implements T,
+// since that layer may itself skip layers by using As.
 func (r *route[T]) detectBypass(b Backend) {
 	for {
 		if _, ok := As[T](b); !ok {
@@ -192,7 +195,8 @@ func (r *route[T]) verifyByRenew(ctx context.Context, s *Stack, op Op, l Lease, 
 	expired := lost && granted && !time.Now().Before(l.Until())
 	switch {
 	case unanswered, expired:
-		// Use %v, so that the error is neither definite nor Unsent.
+		// Use %v, not %w: the outcome is unknown, so the error must not satisfy IsDefinite or
+		// Unsent.
 		unknown := fmt.Errorf("a Renew through all layers did not confirm the answer: %v", err)
 		if errors.Is(err, ErrUnavailable) {
 			unknown = Unavailable(unknown)
@@ -201,8 +205,9 @@ func (r *route[T]) verifyByRenew(ctx context.Context, s *Stack, op Op, l Lease, 
 	case lost != granted:
 		return answer
 	case lost && r.bypassTarget != nil:
-		// The caller may ask again with this owner while a copy of the Release is on its way. After
-		// a Release without a token, a store such as Redis refuses that owner.
+		// Release without a token, which makes a store such as Redis reject this owner from now on.
+		// Otherwise the caller could acquire again with the same owner, and a delayed duplicate of
+		// this Release could free the new lease.
 		l.Token = 0
 		_ = r.bypassTarget.Release(ctx, l) // if this fails, the grant expires
 	}

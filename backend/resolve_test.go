@@ -67,7 +67,9 @@ func TestGrantFromAnEmbeddedStructIsReleasedIfVerificationFails(t *testing.T) {
 	}
 }
 
-// A copy of the Release may still be on its way when the caller goes on with Acquire.
+// If the verifying Renew contradicts a grant, the Stack releases the grant. That Release must have
+// no token, so that the store rejects the owner: a duplicate of the Release may still be in flight
+// when the caller falls back to Acquire.
 func TestGrantThatFailsVerificationIsReleasedWithoutAToken(t *testing.T) {
 	m := memory.New(nil)
 	want := backend.Lease{Key: "k", Owner: "o", TTL: time.Hour}

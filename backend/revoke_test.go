@@ -26,7 +26,8 @@ func ExampleStack_Revoke() {
 	// renew "report": lease lost
 }
 
-// A caller that revokes "report" through a layer must not revoke the "report" below the layer.
+// Revoke must be unsupported through a layer that changes keys or tokens and has no Revoke, since
+// skipping the layer would revoke the wrong lock.
 func TestRevokeDoesNotBypassALayerThatChangesKeysOrTokens(t *testing.T) {
 	m := memory.New(nil)
 	held, err := m.Acquire(t.Context(), backend.Lease{Key: "report", Owner: "a", TTL: time.Second})

@@ -8,11 +8,12 @@ import (
 )
 
 // ErrUnavailable marks an error that is probably temporary: a server is starting, failing over,
-// unreachable or overloaded. Lock waits only after such errors. So an error that somebody has to
-// fix, such as a wrong password, must not have the mark. [WrapError] and [Unavailable] add it.
+// unreachable or overloaded. Lock keeps retrying only after such errors. So an error that somebody
+// has to fix, such as a wrong password, must not wrap ErrUnavailable. [WrapError] and [Unavailable]
+// do the wrapping.
 //
-// A [QuorumError] has the mark if the nodes that answered and the unavailable nodes together form a
-// majority.
+// A [QuorumError] matches ErrUnavailable if the nodes that answered and the unavailable nodes
+// together form a majority.
 //
 // The outcome of the call is unknown, as after any error that is not definite, unless the call is
 // [Unsent].
@@ -54,7 +55,8 @@ func UnavailableFor(err error) time.Duration {
 
 const forever time.Duration = math.MaxInt64
 
-// unavailableFor is the time after which enough nodes may agree.
+// unavailableFor returns the minimum time until enough nodes are available for the call to succeed,
+// or forever if waiting won't help.
 func (e *QuorumError) unavailableFor() time.Duration {
 	if e.Need < 1 || e.Need > len(e.Nodes) {
 		return forever
@@ -73,8 +75,8 @@ func (e *QuorumError) unavailableFor() time.Duration {
 	return all[e.Need-1]
 }
 
-// Is reports whether target is ErrUnavailable or ErrClientClosed, and the quorum as a whole has
-// that mark.
+// Is reports whether target is ErrUnavailable or ErrClientClosed, and applies to the quorum as a
+// whole rather than to a single node.
 func (e *QuorumError) Is(target error) bool {
 	if target == ErrClientClosed {
 		return e.isClosed()

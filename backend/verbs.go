@@ -59,7 +59,9 @@ func (s *Stack) Transfer(ctx context.Context, from, to Lease) (Lease, error) {
 		return Lease{}, unsupportedError(OpTransfer, to.Key)
 	}
 	if err := ValidateTransfer(from, to); err != nil {
-		if !s.CanTransfer() { // an outer layer's CanTransfer probes with invalid leases
+		// ErrUnsupported takes priority, since an outer layer's CanTransfer tests for support by
+		// passing invalid leases.
+		if !s.CanTransfer() {
 			return Lease{}, unsupportedError(OpTransfer, to.Key)
 		}
 		return Lease{}, err
@@ -90,8 +92,8 @@ func (s *Stack) Park(ctx context.Context, held Lease, d time.Duration, by Holder
 	})
 }
 
-// Describe implements [Describer]. It may overlap the owner's other calls, so no Renew can check
-// it.
+// Describe implements [Describer]. Unlike Park and Transfer, it is never verified with a Renew:
+// Describe may overlap the owner's other calls, and a Renew must not.
 func (s *Stack) Describe(ctx context.Context, held Lease, by Holder) error {
 	if err := cmp.Or(held.Validate(), s.describer.checkUsable(s, OpDescribe, held.Key)); err != nil {
 		return err
@@ -149,7 +151,8 @@ func (s *Stack) AcquireBatch(ctx context.Context, wants []Lease) ([]Result, erro
 	if !s.CanBatch() {
 		return nil, unsupportedError(OpAcquire, wants[0].Key)
 	}
-	var answered atomic.Bool // Around may drop the Reply
+	// Track separately whether the backend has answered, since Hooks.Around may discard the Reply.
+	var answered atomic.Bool
 	r, err := s.sendThroughHooks(ctx, Call{Op: OpAcquire, Batch: true, batchLeases: wants}, func(ctx context.Context, c Call) (r Reply) {
 		r.results, r.err = c.stack.hooks.acquireBatch(ctx, c.stack.top.(Batcher), c.batchLeases)
 		answered.CompareAndSwap(false, r.err == nil)
@@ -158,7 +161,9 @@ func (s *Stack) AcquireBatch(ctx context.Context, wants []Lease) ([]Result, erro
 	switch {
 	case err != nil && answered.Load(): // the batch has had an effect
 		return slices.Repeat([]Result{{Err: err}}, len(wants)), nil
-	case err != nil && r.err == nil: // decline, so that Around sees each key in a single call
+	// Around has rejected the batch. Report it as unsupported, so that the caller retries each key
+	// in a call of its own.
+	case err != nil && r.err == nil:
 		return nil, fmt.Errorf("%w: %v", unsupportedError(OpAcquire, wants[0].Key), err)
 	}
 	return r.results, r.err

@@ -95,8 +95,8 @@ type Faults struct {
 	// errors that a stopped server causes, and has to mark them as backend.ErrUnavailable.
 	Disconnect func(t testing.TB, b backend.Backend) (reconnect func())
 
-	// Deny makes the store answer b with an error that somebody has to fix, such as a missing
-	// right, until allow is called. It may hit the other clients too. b may mark that error as
+	// Deny makes the store answer b with a permanent error, such as a missing permission, until
+	// allow is called. It may affect the other clients too. b may mark that error as
 	// backend.ErrUnavailable for 40 s at most.
 	Deny func(t testing.TB, b backend.Backend) (allow func())
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The fields of Faults need no such test: the compiler checks their conversion.
+// Each field of Harness must be copied to the suite. For Faults, the compiler checks that.
 func TestEachHarnessFieldReachesTheSuite(t *testing.T) {
 	for field := range reflect.TypeFor[Harness]().Fields() {
 		var h Harness

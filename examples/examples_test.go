@@ -34,11 +34,12 @@ func TestExamplesOutliveAKill(t *testing.T) {
 	f := redistest.Flavours()[0]
 	redistest.NeedsReal(t, f)
 	for name, hasProgressed := range map[string]func(after []outputLine) bool{
-		"cron":     hasSeveralLines,
-		"leader":   hasSeveralLines,       // only a new leader prints anything
-		"pool":     hasTwoConcurrentCalls, // the killed host's slot is in use again
-		"orders":   hasSeveralLines,       // the killed host's unfinished order is accepted again
-		"transfer": hasSeveralLines,       // a transfer locks two of three accounts; the killed host had two
+		"cron":   hasSeveralLines,
+		"leader": hasSeveralLines,       // only a new leader prints anything
+		"pool":   hasTwoConcurrentCalls, // the killed host's slot is in use again
+		"orders": hasSeveralLines,       // the killed host's unfinished order is accepted again
+		// A transfer locks two of the three accounts, and the killed host had two.
+		"transfer": hasSeveralLines,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -8,13 +8,14 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// maxConcurrentSourceCalls limits the concurrent calls of the Source for one batch. A Source often has a
-// small pool of connections.
+// maxConcurrentSourceCalls limits the concurrent calls of the Source for one batch. A Source often
+// has a small pool of connections.
 const maxConcurrentSourceCalls = 16
 
 func (l *layer) Batches(self backend.Backend) bool { return l.stack.Batches(self) }
 
-// Probe passes the backend's stamps on: callers compare them only with each other.
+// Probe returns the backend's stamps unchanged. They need not match this layer's tokens, since
+// callers only compare stamps with each other.
 func (l *layer) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	return l.stack.Probe(ctx, keys)
 }

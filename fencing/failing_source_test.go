@@ -107,7 +107,7 @@ func TestATokenThatCameTooLateIsNotHandedOut(t *testing.T) {
 				case !c.ok:
 					wantUnknownOutcome(t, "Acquire", err)
 				}
-				time.Sleep(testTTL) // let the abandoned draw finish
+				time.Sleep(testTTL) // let the abandoned Source call finish
 			})
 		})
 	}

@@ -15,11 +15,12 @@ type holdTable struct {
 	sharedByKey map[string]sharedHold
 }
 
-// sharedHold is a hold whose token later readers get too.
+// sharedHold is a reader's hold, whose token is reused for later readers of the same key.
 type sharedHold struct {
 	*hold
 
-	// backendToken changes once the key has been free or has had a writer.
+	// backendToken is the backend's own token for the hold. If a later reader gets a different one,
+	// the key has been free or has had a writer in between.
 	backendToken Token
 }
 
@@ -29,7 +30,9 @@ type hold struct {
 	token      Token
 	longestTTL time.Duration // the longest term that was granted
 	validUntil time.Time     // no other owner can get the key before this time
-	timer      *time.Timer   // fires at validUntil, or earlier if that was extended
+
+	// timer removes the expired hold. If validUntil was extended, it fires early and is reset.
+	timer *time.Timer
 }
 
 // knownToken returns the token of a hold that the backend has just confirmed for the term of l. It
@@ -46,10 +49,10 @@ func (hs *holdTable) knownToken(l backend.Lease) (Token, bool) {
 	return h.token, true
 }
 
-// renewalToRaiseToken handles an Acquire l that asks for a larger token than its hold has. It returns
-// the lease for a Renew that raises the token without shortening the term. It returns false if no
-// hold is known, or if l asks for no larger token. It also returns false for a reader, since a
-// Renew does not say whether the lease is shared.
+// renewalToRaiseToken handles an Acquire l that asks for a larger token than its hold has. It
+// returns the lease for a Renew that raises the token without shortening the term. It returns false
+// if no hold is known, or if l asks for no larger token. It also returns false for a reader, since
+// a Renew does not say whether the lease is shared.
 func (hs *holdTable) renewalToRaiseToken(l backend.Lease) (backend.Lease, bool) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -102,8 +105,9 @@ func (hs *holdTable) shareToken(l backend.Lease, inner Token) {
 	}
 }
 
-// sharedToken returns the layer's token for readers that have the backend's token inner. It returns
-// false unless a hold shows that the key has had no writer since that token was drawn.
+// sharedToken returns the token that this layer gave to the current readers of key, whose token in
+// the backend is inner. It returns false unless a reader's hold with that backend token is still
+// valid, since a writer may otherwise have held the key in between.
 func (hs *holdTable) sharedToken(key string, inner Token) (Token, bool) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -114,8 +118,8 @@ func (hs *holdTable) sharedToken(key string, inner Token) (Token, bool) {
 	return h.token, true
 }
 
-// park remembers the token of a known hold until its park of d is over: until then the backend
-// grants the key to nobody else.
+// park keeps the token of a known hold for the duration d of a Park. That is safe because the
+// backend grants a parked key to no other owner.
 func (hs *holdTable) park(l backend.Lease, d time.Duration) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()

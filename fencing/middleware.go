@@ -62,7 +62,8 @@ func Middleware(s Source) backend.Middleware {
 	}
 }
 
-// layer does not embed its stack, since each call that it offers has to deal with tokens.
+// layer is the backend that Middleware returns. It does not embed stack, since an inherited method
+// would not translate tokens.
 type layer struct {
 	_      bypass.Safe
 	stack  *backend.Stack
@@ -130,9 +131,10 @@ func (l *layer) Renew(ctx context.Context, held backend.Lease) error {
 	if token, _ := l.holds.knownToken(held); held.Token <= token {
 		return nil
 	}
-	// The layer does not remember this token. It comes from another process or Source, or from a
-	// term that had ended here. No other owner has held the key meanwhile, so the token is safe if
-	// the Source advances past it before another owner can get the key.
+	// The layer does not remember this token: it came from another process or Source, or its entry
+	// here has expired. The successful Renew shows that no other owner has held the key meanwhile.
+	// Advance the Source past the token while the lease is valid, so that the next owner gets a
+	// larger token.
 	held = held.Clone()
 	if _, err := l.fetchToken(ctx, held, held.Token); err != nil {
 		return callError("renew", held.Key, err)
@@ -156,7 +158,8 @@ func (l *layer) Park(ctx context.Context, held backend.Lease, d time.Duration, b
 	return err
 }
 
-// raiseToken renews held, which already has the token that want asks for.
+// raiseToken serves an Acquire in which the current holder asks for a larger token. It renews held,
+// which carries the new token, and returns want as the grant.
 func (l *layer) raiseToken(ctx context.Context, want, held backend.Lease) (backend.Lease, error) {
 	if err := l.Renew(ctx, held); err != nil {
 		return backend.Lease{}, err
@@ -168,8 +171,8 @@ func (l *layer) raiseToken(ctx context.Context, want, held backend.Lease) (backe
 	return want, nil
 }
 
-// Release passes the layer's token to the backend. There the token only shows that the caller knows
-// of a grant.
+// Release forgets the hold, and releases it in the backend. It can pass the layer's token on, since
+// there the token only shows that the lease was granted.
 func (l *layer) Release(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
@@ -180,7 +183,8 @@ func (l *layer) Release(ctx context.Context, held backend.Lease) error {
 
 // assignToken gives a token to a lease that the backend has just granted.
 func (l *layer) assignToken(ctx context.Context, op string, want, got backend.Lease) (backend.Lease, error) {
-	got = got.Clone() // the layer keeps the lease, and a draw may outlast the call
+	// Copy the strings: the layer keeps the lease, and Source.Next may outlast this call.
+	got = got.Clone()
 	if got.Start.IsZero() {
 		got.Start = want.Start // Wait need not say when it granted
 	}
@@ -241,8 +245,9 @@ func (l *layer) fetchToken(ctx context.Context, lease backend.Lease, floor Token
 	return 0, fmt.Errorf("no token was drawn: %w", asUnknownOutcome(err))
 }
 
-// asUnknownOutcome hides any cause of a Source's error that the caller would mistake for an answer
-// about the lease, or for the end of its own context.
+// asUnknownOutcome returns a Source's error in a form that matches neither a definite answer, such
+// as ErrHeld, nor a context error. The caller would mistake those for an answer about the lease, or
+// for the end of its own context.
 func asUnknownOutcome(err error) error {
 	if backend.IsDefinite(err) {
 		return errors.New(err.Error())

@@ -122,7 +122,7 @@ func (w *simulation) run(t *testing.T) {
 			for n := range 40 {
 				w.runOwner(t, b, fmt.Sprint(p, "/", n))
 			}
-			time.Sleep(time.Second) // let the abandoned draws finish
+			time.Sleep(time.Second) // let the abandoned Source calls finish
 			if n := fencing.Remembered(b); n != 0 && !w.ignoreExpiry {
 				t.Errorf("%d tokens are remembered at the end", n)
 			}
@@ -135,7 +135,8 @@ func (w *simulation) run(t *testing.T) {
 // runOwner makes a random series of calls for one owner.
 func (w *simulation) runOwner(t *testing.T, b backend.Backend, owner string) {
 	want := backend.Lease{Key: "k", Owner: owner, TTL: time.Duration(20+w.randomInt(20)) * time.Millisecond}
-	if w.randomInt(3) > 0 { // else each call counts from its own beginning
+	// Otherwise Start stays zero, which means the time of each call.
+	if w.randomInt(3) > 0 {
 		want.Start = time.Now()
 	}
 	var last fencing.Token

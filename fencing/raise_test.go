@@ -26,8 +26,9 @@ func TestTokenRaiseAfterKeyDeletionGetsAFreshToken(t *testing.T) {
 				b := fencing.Middleware(source)(store)
 				held := mustAcquire(t, b, newLease("a"))
 				deleted := held
-				// Use the store's own token. After a Release with a larger token the store would
-				// refuse this owner, which it does not do after a deletion.
+				// Simulate the deletion by a Release with the store's own token. A larger token
+				// would make the store reject this owner afterwards, which a real deletion does
+				// not.
 				deleted.Token = 1
 				mustRelease(t, store, deleted)
 				time.Sleep(time.Millisecond)
@@ -43,8 +44,8 @@ func TestTokenRaiseAfterKeyDeletionGetsAFreshToken(t *testing.T) {
 	}
 }
 
-// The layer raises a token by sending the backend a Renew. A Renew may shorten the term, but the
-// caller's Acquire must not.
+// An Acquire that raises the token must not shorten the lease. The layer sends it to the backend as
+// a Renew, which could do so. That Renew must therefore use the original, longer TTL.
 func TestRaisingTheTokenDoesNotShortenTheLease(t *testing.T) {
 	store := backendtest.New(newTokenlessBackend())
 	b := fencing.Middleware(fencing.NewCounter(0))(store)

@@ -27,7 +27,9 @@ func TestReadersThatOverlapHaveOneToken(t *testing.T) {
 	})
 }
 
-// The first reader's lease is deleted by hand, so its layer still considers the lease valid.
+// A reader's lease is deleted directly in the store, so its layer still considers it valid. Then a
+// writer locks and unlocks. The next reader must get a token above the writer's, not the first
+// reader's token.
 func TestReaderGetsALargerTokenThanTheLastWriter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, store := range []backend.Backend{memory.New(nil), newTokenlessBackend()} {

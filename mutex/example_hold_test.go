@@ -82,7 +82,7 @@ func ExampleFromContext() {
 	})
 	fmt.Println(err)
 
-	h, _ := locks.Import(ctx, message) // in the worker
+	h, _ := locks.Import(ctx, message) // the worker does this
 	fmt.Println(h.Key(), h.Unlock(ctx))
 	// Output:
 	// <nil>

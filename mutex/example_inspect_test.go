@@ -37,7 +37,8 @@ func ExampleSession_Revoke() {
 
 	s, _ := mutex.NewSession(b, nil) // the operator's session
 	seen, _ := s.Inspect(ctx, "report")
-	err := s.Revoke(ctx, "report", seen.Token) // waits until the holder can't rely on the lock any more
+	// Revoke waits until the holder can't rely on the lock any more.
+	err := s.Revoke(ctx, "report", seen.Token)
 	fmt.Println("revoked:", err)
 
 	fmt.Println(s.Mutex("report").TryLock(ctx))

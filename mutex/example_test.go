@@ -22,7 +22,8 @@ func Example() {
 	}
 	defer locks.Close(ctx)
 
-	err = locks.Mutex("report").Do(ctx, func(ctx context.Context) error { // this ctx ends if the lock is lost
+	// The function's ctx ends if the lock is lost.
+	err = locks.Mutex("report").Do(ctx, func(ctx context.Context) error {
 		token, _ := fencing.FromContext(ctx)
 		fmt.Println("writing with token", token)
 		return nil

@@ -19,7 +19,7 @@ func ExampleHold_Export() {
 	fmt.Println(time.Until(until) > 19*time.Second, err)
 	h.Unlock(ctx) // sends nothing
 
-	worker, _ := mutex.NewSession(b, nil) // in another process
+	worker, _ := mutex.NewSession(b, nil) // the session of another process
 	h, err = worker.Import(ctx, text)
 	fmt.Println(h.Key(), h.Token(), err)
 	// Output:

@@ -102,7 +102,7 @@ func (g *Group) has(key string) bool {
 	return ok
 }
 
-// groupCall is the collector of one call of Hold or TryHold.
+// groupCall is the state of one call of Group.Hold or TryHold. It implements collector.
 type groupCall struct {
 	*Group
 	try bool
@@ -125,7 +125,9 @@ func (c *groupCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, err
 	c.failure = nil
 	c.batchLimit = maxBatch
 	if c.try {
-		c.batchLimit = 1 // lock the first key alone: a batch is not atomic, so rivals could each get a part of the keys
+		// Lock the first key alone. A batch is not atomic, so rivals could each get some of the
+		// keys.
+		c.batchLimit = 1
 	}
 
 	for i, key := range c.keys {
@@ -196,7 +198,8 @@ func (c *groupCall) lockBatch(ctx context.Context, keys []string) {
 	holds, err := c.tryInOrder(ctx, keys)
 	c.parts = append(c.parts, holds...)
 	if len(holds) < len(keys) {
-		c.batchLimit = 1 // the batches start small again, so that few keys are locked only to be given back
+		// Start with small batches again, so that few keys are locked only to be given back.
+		c.batchLimit = 1
 	}
 
 	refused := errors.Is(err, ErrHeld) || errors.Is(err, errOtherCallerAwaitsServer)
@@ -205,7 +208,8 @@ func (c *groupCall) lockBatch(ctx context.Context, keys []string) {
 		// Go on with one key at a time. A single key may be granted in time where a batch is not.
 		// For example, package fencing draws a token for each key of a batch.
 		c.batchesOff = true
-		// Wait until the late grants have ended. They are being released, and would refuse a try.
+		// Wait until the leases that were granted too late have expired. Their releases are still
+		// in flight, so a try of those keys could fail.
 		sleep.For(ctx, backend.Drift(c.opts.TTL)+lease.LossMargin)
 	case c.try || !refused:
 		c.failure = err
@@ -234,8 +238,8 @@ func (c *groupCall) tryInOrder(ctx context.Context, keys []string) (holds []*Hol
 	return holds, err
 }
 
-// holdInOrder is the part of tryInOrder that follows the batch. It runs the calls for all keys at
-// the same time.
+// holdInOrder turns the answers in batch b into holds, for all keys concurrently. It returns the
+// holds up to the first key that it could not lock, and that key's error.
 func (c *groupCall) holdInOrder(ctx context.Context, keys []string, b batch) ([]*Hold, error) {
 	all, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -300,7 +304,8 @@ func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *
 		case <-tries[i-1].lockedInOrder:
 		case <-t.ctx.Done():
 		}
-		if t.ctx.Err() != nil { // check ctx whichever case the select chose, so that a simulation can replay a run
+		// Check the context whichever case the select chose, so that a simulation can replay a run.
+		if t.ctx.Err() != nil {
 			c.gathered.giveBack(ctx, h)
 			return
 		}

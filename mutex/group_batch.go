@@ -47,7 +47,9 @@ func (s *Session) sendBatch(ctx context.Context, b batch, keys []string, opts *s
 		if err != nil {
 			continue // the key's call tries the local lock again, and reports the refusal
 		}
-		if g.inherited == (acquire.Inheritance{}) { // otherwise the call takes a lease over, or has to yield first
+		// A call with an inheritance stays out of the batch: it takes a lease over, or has to yield
+		// first.
+		if g.inherited == (acquire.Inheritance{}) {
 			g.inherited.Attempt = request.Add(key, &opts.Policy)
 		}
 		b[i] = g
@@ -71,7 +73,8 @@ func (s *Session) releaseBatch(ctx context.Context, b batch) {
 	}
 }
 
-// grant returns the value of request.batched for the ith key.
+// grant returns the local lock that the batch has taken for the ith key, or nil. The caller passes
+// the result as request.batched.
 func (b batch) grant(i int) *localGrant {
 	if b[i].lock == nil {
 		return nil

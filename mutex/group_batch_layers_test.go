@@ -36,7 +36,8 @@ var groupLockCases = map[string]struct {
 	patience time.Duration
 }{"Hold": {}, "TryHold": {try: true}, "Hold without patience": {patience: -1}}
 
-// Drawing the tokens for a batch takes longer than a term, although a single token is quick.
+// Getting the tokens for a whole batch takes longer than the TTL, although a single token is quick.
+// The group must still get all keys.
 func TestGroupSucceedsIfItsBatchOutlastsTheTerm(t *testing.T) {
 	for name, c := range groupLockCases {
 		t.Run(name, func(t *testing.T) {
@@ -76,8 +77,9 @@ func lockGroupThroughRetry(t *testing.T, b backend.Backend, patience time.Durati
 	}
 }
 
-// The server of the key "b" is unavailable for two seconds. With a negative Patience, only the
-// layer repeats calls. A try keeps its later keys, as it does when it repeats a call itself.
+// The server of the key "b" is unavailable for two seconds. While "b" is retried, Hold must release
+// the later keys. TryHold must keep them, as it does when the session itself retries. With a
+// negative Patience, only the retry layer repeats calls.
 func TestGroupHoldReleasesLaterKeysWhileRetryingAKey(t *testing.T) {
 	for name, c := range groupLockCases {
 		t.Run(name, func(t *testing.T) {
@@ -110,8 +112,8 @@ func (b *slowReleaseBatcher) Release(ctx context.Context, held backend.Lease) er
 	return b.batchingBackend.Release(ctx, held)
 }
 
-// The first replies for "c" and "d" are lost. If the group gave up "d" and tried it again, its
-// first lease would refuse the second.
+// The first replies for "c" and "d" are lost, and releases are slow. If the group gave up "d" and
+// tried it again, its own first lease would block the retry. The group must still get all keys.
 func TestGroupRetryIsNotBlockedByItsOwnEarlierLease(t *testing.T) {
 	for name, c := range groupLockCases {
 		t.Run(name, func(t *testing.T) {

@@ -25,7 +25,7 @@ import (
 type batchingBackend struct {
 	*memory.Backend
 	declines bool
-	onResult func(context.Context, backend.Lease, *backend.Result) // may change the result of an Acquire
+	onResult func(context.Context, backend.Lease, *backend.Result) // may change an Acquire's result
 	onProbe  func(context.Context) error
 
 	mu    sync.Mutex
@@ -116,8 +116,8 @@ func (b *batchingBackend) Release(ctx context.Context, held backend.Lease) error
 	return b.Backend.Release(ctx, held)
 }
 
-// unbatchedBackend hides the batches of a backend, so that a session behaves as released clients
-// do.
+// unbatchedBackend hides a backend's support for batches, so that a session behaves like earlier
+// versions of distmutex.
 type unbatchedBackend struct{ *batchingBackend }
 
 func wantLocked(t *testing.T, b backend.Backend, want ...string) {
@@ -250,7 +250,8 @@ func TestExactlyOneConcurrentGroupTryHoldSucceeds(t *testing.T) {
 	})
 }
 
-// Each lease is granted, and its reply never comes.
+// The store grants each lease of the batch, but the replies are lost. After Hold has failed, no key
+// may stay locked.
 func TestUnansweredBatchLeavesNothing(t *testing.T) {
 	for how, want := range map[string]error{"deadline": context.DeadlineExceeded, "close": mutex.ErrClosed, "patience": backend.ErrUnavailable} {
 		runInBubble(t, func(t *testing.T) {
@@ -284,7 +285,7 @@ func TestUnansweredBatchLeavesNothing(t *testing.T) {
 	}
 }
 
-// The backend grants a key of the batch, and then panics.
+// The backend grants a key of the batch, and then panics. No key may stay locked.
 func TestBatchThatPanicsLeavesNothing(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := newBatchingBackend(memory.New(nil))
@@ -327,7 +328,8 @@ func TestBatchTakesOverLingeringLeases(t *testing.T) {
 			t.Errorf("got the calls %v, want one batch and no release", got)
 		}
 
-		// A probe shows the lingering slot as held.
+		// The second TryAcquire must reuse the slot that the session still keeps (Options.Linger),
+		// although a probe shows it as held.
 		fillSlots(t, b.Backend, 40, 7)
 		for range 2 {
 			hs, err := s.Semaphore("k", 40).TryAcquire(t.Context(), 1)
@@ -379,8 +381,8 @@ func fillSlots(t *testing.T, b backend.Backend, n int, except ...int) (free func
 	return func(slot int) { wantNoErr(t, b.Release(t.Context(), lease(slot))) }
 }
 
-// markCrowded lets a session learn that most slots of pool are held, and that fewer than two are
-// free.
+// markCrowded makes a TryAcquire of two slots fail, so that the session remembers that most slots
+// of pool are held.
 func markCrowded(t *testing.T, b *batchingBackend, pool *mutex.Semaphore) {
 	t.Helper()
 	_, err := pool.TryAcquire(timeoutContext(t, time.Minute), 2)
@@ -446,8 +448,8 @@ func TestTryAcquireFindsFreeSlotsAcrossSeveralProbes(t *testing.T) {
 	})
 }
 
-// One slot is free at every moment, but a rival moves to it just before the caller's first
-// requests.
+// One slot is free at every moment, but a rival takes it and frees another just before each of the
+// caller's first requests. TryAcquire must still succeed.
 func TestTryIsNotRefusedWhileTheFreeSlotMoves(t *testing.T) {
 	const n = 8
 	runInBubble(t, func(t *testing.T) {
@@ -481,8 +483,8 @@ func (b *movingSlotBackend) Acquire(ctx context.Context, want backend.Lease) (ba
 	return b.batchingBackend.Acquire(ctx, want)
 }
 
-// The queue lock admits far fewer callers than these slots serve, so most have to get by without
-// it.
+// Waiters pass the semaphore's queue lock far more slowly than slots become free. So most callers
+// must get a slot without that lock, or slots would stay idle.
 func TestSlotsStayBusyWhileCallersQueue(t *testing.T) {
 	const slots, job, run = 32, 25 * ms, time.Second
 	for _, workers := range []int{28, 64} {
@@ -538,7 +540,8 @@ func TestIdleWaiterOnlyProbes(t *testing.T) {
 	})
 }
 
-// A rival takes the only slot that changes hands the moment it is free, so no probe sees it free.
+// Only one slot is ever released, and a rival retakes it at once, so polling never finds it free.
+// The waiter must join the slot's queue to get it.
 func TestSemaphoreWaiterJoinsSlotQueuesAfterBeingOvertaken(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		store := memory.New(nil)
@@ -558,7 +561,8 @@ func TestSemaphoreWaiterJoinsSlotQueuesAfterBeingOvertaken(t *testing.T) {
 	})
 }
 
-// Callers come every 100 ms, and a slot becomes free every few seconds.
+// Callers come every 100 ms, and a slot becomes free every few seconds. The callers must get slots
+// in order of arrival.
 func TestProbingWaitersAreServedInOrder(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		store, served := memory.New(nil), make(chan int, 6)
@@ -639,11 +643,13 @@ func TestAnsweredProbeEndsAnOutage(t *testing.T) {
 		fillSlots(t, b.Backend, 40, 0)
 		s := newSession(t, b, &mutex.Options{Patience: 6 * time.Second, TTL: time.Minute})
 		defer s.Close(context.Background())
-		mustAcquire(t, s.Semaphore("k", 40), 1) // keep a slot, so that the session remembers that the semaphore is crowded
+		// Keep a slot, so that the session remembers that the semaphore is crowded.
+		mustAcquire(t, s.Semaphore("k", 40), 1)
 		markCrowded(t, b, s.Semaphore("k", 40))
 		back := time.Now().Add(7 * time.Second)
 		b.onResult = func(_ context.Context, want backend.Lease, r *backend.Result) {
-			if want.Key != "second" || time.Now().Before(back.Add(time.Second)) { // this also fails the announcement of n
+			// This also makes the announcement of the semaphore's size fail.
+			if want.Key != "second" || time.Now().Before(back.Add(time.Second)) {
 				r.Err = backend.ErrUnavailable
 			}
 		}
@@ -703,8 +709,8 @@ func TestTimeOutWithFreeSlotsIsNotErrHeld(t *testing.T) {
 	})
 }
 
-// Callers do job after job, half of them without batches. If they were served in order, each would
-// wait for 150 ms.
+// Callers run jobs in a loop, half of them without batches. Served in order, each would wait for
+// 150 ms. No job may take more than 1.5 s.
 func TestCallersWithAndWithoutBatchesShareASemaphore(t *testing.T) {
 	effort.Long(t, "a busy semaphore with and without batches")
 	const slots, callers, job = 40, 100, 100 * ms

@@ -45,7 +45,9 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 		if !again {
 			return hs, err
 		}
-		if ctx.Err() != nil { // make a new error, since err has the cause of the interruption and not the cause of ctx
+		// If ctx has ended, make a new error: err has the cause of the interruption, not the cause
+		// of ctx.
+		if ctx.Err() != nil {
 			if errors.Is(err, ErrHeld) {
 				return nil, fail.WithKey("lock", name, joinInOneLine([]error{ctx.Err(), ErrHeld}))
 			}

@@ -118,7 +118,8 @@ func TestCloseDoesNotKeepCollectedLocksForMinHold(t *testing.T) {
 	}
 }
 
-// The first key is lost, and the deadline passes before the request for the second has returned.
+// The first key is lost, and the deadline passes while the request for the second key is in flight.
+// Hold must return only the deadline error.
 func TestGroupReturnsOnlyTheDeadlineAfterALossWhileCollecting(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -41,7 +41,8 @@ func newHolds() *Holds {
 	return hs
 }
 
-// begin gives provisional holds to the caller, unless one of the locks was lost.
+// begin makes parts the locks of hs, and marks them as delivered to the caller. It reports false
+// instead if one of the locks was already lost.
 func (hs *Holds) begin(parts []*Hold) bool {
 	hs.parts = slices.SortedFunc(slices.Values(parts), compareByKey)
 	// Err detects the parts that have expired by now. hs.lost also covers locks that are not parts,
@@ -151,7 +152,8 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 		}
 	}
 	if loss != nil {
-		hs.markLost(loss) // close Lost here, since no listener hears of a loss that only the release has found
+		// Close Lost here, since no listener hears of a loss that only the release has found.
+		hs.markLost(loss)
 	}
 	return fail.Summarize([]error{fail.Summarize(unknown), loss})
 }

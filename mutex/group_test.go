@@ -47,7 +47,8 @@ func TestLossOfOneKeyIsALossOfAll(t *testing.T) {
 		if got := n.Calls("renew"); len(got) != 0 {
 			t.Errorf("%d renewals after the loss", len(got))
 		}
-		wantErr(t, newMutexForKey(t, n.Inner, "a").TryLock(t.Context()), mutex.ErrHeld) // the caller may still be at work
+		// The key stays locked, since the caller may still be at work.
+		wantErr(t, newMutexForKey(t, n.Inner, "a").TryLock(t.Context()), mutex.ErrHeld)
 		if err := hs.Unlock(t.Context()); !errors.Is(err, mutex.ErrLost) || err != hs.Err() {
 			t.Errorf("Unlock = %v, want %v", err, hs.Err())
 		}
@@ -72,7 +73,7 @@ func TestGroupStartsOverWhenOneOfItsKeysIsLost(t *testing.T) {
 			thief := newMutexForKey(t, n.Inner, "a")
 			wantNoErr(t, thief.TryLock(t.Context()))
 			taken = thief.Current().Token()
-			time.Sleep(5 * time.Second) // by then the loss was noticed
+			time.Sleep(5 * time.Second) // wait until the loss is noticed
 			wantKeysFree(t, n.Inner, "aa")
 			wantNoErr(t, b.Unlock(t.Context()))
 			time.Sleep(time.Minute)

@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The waiter gives up at the moment when the lease is passed to it.
+// The waiter gives up at the moment when the lease is passed to it. The key must end up free.
 func TestLeaseThatNobodyTakesIsReleased(t *testing.T) {
 	for seed := range 50 {
 		runInBubble(t, func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestTokensReservedAfterALossExceedThoseOfOtherHolders(t *testing.T) {
 			if want.Token == 0 || theirs > 0 {
 				return n.Inner.Acquire(ctx, want)
 			}
-			time.Sleep(time.Second) // the raise is late
+			time.Sleep(time.Second) // delay the request for more tokens
 			other := mustHold(t, newMutex(t, n, nil))
 			theirs = other.Token()
 			if err := other.Unlock(ctx); err != nil {

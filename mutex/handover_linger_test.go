@@ -35,7 +35,7 @@ func TestLingeringLeaseIsTakenWithoutACall(t *testing.T) {
 			}
 		}
 		wantIncreasingTokens(t, tokens)
-		// One grant, and raises of 16, 64 and 256 tokens.
+		// Expect one Acquire for the lease, and three more that reserve 16, 64 and 256 tokens.
 		if got := len(n.Calls()); got != 4 {
 			t.Errorf("%d calls while somebody came again each time; want 4", got)
 		}
@@ -128,8 +128,9 @@ func TestLeaseLingersForAtMostHalfItsValidity(t *testing.T) {
 	})
 }
 
-// In the first run, the lease needs more tokens for another hold. In the second run, it has tokens
-// left.
+// A lease that is kept after Unlock may expire while the machine is suspended, so the next Lock
+// must not reuse it. In the first run the lease has no reserved tokens left, and in the second run
+// it has some.
 func TestLingeringLeaseIsNotReusedAfterASuspend(t *testing.T) {
 	for before := range 2 {
 		runInBubble(t, func(t *testing.T) {

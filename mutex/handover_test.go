@@ -14,9 +14,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// However many goroutines of a session wait, a hand-over among them
-// costs a release and an acquire at most, also where the backend can't wake
-// anybody.
+// Passing the lock between goroutines of a session must cost at most one Release and one Acquire,
+// however many goroutines wait, and even if the backend has no Wait.
 func TestHandOverCostsTheSameHoweverManyGoroutinesWait(t *testing.T) {
 	for _, waiters := range []int{3, 30, 300} {
 		runInBubble(t, func(t *testing.T) {

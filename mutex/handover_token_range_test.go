@@ -33,8 +33,9 @@ func handOverStolenLease(t *testing.T, n *backendtest.Double) (first, other, sec
 	return h.Token(), thief.Token, g.Token()
 }
 
-// If the key was deleted by hand, a request for more tokens gets a new grant, even within the old
-// validity. The lower tokens belong to other holders.
+// If the key was deleted by hand, a request for more tokens gets a new grant, even though the old
+// lease still looks valid. Other holders may have used the lower tokens, so the next hold must skip
+// them.
 func TestHandOverOfADeletedLeaseKeepsTokensRising(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		if first, other, second := handOverStolenLease(t, newDouble()); first >= other || other >= second {

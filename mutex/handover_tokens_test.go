@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// holdOneAfterAnother makes n goroutines queue for m and hold it for length each. It returns their tokens
-// in the order of the holds.
+// holdOneAfterAnother makes n goroutines queue for m and hold it for length each. It returns their
+// tokens in the order of the holds.
 func holdOneAfterAnother(t *testing.T, m *mutex.Leased, n int, length time.Duration) []backend.Token {
 	t.Helper()
 	var tokens []backend.Token
@@ -62,7 +62,7 @@ func TestGoroutinesPassALeaseAmongThemselves(t *testing.T) {
 		if len(tokens) != 100 {
 			t.Errorf("%d had the lock; want 100", len(tokens))
 		}
-		// One grant, and raises of 16, 64 and 256 tokens.
+		// Expect one Acquire for the lease, and three more that reserve 16, 64 and 256 tokens.
 		if got := len(n.Calls("acquire")); got != 4 {
 			t.Errorf("%d calls of Acquire; want 4", got)
 		}
@@ -145,7 +145,8 @@ func TestHandOverCanBeTurnedOff(t *testing.T) {
 	}
 }
 
-// A renewal asserts the last reserved token, which covers all past and future holds of the lease.
+// A renewal must send the highest token that the lease has reserved, since that token covers all
+// past and future holds of the lease.
 func TestRenewalAfterAHandOverSendsTheHighestReservedToken(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -212,8 +213,8 @@ func TestTryLockDoesNotTakeALeaseMeantForAWaiter(t *testing.T) {
 	})
 }
 
-// The lease that comes with ErrHeld may have the holder's token, which is not this session's to
-// use.
+// A request for more tokens fails with ErrHeld, and returns the other holder's token. The session
+// must not start a hold with that token.
 func TestHandOverFailsIfReservingTokensIsRefused(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

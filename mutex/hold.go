@@ -19,7 +19,8 @@ type Hold struct {
 	handle lease.Handle
 }
 
-// holdState is shared by the session's own Hold and the one that handOut gives to the program.
+// holdState is the state of a hold. Two Hold values point to it: the session's internal Hold, and
+// the Hold that the program gets from handOut.
 type holdState struct {
 	own   Hold       // stored by value, to save an allocation
 	inner lease.Hold // does the work: validity, loss and release
@@ -29,8 +30,8 @@ type holdState struct {
 	// can't refer to this hold.
 	localLock *localLock
 
-	// keptForUnlock is set if Lock or TryLock began the hold. The local lock then keeps the hold for
-	// Leased.Unlock.
+	// keptForUnlock is set if Lock or TryLock began the hold. The local lock then keeps the hold
+	// for Leased.Unlock.
 	keptForUnlock bool
 
 	reader bool // the hold belongs to a reader group

@@ -31,8 +31,9 @@ func FromContext(ctx context.Context) *Hold {
 	return nil
 }
 
-// HoldsFromContext is FromContext for Semaphore.Do, Group.Do and Holds.Context. It returns nil if
-// there is no lock, or if the innermost one is a single key.
+// HoldsFromContext returns the Holds that a context from Semaphore.Do, Group.Do or Holds.Context
+// carries, as FromContext does for a Hold. It returns nil if there is no lock, or if the innermost
+// lock is a single key.
 func HoldsFromContext(ctx context.Context) *Holds {
 	if sc, ok := ctx.Value(holdScopeKey{}).(*holdScope); ok {
 		return sc.holds
@@ -88,8 +89,8 @@ func enclosingHolds(ctx context.Context) iter.Seq[*Hold] {
 //
 // Package context can't answer that: after WithTimeout, a detached context looks like any other.
 // But a standard context that ends with its parent embeds that parent, so isCancelledBy follows the
-// embedded parents. A context from another package may end for any reason, so isCancelledBy follows it
-// only if it shares its parent's Done channel.
+// embedded parents. A context from another package may end for any reason, so isCancelledBy follows
+// it only if it shares its parent's Done channel.
 func isCancelledBy(ctx context.Context, done <-chan struct{}) bool {
 	for ctx.Done() != done {
 		v := reflect.Indirect(reflect.ValueOf(ctx))
@@ -140,7 +141,8 @@ func ancestorHolds(ctx context.Context) iter.Seq[*Hold] {
 	}
 }
 
-// checkNesting refuses a request that would wait for a hold whose end cancels ctx.
+// checkNesting returns an error if ctx belongs to a conflicting hold of the same key. Such a
+// request could never succeed: it would wait for that hold, whose end cancels ctx.
 func (s *Session) checkNesting(ctx context.Context, r *request) error {
 	if r.oneOfMany {
 		return nil

@@ -56,7 +56,8 @@ type anyHandle interface {
 	Unlock(context.Context) error
 }
 
-// withEachHandle runs test for each call that returns a handle. All of them lock the key k#0.
+// withEachHandle runs test once for each method that returns a Hold or Holds. Each method locks the
+// key k#0.
 func withEachHandle(t *testing.T, test func(t *testing.T, take func(*mutex.Session) anyHandle)) {
 	ctx := context.Background()
 	for name, take := range map[string]func(*mutex.Session) (anyHandle, error){

@@ -27,8 +27,8 @@ func TestUnlockDoesNotEndAHandle(t *testing.T) {
 	})
 }
 
-// The hold is unlocked through its handle. Leased.Unlock follows while the next goroutine has the
-// local lock and is asking the backend.
+// The hold is unlocked through its handle. Leased.Unlock is then called while the next goroutine is
+// still asking the backend, and must return ErrNotLocked.
 func TestUnlockAfterTheHandleHasUnlockedIsErrNotLocked(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -98,7 +98,8 @@ func TestConcurrentUnlocksLeaveOtherKeysAlone(t *testing.T) {
 	}
 }
 
-// A Leased can't tell who calls it: that is what handles are for.
+// Leased.Unlock can't tell which goroutine calls it, so a repeated Unlock ends the next goroutine's
+// hold. Callers that must avoid this use a Hold.
 func TestRepeatedLeasedUnlockEndsALaterHold(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -11,7 +11,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// MinHold is longer than the TTL, the backend's MaxTTL and MaxHold.
+// MinHold is longer than the TTL, the backend's MaxTTL and MaxHold. The key must still stay locked
+// until MinHold ends.
 func TestMinHoldOutlastsTermsAndOutages(t *testing.T) {
 	for name, outage := range map[string]time.Duration{"healthy": 0, "an outage of 15 s": 15 * time.Second} {
 		t.Run(name, func(t *testing.T) {
@@ -79,7 +80,8 @@ func TestMinHoldLastsForMaxTTLAfterTheProgramExits(t *testing.T) {
 				time.Sleep(time.Second)
 				end(t, h, m.Session())
 				ended := time.Now()
-				n.OnRequest(func(ctx context.Context, _ backendtest.Call) error { return errLinkDown }) // as if the process had exited
+				// Pretend that the process has exited.
+				n.OnRequest(func(ctx context.Context, _ backendtest.Call) error { return errLinkDown })
 				time.Sleep(30*time.Second - ms)
 				wantErr(t, newMutex(t, n.Inner, nil).TryLock(t.Context()), mutex.ErrHeld)
 				time.Sleep(ms)

@@ -78,8 +78,8 @@ func newSlowAcquireDouble() *backendtest.Double {
 	return n
 }
 
-// A grant that arrives late has too little of its term left for MinHold. MaxHold still counts from
-// the grant.
+// The grant arrives so late that the lease would expire before MinHold ends, so Lock must renew it.
+// MaxHold still counts from the grant.
 func TestMinHoldRenewsALeaseWhoseGrantArrivedLate(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newSlowAcquireDouble()
@@ -220,8 +220,8 @@ func TestCloseReleasesOtherLocksBeforeItWaits(t *testing.T) {
 	})
 }
 
-// The renewal has arrived, so the term on the server is longer than the one that the session relies
-// on.
+// A renewal reaches the server but its reply is lost, so the lease lasts longer than the session
+// knows. The key must still be free when MinHold ends.
 func TestKeyIsFreeAfterMinHoldDespiteAnUnansweredRenewal(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b, begin := newParkingBackend(), time.Now()
@@ -255,7 +255,8 @@ func TestLeadAppliesTheLocksMinHoldButNotTheSessions(t *testing.T) {
 	})
 }
 
-// One shard of a cluster may be frozen while the others answer.
+// One shard of a cluster may be frozen while the others answer. Close must still release a key on a
+// healthy shard when its MinHold ends.
 func TestCloseEndsMinHoldWhileAnotherReleaseHangs(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -17,7 +17,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// parkingBackend can park. Its largest term is 30 s, as on Redis.
+// parkingBackend implements Park, which keeps a key locked without renewals. Its maximum TTL is
+// 30 s, as on Redis.
 type parkingBackend struct{ backendtest.Full }
 
 func (parkingBackend) MaxTTL() time.Duration { return 30 * time.Second }
@@ -92,7 +93,8 @@ func TestMinHoldOutlivesItsProcess(t *testing.T) {
 				s := newSession(t, b, &mutex.Options{Report: told.report})
 				job := s.Mutex("k").With(mutex.LockOptions{MinHold: minHold, Label: "nightly"})
 				wantNoErr(t, job.TryDo(t.Context(), doNothing))
-				b.OnRequest(func(context.Context, backendtest.Call) error { return errLinkDown }) // the process has ended
+				// Pretend that the process has exited.
+				b.OnRequest(func(context.Context, backendtest.Call) error { return errLinkDown })
 
 				time.Sleep(time.Until(begin.Add(minHold - ms)))
 				seen, err := backend.Resolve(b.Inner).Inspect(t.Context(), "k")
@@ -107,8 +109,8 @@ func TestMinHoldOutlivesItsProcess(t *testing.T) {
 	}
 }
 
-// lateParkBackend parks for an hour too long, and asks the session to release each park on time, as
-// etcd does.
+// lateParkBackend keeps a parked key locked for an hour longer than requested. Like etcd, it asks
+// the session to release the key on time.
 type lateParkBackend struct{ parkingBackend }
 
 func (b lateParkBackend) Park(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
@@ -129,7 +131,8 @@ func TestSessionReleasesAParkThatWouldEndLate(t *testing.T) {
 	})
 }
 
-// A node of a quorum that has lost the park gets it again from the next call.
+// The session must repeat Park if the backend asks for that, so that a quorum node that has lost
+// the key gets it back.
 func TestSessionRepeatsItsPark(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b, begin := repeatParkBackend{newParkingBackend()}, time.Now()
@@ -225,7 +228,8 @@ func TestExportSurvivesOneLostRequest(t *testing.T) {
 	})
 }
 
-// The park of an Export that got no answer adds nothing to the hold, and Unlock ends it.
+// Export's Park request reaches the store, but its reply is lost. That must not extend the hold's
+// validity, and Unlock must free the key.
 func TestUnlockReleasesAKeyParkedByAFailedExport(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := newParkingBackend()
@@ -257,7 +261,8 @@ func TestExportsThatFailDoNotPutOffRenewals(t *testing.T) {
 	})
 }
 
-// The park of an Export has arrived, and then the server is unavailable for longer than a term.
+// A failed Export has locked the key for a day, and then the server is unavailable for longer than
+// the TTL. The session must release the key afterwards, or Close must return an error.
 func TestKeyParkedByAFailedExportIsReleasedAfterAnOutage(t *testing.T) {
 	for _, minHold := range []time.Duration{0, 5 * time.Second} {
 		runInBubble(t, func(t *testing.T) {
@@ -281,7 +286,8 @@ func TestKeyParkedByAFailedExportIsReleasedAfterAnOutage(t *testing.T) {
 	}
 }
 
-// Export begins during a renewal, or a renewal is due during Export. Each call takes a second.
+// Export begins during a renewal, or a renewal is due during Export. Each backend call takes a
+// second, and no two may overlap.
 func TestExportAndRenewalsDoNotOverlap(t *testing.T) {
 	for name, at := range map[string]time.Duration{"during a renewal": 3400 * ms, "before a renewal": 2500 * ms} {
 		t.Run(name, func(t *testing.T) {
@@ -298,7 +304,8 @@ func TestExportAndRenewalsDoNotOverlap(t *testing.T) {
 					return nil
 				})
 				time.Sleep(at)
-				exported := make(chan error, 2) // the second Export also waits for the first, and finds that the hold has ended
+				// The second Export also waits for the first, and finds that the hold has ended.
+				exported := make(chan error, 2)
 				for range cap(exported) {
 					go func() {
 						_, _, err := h.Export(t.Context(), time.Minute)
@@ -351,8 +358,8 @@ func TestImportWithoutPatienceSendsOnce(t *testing.T) {
 	})
 }
 
-// The server counts a park from the request's arrival. So a slow park would end late, and the
-// session has to release it.
+// The server counts the duration of a Park from the request's arrival. After a slow request the key
+// would stay locked for too long, so the session must release it when MinHold ends.
 func TestSlowParkIsReleasedWhenMinHoldEnds(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b, begin := newParkingBackend(), time.Now()

@@ -119,7 +119,8 @@ func TestFirstRetryComesSoonInEachOutage(t *testing.T) {
 	})
 }
 
-// A loss does not name a failure that a successful renewal has followed.
+// Renewals fail and then succeed again. The error of a later loss must not mention the earlier
+// failures.
 func TestLossDoesNotNameAnOutageThatIsOver(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -107,7 +107,7 @@ func TestHoldEndsEarlierIfTheMachineSlept(t *testing.T) {
 	})
 }
 
-// The machine sleeps while the request travels.
+// The machine is suspended for a whole TTL while the Acquire is in flight, so Lock must fail.
 func TestGrantIsRefusedIfTheMachineSleptTooLong(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		var slept time.Duration
@@ -126,7 +126,8 @@ func TestGrantIsRefusedIfTheMachineSleptTooLong(t *testing.T) {
 	})
 }
 
-// The machine sleeps while a renewal travels.
+// The machine is suspended while a renewal is in flight. That time must be subtracted from the
+// hold's validity.
 func TestSuspendDuringARenewalShortensValidity(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		var slept time.Duration

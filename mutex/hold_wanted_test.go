@@ -70,7 +70,7 @@ func TestWantedWorksAfterImportButNotAfterExport(t *testing.T) {
 	})
 }
 
-// The double of a backend has no Inspect.
+// The test double has no Inspect, so Wanted must return errors.ErrUnsupported.
 func TestWantedIsUnsupportedWithoutInspect(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

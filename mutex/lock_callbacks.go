@@ -53,7 +53,9 @@ func (c holdCallbacks) Overdue() {
 	}
 }
 
-// Offer passes the lease to the first waiter, or leaves it in the free local lock if it may linger.
+// Offer decides what happens to a lease whose hold has ended. It passes the lease to the first
+// waiting goroutine, keeps it in the free local lock for a later caller (Options.Linger), or
+// declines it.
 func (c holdCallbacks) Offer(o lease.Offer) lease.Answer {
 	t := c.table()
 	t.mu.Lock()
@@ -69,7 +71,8 @@ func (c holdCallbacks) Offer(o lease.Offer) lease.Answer {
 	case awaited && !first.opts.CanFollow(o.Policy):
 		return lease.Declined
 	case o.TurnIsOver:
-		if awaited || o.WouldLinger { // yield, or the session would ask again before any other process could
+		// Yield, or the session would ask again before any other process could.
+		if awaited || o.WouldLinger {
 			l.mustYield = true
 		}
 		return lease.Declined

@@ -153,7 +153,8 @@ func TestLockCancelledInItsFirstWaitReturnsErrHeldAndLeavesTheQueue(t *testing.T
 	})
 }
 
-// acquireRejecter refuses every Acquire once err is set, and relies on an Acquire before each Wait.
+// acquireRejecter fails every Acquire once err is set. It does not check Wait, so it works only if
+// each Lock calls Acquire first.
 type acquireRejecter struct {
 	backend.Backend
 	err error
@@ -176,7 +177,7 @@ func (e embeddingBackend) Acquire(ctx context.Context, want backend.Lease) (back
 	return e.guard.Acquire(ctx, want)
 }
 
-// unwrapper makes a layer of the type that embeds it.
+// unwrapper provides an Unwrap method, so that a type that embeds it counts as a layer.
 type unwrapper struct{ inner backend.Backend }
 
 func (u unwrapper) Unwrap() backend.Backend { return u.inner }

@@ -18,7 +18,8 @@ func (c *lockCall) storeError(err error) error {
 	found.Contended = found.Contended || c.yieldedToWriters
 	hasNoCause := !found.Contended && found.Unavailable == nil && !errors.Is(err, ErrBacklog)
 	if hasNoCause && errors.Is(err, c.ctx.Err()) {
-		// Add only the text: a call whose own deadline has ended its request is not ErrUnavailable.
+		// Mention the silent server in the message, but don't wrap its error: a call that was cut
+		// short by its own deadline must not match ErrUnavailable.
 		if silence := c.s.acquirer.Silence(c.key, &c.local.lock.outage); silence != nil {
 			err = fmt.Errorf("%w: %v", err, silence)
 		}
@@ -48,8 +49,8 @@ func (c *lockCall) localError(err error) error {
 	return c.callerError(err, acquire.Findings{Contended: failure == nil, Unavailable: failure})
 }
 
-// silentServerError returns an error if the goroutine ahead does not hold the key, but is asking a
-// server that does not answer.
+// silentServerError returns an error if the goroutine that has the local lock does not hold the key
+// yet, and is waiting for a server that does not answer. Otherwise it returns nil.
 func (c *lockCall) silentServerError() error {
 	silence := c.s.acquirer.Silence(c.key, &c.local.lock.outage)
 	if silence == nil || c.s.locals.hasConflictingHold(c.local.lock, c.opts) {

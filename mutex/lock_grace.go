@@ -7,12 +7,12 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// grace is a grace period: it keeps a value that a caller has left behind, for a short time in
-// which the caller is expected back (see lock_pending.go). Either take returns the value, or the
-// grace expires, and never both.
+// grace keeps a value for a short grace period after a caller has given up, because the caller is
+// expected to retry (see lock_pending.go). Either take returns the value or the period expires,
+// never both.
 //
-// A writer that loops with short deadlines among readers gets 96 % of its share of turns, and 6 %
-// without a grace.
+// A writer that retries with short deadlines among readers gets 96 % of its fair share of the lock,
+// and 6 % without a grace period.
 type grace[T any] struct {
 	kept  T
 	end   time.Time
@@ -25,7 +25,8 @@ func newGrace[T any](kept T, d time.Duration, expire func()) *grace[T] {
 	return &grace[T]{kept: kept, end: time.Now().Add(d), timer: time.AfterFunc(d, expire)}
 }
 
-// take ends the grace, and returns its value. It reports false if the grace is over, or gr is nil.
+// take ends the grace period, and returns the kept value. It reports false if the period is already
+// over, or gr is nil.
 func (gr *grace[T]) take() (kept T, ok bool) {
 	if gr == nil || !gr.timer.Stop() {
 		return kept, false
@@ -33,8 +34,8 @@ func (gr *grace[T]) take() (kept T, ok bool) {
 	return gr.kept, true
 }
 
-// endWithin makes the grace end within d, unless it is over. It must not run at the same time as
-// another method.
+// endWithin shortens the grace period so that at most d remains. It must not run at the same time
+// as another method.
 func (gr *grace[T]) endWithin(d time.Duration) {
 	if d < time.Until(gr.end) && gr.timer.Stop() {
 		gr.end = time.Now().Add(d)
@@ -42,11 +43,13 @@ func (gr *grace[T]) endWithin(d time.Duration) {
 	}
 }
 
-// The rest of this file is the grace of a local lock. It keeps the localGrant of the call that has
-// given up, with the pending acquisition in it. localLockTable.mu guards it.
+// The rest of this file implements the grace period of a local lock. The kept value is the
+// localGrant of the call that has given up, including its pending acquisition. localLockTable.mu
+// guards it.
 
-// beginGrace unlocks the local lock of g after d, unless a caller takes the lock over first. It
-// reports false, and does nothing, if there is no reason to wait. Only the values of ctx are used.
+// beginGrace keeps the local lock of g locked for a grace period d, so that a retry can resume the
+// pending acquisition. If no caller does, the lock is then unlocked. beginGrace reports false, and
+// does nothing, if there is no reason to wait. Only the values of ctx are used.
 func (t *localLockTable) beginGrace(ctx context.Context, g localGrant, d time.Duration) bool {
 	if d == 0 || g.pending == nil || g.pending.isEmpty() {
 		return false
@@ -65,7 +68,9 @@ func (t *localLockTable) beginGrace(ctx context.Context, g localGrant, d time.Du
 	})
 	g.lock.grace = gr
 	if attempt := g.pending.attempt; attempt != nil {
-		attempt.OnTurn(func() { // cut the grace short, since the key may now be locked for nobody
+		// The store may now have granted the key although no caller waits, so shorten the grace
+		// period.
+		attempt.OnTurn(func() {
 			t.mu.Lock()
 			defer t.mu.Unlock()
 			gr.endWithin(minGrace)
@@ -74,8 +79,8 @@ func (t *localLockTable) beginGrace(ctx context.Context, g localGrant, d time.Du
 	return true
 }
 
-// interruptGrace ends the grace of key, if there is one. The caller then has the local lock, and
-// has to unlock it.
+// interruptGrace ends the grace period of key's local lock, and reports whether there was one. If
+// so, the caller now has the local lock, and has to unlock it.
 func (t *localLockTable) interruptGrace(key string) (localGrant, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,8 +91,9 @@ func (t *localLockTable) interruptGrace(key string) (localGrant, bool) {
 	return t.takeGrace(l)
 }
 
-// resumePending gives a caller l and its pending acquisition, if the caller can continue the
-// acquisition. localLockTable.mu is locked.
+// resumePending lets a new caller continue the acquisition that an earlier caller gave up. It
+// returns a grant of l with that acquisition, or false if l keeps none that matches opts.
+// localLockTable.mu is locked.
 func (t *localLockTable) resumePending(l *localLock, opts *settings) (localGrant, bool) {
 	if l.grace == nil || !canShareQueueEntry(opts, l.grace.kept.pending.opts) {
 		return localGrant{}, false
@@ -101,8 +107,8 @@ func (t *localLockTable) resumePending(l *localLock, opts *settings) (localGrant
 	return g, true
 }
 
-// takeGrace ends the grace of l, and returns its grant, with the reference to l. localLockTable.mu
-// is locked.
+// takeGrace ends the grace period of l, and returns the kept grant, which still counts in l.refs.
+// localLockTable.mu is locked.
 func (t *localLockTable) takeGrace(l *localLock) (localGrant, bool) {
 	g, ok := l.grace.take()
 	if !ok {
@@ -113,9 +119,9 @@ func (t *localLockTable) takeGrace(l *localLock) (localGrant, bool) {
 	return g, true
 }
 
-// endGraceIfTry withdraws the pending acquisition that a grace keeps, if the caller only tries. It
-// waits for the withdrawal, since the store may have granted the key to that acquisition, and would
-// then refuse the try.
+// endGraceIfTry prepares for a try such as TryLock: it withdraws any acquisition that an earlier
+// caller has left pending for a grace period. It waits for the withdrawal, since the store may have
+// granted the key to that acquisition, and would then refuse the try.
 func (c *lockCall) endGraceIfTry(localKey string) {
 	if !c.isTry() || c.queuesLater() {
 		return

@@ -13,14 +13,15 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The deadline and the pause of each call in retryUntilGracePeriod, and the length of the resulting grace.
+// These are the timeout of each call in retryUntilGracePeriod, the pause between calls, and the
+// resulting grace period, for which the session keeps the caller's queue entry.
 const (
 	loopWait  = 50 * ms
 	loopPause = 20 * ms
 	grace     = 2*loopPause + 5*ms
 )
 
-// missDeadlines gives up on a held lock n times, with a pause between two calls.
+// missDeadlines makes n calls that each time out on a held lock, with a pause between calls.
 func missDeadlines(t *testing.T, do doFunc, n int, wait, pause time.Duration) {
 	t.Helper()
 	for i := range n {
@@ -31,13 +32,15 @@ func missDeadlines(t *testing.T, do doFunc, n int, wait, pause time.Duration) {
 	}
 }
 
-// retryUntilGracePeriod loops on a held lock until the session keeps its place for a further call.
+// retryUntilGracePeriod times out on a held lock so often that the session keeps the caller's queue
+// entry for the next retry.
 func retryUntilGracePeriod(t *testing.T, do doFunc) {
 	t.Helper()
 	missDeadlines(t, do, 4, loopWait, loopPause)
 }
 
-// The bubble would panic if a goroutine were left at its end.
+// A caller that does not retry in a tight loop must leave no queue entry and no goroutine behind.
+// synctest.Test panics if a goroutine is left.
 func TestCallerThatDoesNotLoopLeavesNothingBehind(t *testing.T) {
 	for name, c := range map[string]struct {
 		tries       int
@@ -198,8 +201,8 @@ func TestSavedQueuePositionExpiresAfterOneSecondOrOneUse(t *testing.T) {
 	}
 }
 
-// A backend that knows no ranks must never get the ticket of a queue entry that it was told to give
-// up.
+// A retry may reuse the ticket of a released queue entry only if it is a backend.RankTicket. A
+// backend without such tickets must never see the old ticket again.
 func TestRetryReusesATicketOnlyIfItIsARankTicket(t *testing.T) {
 	rank := backend.RankTicket(7)
 	for returned, want := range map[string]string{"7": "", rank: rank} {

@@ -9,7 +9,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// An overloaded machine lets a process read its grant only when the term is over.
+// On an overloaded machine, a process may read its grant only after the lease has expired. Lock
+// must then retry once.
 func TestLockRetriesOnceIfItsGrantArrivesTooLate(t *testing.T) {
 	for name, tc := range map[string]struct {
 		lock             func(*mutex.Leased, context.Context) error

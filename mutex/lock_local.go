@@ -25,7 +25,8 @@ import (
 type localLockTable struct {
 	clock *clock.Clock
 
-	// work counts the session's running calls. It is closed before close is called.
+	// work counts the session's running calls. Session.Close closes work before it closes this
+	// table.
 	work *inflight.Counter
 
 	mu      sync.Mutex // guards the local locks, their waiters and Hold.localLock too
@@ -56,7 +57,7 @@ type localLock struct {
 
 	mustYield bool // the next caller lets other processes have the key first
 
-	grace *grace[localGrant] // if set, the lock stays locked for a caller that is expected back (lock_grace.go)
+	grace *grace[localGrant] // if set, keeps the lock for a caller expected back (lock_grace.go)
 
 	reading *readerState // nil unless goroutines of the session read (rwmutex_local.go)
 
@@ -92,8 +93,11 @@ type localGrant struct {
 	lock          *localLock
 	inherited     acquire.Inheritance // left by the last holder, or by a batch
 	pending       *pendingAcquisition // left by a caller that has given up; may be nil
-	behindReaders bool                // the caller is a writer, and goroutines of the session still read
-	joined        *Hold               // a reader has got this hold from the reader ahead, and has nothing more to do
+	behindReaders bool                // the caller is a writer, and the session still has readers
+
+	// joined is the hold that a reader got from the reader ahead. Such a reader has nothing more to
+	// do.
+	joined *Hold
 }
 
 // lock takes the local lock of key. It fails if ctx ends or the session is closed. A caller that
@@ -119,7 +123,8 @@ func (t *localLockTable) lock(ctx context.Context, key string, opts *settings, w
 	switch {
 	case !granted:
 		return g, err
-	case err != nil && me.grant.joined == nil: // the caller's turn came just as it gave up, so pass the lock on
+	// If the caller's turn came just as it gave up, pass the lock on.
+	case err != nil && me.grant.joined == nil:
 		t.unlock(ctx, me.grant)
 		return g, err
 	}
@@ -154,7 +159,8 @@ func (t *localLockTable) lockOrQueue(ctx context.Context, key string, opts *sett
 		l.refs++
 		return t.take(l, opts), nil, nil
 	}
-	if t.work.Closed() { // don't queue: Close has already woken the waiters, and nobody would wake this caller
+	// Don't queue after Close: it has already woken the waiters, and nobody would wake this caller.
+	if t.work.Closed() {
 		return localGrant{lock: l}, nil, ErrClosed
 	}
 
@@ -199,18 +205,19 @@ func (t *localLockTable) untilClosed(parent context.Context, l *localLock) *lazy
 	return ctx
 }
 
-// failWaiters fails the waiters whose patience has run out too: they have no deadline, and arrived
-// before the last backend call began. Letting each of them call the backend would only repeat the
-// delay. So on a silent server, 20 waiters all fail after the 45 s of Patience, where the last
-// would otherwise take 140 s.
+// failWaiters passes err to the waiters that have no deadline and arrived before the last backend
+// call began, since their Options.Patience has run out too. Letting each of them call the backend
+// would only repeat the delay. So on a silent server, 20 waiters all fail after the 45 s of
+// Patience, where the last would otherwise take 140 s.
 func (t *localLockTable) failWaiters(l *localLock, called time.Duration, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l.fail(err, func(w *localWaiter) bool { return !w.hasDeadline && w.since <= called })
 }
 
-// unlock undoes lock for a reader, or for a writer that has got no hold. If nobody takes over the
-// lease, the attempt or the pending acquisition in g, unlock has it released in the background.
+// unlock releases the local lock of a reader, or of a writer that failed to get a hold. If no other
+// caller takes over the lease, the attempt or the pending acquisition in g, they are released in
+// the background.
 func (t *localLockTable) unlock(ctx context.Context, g localGrant) {
 	if g.pending != nil {
 		if t.passPendingOn(g) {
@@ -292,8 +299,8 @@ func (t *localLockTable) state(key string) localState {
 	return s
 }
 
-// hasConflictingHold reports whether a goroutine of the session has a hold that excludes a caller with
-// opts.
+// hasConflictingHold reports whether a goroutine of the session has a hold that excludes a caller
+// with opts.
 func (t *localLockTable) hasConflictingHold(l *localLock, opts *settings) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -307,8 +314,8 @@ func (t *localLockTable) overdueKeys() []string {
 	return slices.Collect(maps.Keys(t.overdue))
 }
 
-// close wakes all waiters, ends each grace, and returns the contexts that untilClosed has made. It
-// drops the idle leases, which lease.Pool.Close releases.
+// close wakes all waiters, ends all grace periods, and returns the contexts of the backend calls in
+// flight, for the caller to cancel. It drops the idle leases, which lease.Pool.Close releases.
 func (t *localLockTable) close() (calls []*lazy.Context) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -406,7 +413,8 @@ func (l *localLock) dequeue(w *localWaiter, g localGrant) {
 	w.grant = g
 }
 
-// refusalError returns the error of a try that can't have l.
+// refusalError returns the error for a TryLock that finds l in use: the current outage if there is
+// one, and otherwise ErrHeld.
 func (l *localLock) refusalError() error {
 	if failure := l.outage.Failure(); failure != nil {
 		return fmt.Errorf("%w: %w", errOtherCallerAwaitsServer, failure)

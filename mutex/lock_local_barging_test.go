@@ -94,7 +94,8 @@ func (d slowErrContext) Err() error {
 	return d.Context.Err()
 }
 
-// The barging window applies to each waiter, however old the session is.
+// A new caller may overtake a waiter during the first moments of its wait (bargingWindow). That
+// time must count from the start of the wait, not of the session.
 func TestWakingWaiterCanBeOvertaken(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, newDouble(), lingerOptions(ms))

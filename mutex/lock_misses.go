@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// A session remembers missed deadlines, to decide which calls get a rank and which get a grace.
-// lock_pending.go says what those are for.
+// A session remembers the calls that missed their deadlines. That decides which retries keep their
+// position in the store's queue (a rank), and which get a grace period. See lock_pending.go.
 const (
 	missedDeadlineRetention = time.Second
 
-	// minLoopComebacks is the number of comebacks from which a caller counts as looping. A job that
-	// tries three times and exits does not count.
+	// minLoopComebacks is the number of retries after missed deadlines from which a caller counts
+	// as looping. A job that tries three times and exits does not count.
 	minLoopComebacks = 3
 
 	// A caller counts as looping only if it pauses between calls for at most half of the time that
@@ -23,14 +23,15 @@ const (
 	minLoopPause = 5 * time.Millisecond
 	maxLoopPause = 100 * time.Millisecond
 
-	// A grace lasts for twice the caller's last pause, plus minGrace. Once the queue entry's turn
-	// has come, the grace lasts for at most minGrace.
+	// A grace period lasts for twice the caller's last pause between calls, plus minGrace. Once the
+	// caller's entry reaches the front of the store's queue, at most minGrace remains.
 	minGrace = 5 * time.Millisecond
 
 	minSweepSize = 64 // a smaller map is not searched for old entries
 )
 
-// missID identifies a kind of request by the properties that the store can see.
+// missID is the key under which missed deadlines are recorded. Requests that look the same to the
+// store have the same ID.
 type missID struct {
 	key    string
 	ttl    time.Duration
@@ -42,12 +43,12 @@ type missRecord struct {
 	at        time.Time // the time of the last miss, or of the success that followed it
 	served    bool      // a call has succeeded since the last miss
 	rank      int64     // see backend.RankTicket
-	comebacks int       // the number of misses that were followed by another call within missedDeadlineRetention
+	comebacks int       // how many misses were followed by another call within missedDeadlineRetention
 }
 
-// missTable remembers missed deadlines. It has no timer, so that a failed Lock leaves nothing
-// running. Without this record, a caller whose deadline is shorter than the queue would get no
-// turn.
+// missTable remembers the calls that missed their deadlines. Without it, a caller whose deadline is
+// shorter than the wait in the store's queue would never get the lock. It has no timer, so that a
+// failed Lock leaves nothing running.
 type missTable struct {
 	mu      sync.Mutex
 	byID    map[missID]missRecord
@@ -62,7 +63,8 @@ type comeback struct {
 	count  int           // missRecord.comebacks, plus one for this call
 }
 
-// isPrompt reports whether the call followed the miss soon enough that the caller may be looping.
+// isPrompt reports whether the call came so soon after the missed deadline that the caller may be
+// retrying in a loop.
 func (c comeback) isPrompt() bool { return c.count > 0 && c.paused <= maxLoopPause }
 
 // graceTime returns how long to wait for the caller's next call. ctx is the context of the call
@@ -79,8 +81,8 @@ func (c comeback) graceTime(ctx context.Context) time.Duration {
 	return 2*c.paused + minGrace
 }
 
-// findComeback returns the comeback of a call that is about to wait for the holder. It is zero if
-// no recent call has missed.
+// findComeback checks whether a new call is a retry after a recently missed deadline, and describes
+// that retry. It returns zero if the call is not.
 func (ms *missTable) findComeback(id missID) comeback {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
@@ -100,15 +102,17 @@ func (ms *missTable) findComeback(id missID) comeback {
 	return comeback{at: now, paused: paused, count: last.comebacks + 1}
 }
 
-// rank returns the rank of the last miss, or zero if a call has succeeded since.
+// rank returns the queue position (see backend.RankTicket) of the last call that missed its
+// deadline, or zero if a call has succeeded since.
 func (ms *missTable) rank(id missID) int64 {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	return ms.byID[id].rank
 }
 
-// noteSuccess notes that a call has got the lock, which uses up the rank. The count of comebacks
-// stays for missedDeadlineRetention, so that a loop need not miss three more deadlines for each turn.
+// noteSuccess records that a call has got the lock, and clears the saved queue position. The count
+// of retries stays for missedDeadlineRetention, so that a looping caller need not miss three more
+// deadlines to be recognized again.
 func (ms *missTable) noteSuccess(id missID) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
@@ -117,7 +121,8 @@ func (ms *missTable) noteSuccess(id missID) {
 	}
 }
 
-// noteMiss notes that a call has reached its deadline. rank is zero if the call has learned none.
+// noteMiss records that a call has missed its deadline. rank is the call's position in the store's
+// queue, or zero if unknown.
 func (ms *missTable) noteMiss(id missID, c comeback, rank int64) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
@@ -133,18 +138,19 @@ func (ms *missTable) noteMiss(id missID, c comeback, rank int64) {
 
 func (c *lockCall) missID() missID { return missID{c.key, c.opts.TTL, c.opts.Reader} }
 
-// lookUpMissedDeadline finds out whether a call that waits for the holder follows a missed deadline.
+// lookUpMissedDeadline finds out whether a call that waits for the holder follows a missed
+// deadline.
 func (c *lockCall) lookUpMissedDeadline() {
 	if !c.isTry() {
 		c.comeback = c.s.misses.findComeback(c.missID())
 	}
 }
 
-// rank returns where the call joins the store's queue. The caller must have the local lock, since
-// the goroutine ahead may use the rank up.
+// rank returns the position at which a retry rejoins the store's queue, or zero. The caller must
+// have the local lock, since the goroutine ahead may still use that position.
 //
-// A caller with short deadlines and pauses of 40 to 250 ms gets three quarters of its share of
-// turns, and no turn without a rank.
+// A caller with short deadlines and pauses of 40 to 250 ms gets three quarters of its fair share of
+// the lock. Without a rank it never gets the lock.
 func (c *lockCall) rank() int64 {
 	if c.comeback.count == 0 {
 		return 0

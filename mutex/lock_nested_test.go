@@ -82,7 +82,8 @@ func TestNestedLockWaitsOnlyWithADetachedContext(t *testing.T) {
 	}{
 		"timeout": {derive: timed, waits: false},
 		"chain": {derive: func(t *testing.T, ctx context.Context) context.Context {
-			ctx, cancel := context.WithCancelCause(context.WithValue(timed(t, ctx), requestID{}, 7)) // as errgroup does
+			// Derive the context as errgroup does.
+			ctx, cancel := context.WithCancelCause(context.WithValue(timed(t, ctx), requestID{}, 7))
 			t.Cleanup(func() { cancel(nil) })
 			return timed(t, struct{ context.Context }{ctx})
 		}, waits: false},
@@ -126,7 +127,8 @@ func TestNestedLockWaitsOnlyWithADetachedContext(t *testing.T) {
 	}
 }
 
-// The inner call queues for every slot, the caller's own included.
+// A nested Acquire queues for every slot, including the slot that its caller holds. It must succeed
+// when the other slot becomes free.
 func TestNestedAcquireWaitsForAnotherSlot(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		pool := newSession(t, memory.New(nil), nil).Semaphore("pool", 2)

@@ -18,8 +18,8 @@ func timeoutContext(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// After an outage of 40 s, something shows that the server is healthy. The next outage has its own
-// Patience.
+// After an outage of 40 s, the server answers a request. That must reset Options.Patience for the
+// next outage.
 func TestServerAnswerResetsPatience(t *testing.T) {
 	for name, answer := range map[string]func(*testing.T, *mutex.Session){
 		"ErrHeld":   func(t *testing.T, s *mutex.Session) { wantErr(t, s.Mutex("busy").TryLock(t.Context()), mutex.ErrHeld) },
@@ -32,7 +32,8 @@ func TestServerAnswerResetsPatience(t *testing.T) {
 				s := newSession(t, n, &mutex.Options{TTL: 2 * time.Minute})
 				mustHold(t, newMutexForKey(t, n.Inner, "busy"))
 				if name == "a renewal" {
-					mustHold(t, s.Mutex("renewed")) // its renewal is due within 40 s, and is retried until it succeeds
+					// This hold's renewal is due within 40 s, and is retried until it succeeds.
+					mustHold(t, s.Mutex("renewed"))
 				}
 				beginOutage(n, 40*time.Second+ms)
 				wantErr(t, s.Mutex("k").Lock(timeoutContext(t, 40*time.Second)), backend.ErrUnavailable)
@@ -98,8 +99,8 @@ func TestErrorAtTheDeadlineSaysWhatTheServerSaid(t *testing.T) {
 	})
 }
 
-// A server is frozen for longer than a term. When it wakes, it grants the request that has waited
-// in its socket, for a whole term.
+// A server is frozen for longer than the TTL. When it wakes, it grants the stale request in its
+// socket for a whole TTL. That lease must not make TryDo fail with ErrHeld.
 func TestTryDoIsNotRefusedByItsOwnOldRequest(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -59,7 +59,8 @@ func TestLossIsSignalledThoughRenewCallsGoexit(t *testing.T) {
 	})
 }
 
-// Otherwise an observer that counts held locks would count this lock for ever.
+// The observer must see each operation end even if the backend panics. Otherwise an observer that
+// counts held locks would count this lock for ever.
 func TestObserverIsToldOfTheEndThoughTheBackendPanics(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

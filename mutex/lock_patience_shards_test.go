@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// Each key is on a shard of its own. The second shard fails 40 s after the first, and for less than
-// Patience.
+// Each key is on its own shard. The second shard fails 40 s after the first, and for less than
+// Patience, so a Lock on the second shard must succeed.
 func TestOutageOfOneShardLeavesPatienceForAnother(t *testing.T) {
 	type outage struct {
 		lasts time.Duration

@@ -63,8 +63,8 @@ func TestCallersSharePatienceForOneOutage(t *testing.T) {
 	}
 }
 
-// A layer retries errors that are not marked as ErrUnavailable for a whole term. A hundred callers
-// don't wait for that one after the other.
+// The retry layer spends a whole TTL retrying an error that is not ErrUnavailable. A hundred
+// callers must not each wait that long, one after the other.
 func TestCallersShareTheWaitForARetryLayer(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -84,7 +84,8 @@ func TestCallersShareTheWaitForARetryLayer(t *testing.T) {
 	})
 }
 
-// Clients that retry at once after a time-out would keep a server overloaded.
+// Clients that retry at once after a time-out would keep a server overloaded, so the pauses between
+// retries must grow.
 func TestPausesGrowLongerAfterTimeOuts(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// unavailableError turns e into the error of a server that may be back soon.
+// unavailableError returns e as an ErrUnavailable, the error of a server that may be back soon.
 func unavailableError(e backend.Error) error {
 	e.Err = fmt.Errorf("%w: %w", backend.ErrUnavailable, errLinkDown)
 	return &e
@@ -203,6 +203,7 @@ func TestTryLockAndUnlockSucceedDespiteADeadConnection(t *testing.T) {
 }
 
 // An Unlock whose reply was lost is sent again, and finds that the next holder has the lock by now.
+// It must still return nil.
 func TestRetriedUnlockDoesNotReportALoss(t *testing.T) {
 	for name, layers := range map[string][]backend.Middleware{
 		"by the session": nil,
@@ -251,7 +252,8 @@ func TestLockerReportsAnOutageImmediately(t *testing.T) {
 	})
 }
 
-// A Lock that takes over the last holder's lease first asks the server for more tokens.
+// A Lock that takes over the last holder's lease first asks the server for more tokens. If the
+// server is silent, Lock must fail after Options.Patience.
 func TestPatienceCoversTheTakeOverOfALease(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		const patience = 2 * time.Second
@@ -278,8 +280,8 @@ func TestPatienceCoversTheTakeOverOfALease(t *testing.T) {
 	})
 }
 
-// A layer that makes calls wait for room, as a bulkhead does, refuses a batch when the batch's
-// context ends.
+// A layer, such as a full concurrency limiter, blocks a batch until its context ends. The call must
+// fail with ErrUnavailable after Options.Patience.
 func TestPatienceLimitsABatchThatALayerBlocks(t *testing.T) {
 	const patience = 45 * time.Second
 	calls := map[string]func(context.Context, *mutex.Session) (*mutex.Holds, error){

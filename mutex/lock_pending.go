@@ -47,7 +47,8 @@ func (p *pendingAcquisition) abandon(ctx context.Context) {
 	}
 }
 
-// canShareQueueEntry reports whether the store can't tell the requests of a and b apart.
+// canShareQueueEntry reports whether calls with the settings a and b look the same to the store, so
+// that one can take over the other's queue entry.
 func canShareQueueEntry(a, b *settings) bool { return a.TTL == b.TTL && a.Reader == b.Reader }
 
 // nextCaller returns the first waiter that can continue a call with opts, or nil. localLockTable.mu
@@ -67,7 +68,8 @@ func (t *localLockTable) hasNextCaller(l *localLock, opts *settings) bool {
 	return l.nextCaller(opts) != nil
 }
 
-// passPendingOn gives the local lock and g.pending to the next caller, and reports whether there was one.
+// passPendingOn gives the local lock and g.pending to the next caller, and reports whether there
+// was one.
 func (t *localLockTable) passPendingOn(g localGrant) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -101,7 +101,8 @@ func TestCallerRetryingWithShortDeadlinesGetsASlot(t *testing.T) {
 	})
 }
 
-// When calls have piled up, each has less time left than the request for more tokens takes.
+// When calls have piled up, each has less time left than the request for more tokens takes. The
+// request must stay in flight, so that a later caller can use its result.
 func TestNextCallerInheritsATokenRequestInFlight(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -165,7 +166,8 @@ func TestAcquireOnADeadConnectionIsNotPassedOnForEver(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		n.OnAcquire(silentAcquire)
-		time.AfterFunc(350*ms, func() { n.OnAcquire(nil) }) // the fourth call's request is the first to be passed on
+		// The fourth call's request is the first to be passed on.
+		time.AfterFunc(350*ms, func() { n.OnAcquire(nil) })
 		m := newMutex(t, n, nil)
 		for begin := time.Now(); doWithin(t, 100*ms, m.Do) != nil; {
 			if time.Since(begin) > 300*ms+time.Second {
@@ -209,7 +211,8 @@ func keepHolding(t *testing.T, do doFunc, d time.Duration) {
 	})
 }
 
-// wantLockEventually fails the test unless one of a series of calls with this deadline gets the lock.
+// wantLockEventually fails the test unless one of a series of calls with this deadline gets the
+// lock.
 func wantLockEventually(t *testing.T, deadline time.Duration, do doFunc) {
 	t.Helper()
 	for range 20 {

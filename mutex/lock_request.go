@@ -13,7 +13,7 @@ type request struct {
 	kind       holdKind
 	unobserved bool           // don't tell the observer
 	oneOfMany  bool           // a Group or a Semaphore asks, and checks for nested locks itself
-	batched    *localGrant    // the local lock, if a batch has taken it for this request (group_batch.go); or nil
+	batched    *localGrant    // the local lock, if a batch has taken it (group_batch.go); or nil
 	exported   *backend.Lease // the lease that an Import takes over; or nil
 
 	// onAttempt, if set, is called with the error when the backend is unavailable, and with nil
@@ -28,11 +28,12 @@ type request struct {
 // isTry reports whether the caller gives up if the key is held.
 func (r *request) isTry() bool { return r.waits != acquire.ForHolder }
 
-// queuesLater reports whether this try is a step of a call that waits, for several keys or for a
-// slot.
+// queuesLater reports whether this try is only a step of a blocking Group or Semaphore call, which
+// goes on to wait if the try fails.
 func (r *request) queuesLater() bool { return r.oneOfMany && r.waits == acquire.ForServer }
 
-// isJob reports whether this is the try of a job that several hosts start, as by TryDo.
+// isJob reports whether the request is for a job that only one of several hosts should run, as with
+// TryDo.
 func (r *request) isJob() bool { return !r.oneOfMany && r.waits == acquire.ForServer }
 
 // waitModeUnlessTry returns acquire.ForNothing if try is set, and otherwise the argument waits.

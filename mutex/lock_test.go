@@ -14,7 +14,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The server is silent, and grants late.
+// The server grants the lease but does not reply. Lock must return at its deadline, and the lease
+// must be released.
 func TestCancelledLockReturnsPromptlyAndLeavesNoLease(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -41,7 +42,8 @@ func TestCancelledLockReturnsPromptlyAndLeavesNoLease(t *testing.T) {
 	})
 }
 
-// The release fails at first.
+// The reply to Acquire is lost, and the release that should undo it fails at first. The session
+// must retry the release.
 func TestReleaseAfterAnUnansweredAcquireIsRetried(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -122,7 +124,8 @@ func TestValidityCountsFromBeforeTheRequest(t *testing.T) {
 	}
 }
 
-// A lease that was passed on is older and shorter than what was asked for.
+// A backend may grant a lease that started earlier and is shorter than requested, as when it passes
+// a lease on. The hold's validity must follow the granted lease.
 func TestValidityFollowsTheGrantedTerm(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

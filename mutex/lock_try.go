@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// holderCheckTimeout limits the Inspect with which a scheduled job checks for a holder before it
-// waits out a quarantine.
+// holderCheckTimeout limits the Inspect with which a scheduled job checks for a holder. The job
+// checks before it waits out a quarantine, a period in which the store grants no locks.
 const holderCheckTimeout = time.Second
 
 // ForJob returns the same mutex for one run of a scheduled job. Its TryLock and TryHold wait out an
@@ -28,8 +28,9 @@ func (l *Leased) try(ctx context.Context, kind holdKind) (*Hold, error) {
 	if err == nil || !l.opts.scheduled || backend.UnavailableFor(err) <= 0 || l.s.opts.Patience < 0 {
 		return h, err
 	}
-	// A quarantine refuses held and free keys alike, so check for a holder now. A holder is doing
-	// this run of the job, and may have released the key by the time the quarantine ends.
+	// A store in quarantine refuses held and free keys alike, so check for a holder now. A holder
+	// is already running the job, and may have released the key when the quarantine ends. This host
+	// would then run the job again.
 	if l.showsHolder(ctx) {
 		return nil, fail.WithKey("lock", l.key, ErrHeld)
 	}

@@ -43,7 +43,8 @@ func TestWaitPolicyCanBeSharedAndReused(t *testing.T) {
 	})
 }
 
-// An ExponentialBackOff reads InitialInterval only in Reset.
+// An ExponentialBackOff reads InitialInterval only in Reset, so Lock must reset the back-off before
+// using it.
 func TestBackOffOfWaitIsReset(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -156,7 +156,7 @@ func TestWaiterThatGivesUpLeavesTheQueue(t *testing.T) {
 	})
 }
 
-// The waiter gives up during the pause between two attempts.
+// The waiter gives up during the pause between two attempts. Its queue entry must be released.
 func TestWaiterThatGivesUpAfterARefusalLeavesTheQueue(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		w, _ := newDoubleWithHeldKey(t)

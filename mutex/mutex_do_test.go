@@ -85,7 +85,8 @@ func TestDoDoesNotRunWithoutTheLock(t *testing.T) {
 	})
 }
 
-// The context of Do ends with the caller's, and the lock is still unlocked.
+// The caller's context ends while the function runs. The function's context must end too, and Do
+// must still release the lock.
 func TestDoUnlocksAfterItsContextEnded(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)

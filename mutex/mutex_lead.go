@@ -100,7 +100,8 @@ func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Conte
 	}()
 	err = runAndUnlock(ctx, h, func(ctx context.Context) error {
 		if !h.s.leases.Anonymous() {
-			timeout := min(time.Second, time.Until(h.Until())/4) // a slow description must not hold up the leader
+			// A slow description must not hold up the leader.
+			timeout := min(time.Second, time.Until(h.Until())/4)
 			naming, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
 			h.inner.Describe(naming)

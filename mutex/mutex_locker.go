@@ -147,7 +147,7 @@ func (l *locker) Unlock() {
 	}
 }
 
-// unlock is Unlock of the Mutex. For a *Leased it also returns the hold, if there was a hold.
+// unlock unlocks the Mutex. For a *Leased it also returns the hold that it ended, if any.
 func (l *locker) unlock() (*Hold, error) {
 	m, ok := l.m.(*Leased)
 	if !ok {

@@ -16,7 +16,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Twenty hosts, whose clocks differ, start a job of a millisecond.
+// Twenty hosts, whose clocks differ, start a job that takes a millisecond. It must run exactly once
+// in each round.
 func TestJobRunsOnOneOfManyHosts(t *testing.T) {
 	for _, nodes := range []int{1, 3, 5} {
 		for name, job := range map[string]scheduledJob{
@@ -93,7 +94,8 @@ func TestTryDoWaitsForAServerAndNotForAHolder(t *testing.T) {
 
 // Each host has this in its crontab, or calls it by its own clock.
 func ExampleLeased_TryDo() {
-	s, err := mutex.NewSession(memory.New(nil), &mutex.Options{MinHold: 30 * time.Second}) // more than the clocks differ
+	// MinHold has to exceed the difference between the hosts' clocks.
+	s, err := mutex.NewSession(memory.New(nil), &mutex.Options{MinHold: 30 * time.Second})
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -39,10 +39,12 @@ func newRWMutex(writer *Leased) *RWMutex {
 	return &RWMutex{Leased: writer, read: read}
 }
 
-// With is Leased.With for readers and writers. Readers with different TTLs do not share a lease.
+// With returns the same lock with options of its own, as Leased.With does. They apply to readers
+// and writers. Readers with different TTLs do not share a lease.
 func (m *RWMutex) With(o LockOptions) *RWMutex { return newRWMutex(m.Leased.With(o)) }
 
-// WithDefaults is Leased.WithDefaults for readers and writers.
+// WithDefaults is like With, but sets only the options that are not set yet: see
+// Leased.WithDefaults.
 func (m *RWMutex) WithDefaults(o LockOptions) *RWMutex { return newRWMutex(m.Leased.WithDefaults(o)) }
 
 // RLock waits until the caller may read. It treats its context and outages as Lock does.

@@ -14,13 +14,14 @@ import (
 // Exclusion does not depend on that decision, since a reader group admits readers only while its
 // lease is valid.
 
-// join returns a hold in the older reader group, or nil and nil if the caller has to ask for a
-// lease.
+// join tries to add the caller to an existing reader group, and returns the caller's hold. It
+// returns nil and nil if the caller has to acquire a new lease.
 func (c *lockCall) join(older *localReaders) (*Hold, error) {
 	if older.shared {
 		return c.joinShared(older), nil
 	}
-	return c.joinExclusive(older) // the older lease is exclusive, so the backend would refuse a second lease
+	// The older lease is exclusive, so the backend would refuse a second lease.
+	return c.joinExclusive(older)
 }
 
 // reacquireInterval is the time after which a reader asks for a lease again, whatever Inspect says.
@@ -34,22 +35,24 @@ type writerCheck struct {
 	acquireAt        time.Duration // from this time on, Inspect is not enough
 	skipInspectUntil time.Duration // Inspect could not tell, and is not called before this time
 
-	// lastSeenToken is the token that Inspect has shown last. It may be the token of another reader,
-	// node or store. Once a later grant has shown that the lease is still good, lastSeenToken is copied
-	// to confirmed, which then identifies the lease as its own token does.
+	// lastSeenToken is the token that Inspect returned last. It can differ from the lease's token,
+	// since it may come from another reader, node or store. Once a later grant proves that the
+	// lease is still valid, it is copied to confirmedToken. An Inspect that returns confirmedToken
+	// then also counts as showing this lease.
 	lastSeenToken, confirmedToken backend.Token
 }
 
-// confirm records that a new grant had the same token as the lease.
+// confirm records that the lease is still valid, since a new grant had the same token. Readers may
+// then join without a request for openFor.
 func (c *writerCheck) confirm(now, openFor time.Duration) {
 	c.openUntil = now + openFor
 	c.acquireAt = now + reacquireInterval
 	c.confirmedToken = c.lastSeenToken
 }
 
-// tokenHasChanged reports whether the token that Inspect shows has changed since it was confirmed. A
-// new grant can't remove that doubt: during a move the grant has the token of one store, and the
-// other store may have lost the lease.
+// tokenHasChanged reports whether Inspect has returned a token other than the confirmed one, so
+// that the lease may be lost. A new grant can't rule that out: during a migration between stores
+// the grant has the token of one store, and the other store may have lost the lease.
 func (c *writerCheck) tokenHasChanged() bool {
 	return c.confirmedToken != 0 && c.lastSeenToken != c.confirmedToken
 }
@@ -65,7 +68,8 @@ func (c *lockCall) renews() bool { return c.opts.RenewEvery >= 0 }
 func (c *lockCall) joinShared(older *localReaders) *Hold {
 	known := &older.writerCheck
 	now := c.s.clock.Elapsed()
-	if now < known.openUntil && !c.isTry() { // a try skips the cache, since it promises to fail if a writer waits
+	// A try skips the cache, since it promises to fail if a writer waits.
+	if now < known.openUntil && !c.isTry() {
 		return older.admit(c.opts)
 	}
 	known.openUntil = 0
@@ -104,9 +108,9 @@ const (
 	// firstDrainAge is the age at which an exclusive lease first stops admitting readers.
 	firstDrainAge = time.Second
 
-	// maxPauseAfterDrain limits how long a session leaves the key alone after an exclusive lease
-	// has drained. Other processes may only be polling, by default about once a second if they have
-	// waited for long.
+	// maxPauseAfterDrain limits how long a session leaves the key free for other processes after
+	// the last reader has left an exclusive lease. Those processes may only be polling, by default
+	// about once a second after a long wait.
 	maxPauseAfterDrain = time.Second
 )
 
@@ -126,8 +130,8 @@ func (rs *localReaders) currentDrain(now time.Duration) (left, length time.Durat
 	length = age / 8
 	left = began + length - now
 
-	// Skip the drain if a reader had already read for as long as the drain lasts. That reader would
-	// probably outlast it.
+	// Keep admitting readers if a current reader had already read for longer than this drain lasts.
+	// That reader would probably outlast the drain, so the key would not become free anyway.
 	if left <= 0 || rs.members.HasReaderSince(began-length) {
 		return 0, 0
 	}

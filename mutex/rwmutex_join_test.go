@@ -58,7 +58,8 @@ func onEachStack(t *testing.T, f func(*testing.T, *countingStore, backend.Backen
 				case "fenced":
 					f(t, store, fencing.Middleware(fencing.NewCounter(1000))(store))
 				case "move":
-					// Inspect then shows a token that no grant has.
+					// Advance the tokens of the old store, so that Inspect shows a token that
+					// differs from the token of every grant.
 					ahead, err := store.Backend.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "a", TTL: time.Second, Token: backend.MaxToken / 2})
 					wantNoErr(t, err)
 					wantNoErr(t, store.Release(t.Context(), ahead))
@@ -216,8 +217,8 @@ func TestSharedLeaseIsKeptWhileANewReaderChecksForWriters(t *testing.T) {
 	})
 }
 
-// After a slow write, each reader that takes the local lock has less time left than one request
-// takes.
+// After a slow write, readers have piled up, and each reaches the front of the session's queue with
+// less time left than one request takes. Later reads must succeed again.
 func TestReadersWithDeadlinesRecoverFromASlowWrite(t *testing.T) {
 	for name, writers := range map[string]func(backend.Backend) backend.Backend{
 		"writer queues": func(b backend.Backend) backend.Backend { return b },

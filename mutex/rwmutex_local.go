@@ -38,7 +38,7 @@ type localReaders struct {
 	localLock   *localLock
 	ttl         time.Duration // the TTL that the readers have asked for
 	shared      bool          // the backend lets the readers of other sessions have the key too
-	gone        chan struct{} // closed when all readers have unlocked, and the last has tried the release
+	gone        chan struct{} // closed when the last reader has unlocked and tried the release
 
 	writerCheck writerCheck // used only if shared, and by the goroutine that has the local lock
 }
@@ -51,8 +51,8 @@ func newReader(s *Session, opts *settings) (*Hold, lease.Reader) {
 	return h, lease.Reader{Hold: &h.inner, Policy: &opts.Policy}
 }
 
-// admit adds the caller, which has the local lock, and the readers behind it. It returns nil if the
-// lease is not good enough for new readers.
+// admit adds the caller, which has the local lock, and the readers queued behind it to the group.
+// It returns the caller's hold, or nil if the lease can't take new readers.
 func (rs *localReaders) admit(opts *settings) *Hold {
 	h, reader := newReader(rs.sharedLease.s, opts)
 	if !rs.members.Admit(reader) {
@@ -167,7 +167,8 @@ const (
 	aheadReader                         // a reader that is making its first attempt, or has the key
 )
 
-// shouldFailTry reports whether a reader with this wait mode should give up.
+// shouldFailTry reports whether a queued reader with this wait mode should give up, given the
+// status of the goroutine ahead.
 func (a aheadStatus) shouldFailTry(waits acquire.WaitFor) bool {
 	switch a {
 	case aheadKeyTaken:
@@ -178,8 +179,8 @@ func (a aheadStatus) shouldFailTry(waits acquire.WaitFor) bool {
 	return false
 }
 
-// failTries fails the waiting readers that only try and would give up on err. err is the error of
-// the goroutine ahead.
+// failTries passes err, the error of the goroutine ahead, to the queued readers that don't wait out
+// such an error, such as callers of TryRLock.
 func (t *localLockTable) failTries(l *localLock, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -196,7 +197,7 @@ func (t *localLockTable) failTries(l *localLock, err error) {
 	}
 }
 
-// putCurrentReader leaves h for an RUnlock.
+// putCurrentReader stores h, so that a later RUnlock can find and end it.
 func (t *localLockTable) putCurrentReader(h *Hold, limit time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -205,9 +206,9 @@ func (t *localLockTable) putCurrentReader(h *Hold, limit time.Duration) {
 	r.current = slices.Insert(r.current, i, currentReader{h, limit})
 }
 
-// takeCurrentReader returns the hold that RUnlock ends, or nil. It picks a lost hold, or else the
-// hold with the earliest limit. Whichever reader calls, each remaining reader is then left with a
-// hold that is at least as good as the hold that it began.
+// takeCurrentReader returns the hold that RUnlock ends, or nil. RUnlock does not know its caller,
+// so it picks a lost hold, or else the hold that would end first. That way no remaining reader is
+// left with a shorter hold than it acquired.
 func (t *localLockTable) takeCurrentReader(key string) *Hold {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -29,7 +29,8 @@ func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 			}
 			return h, nil
 		}
-		_ = h.Unlock(ctx) // start again: the hold has ended before its caller knew of it, so nobody has lost it
+		// Start again. The hold ended before its caller knew of it, so nobody has lost it.
+		_ = h.Unlock(ctx)
 	}
 }
 
@@ -101,8 +102,8 @@ func (c *lockCall) beginReaderGroup(sharedLease *Hold, shared bool) *Hold {
 	return h
 }
 
-// yieldToWriters notes that the caller has to make way for writers. It returns ErrHeld if the caller only
-// tries.
+// yieldToWriters notes that the caller has to make way for writers. It returns ErrHeld if the
+// caller only tries.
 func (c *lockCall) yieldToWriters() error {
 	c.Failed(ErrHeld)
 	c.yieldedToWriters = true
@@ -139,8 +140,8 @@ func (c *lockCall) Obstacle() <-chan struct{} {
 	return readers.gone
 }
 
-// giveBackSpare unlocks the spare hold. It waits for the release, so that the key is free when the
-// last reader has unlocked.
+// giveBackSpare releases the second lease that a reader acquired only to verify that no writer
+// waits. It waits for the release, so that the key is free when the last reader has unlocked.
 func (c *lockCall) giveBackSpare(h *Hold) {
 	ctx, cancel := context.WithTimeout(c.ctx, lease.UnlockTimeout)
 	defer cancel()

@@ -334,7 +334,8 @@ func TestReaderDoesNotTakeOverAWritersLease(t *testing.T) {
 	}
 }
 
-// The release of the second grant is so slow that the older lease ends before RHold returns.
+// A second reader joins the first reader's lease. Releasing its own spare lease is so slow that the
+// joined lease expires before RHold returns. RHold must still return a valid hold.
 func TestReaderIsNotGivenAHoldThatEndedWhileItWaited(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -423,7 +424,8 @@ func TestHungReaderIsNotRenewedAfterTheLastLiveOneHasLeft(t *testing.T) {
 	})
 }
 
-// Each of these readers is short, although somebody always reads.
+// The key is read continuously for longer than MaxHold, but each reader is short, so no reader may
+// lose its lock.
 func TestOverlappingRLocksOutlastMaxHold(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		m := newTestRWMutex(t, memory.New(nil), &mutex.Options{MaxHold: time.Minute})
@@ -438,8 +440,8 @@ func TestOverlappingRLocksOutlastMaxHold(t *testing.T) {
 	})
 }
 
-// RUnlock does not know its caller, so it has to leave the hold that is good enough for either
-// remaining reader.
+// RUnlock does not know which of two readers calls it, so it must keep the hold that lasts long
+// enough for either of them.
 func TestRUnlockKeepsTheHoldThatLastsLonger(t *testing.T) {
 	for name, c := range map[string]struct {
 		session mutex.Options

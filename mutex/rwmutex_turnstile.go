@@ -18,8 +18,9 @@ import (
 // lock.
 
 const (
-	// turnstileInterval is how often a starving writer tries to lock the turnstile, and how often a
-	// session checks the turnstile while the key is read without a break.
+	// turnstileInterval is how often a starving writer tries to lock the turnstile, the second lock
+	// that stops new readers. It is also how often a session checks that lock while the key is read
+	// continuously.
 	turnstileInterval = time.Second
 
 	// maxUncheckedLeases is the number of shared leases after which a session checks the turnstile,
@@ -35,17 +36,19 @@ const (
 // "#turnstile" is part of the stored format, so all clients must agree on it.
 func turnstileKey(key string) string { return auxiliaryKey(key, "#turnstile") }
 
-// turnstileRequest returns a request that tries the turnstile of r's key once. It is a reader's
-// request if r is.
+// turnstileRequest returns a request for one attempt on the turnstile of r's key, the lock that
+// stops new readers. It asks for a read lock if r does.
 func turnstileRequest(r *request) request {
 	opts := r.opts.auxiliary(r.opts.Label)
-	opts.RenewEvery = max(opts.RenewEvery, 0) // always renew, or readers would slip through at the end of each term
+	// Always renew, or readers would slip through at the end of each term.
+	opts.RenewEvery = max(opts.RenewEvery, 0)
 	return request{key: turnstileKey(r.key), opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true}
 }
 
-// turnstile is a writer's hold on the key's turnstile, or its plan to get that hold. It passes from
-// a call that gives up to the next caller. Otherwise a writer with short deadlines would never lock
-// the turnstile, or would let readers through after each deadline.
+// turnstile is a writer's state for the second lock with which it stops new readers: its hold, or
+// the time of its next attempt. A call that gives up passes this state to the next caller.
+// Otherwise a writer with short deadlines would never get that lock, or would let readers through
+// after each deadline.
 type turnstile struct {
 	// nextTryAt is on the session's clock. It is zero until the writer is refused because of
 	// readers.
@@ -62,7 +65,8 @@ type turnstile struct {
 func (t *turnstile) lock(ctx context.Context, s *Session, writer *request) {
 	now := s.clock.Elapsed()
 	if t.nextTryAt == 0 {
-		t.nextTryAt = now + turnstileInterval // wait before the first try, since most readers leave sooner by themselves
+		// Wait before the first try, since most readers leave sooner by themselves.
+		t.nextTryAt = now + turnstileInterval
 	}
 	underWay := t.holdCtx != nil && t.holdCtx.Err() == nil
 	if now < t.nextTryAt || underWay || !s.work.Begin() {
@@ -81,7 +85,8 @@ func (t *turnstile) lock(ctx context.Context, s *Session, writer *request) {
 	})
 }
 
-// holdTurnstile tries to lock a turnstile, and keeps it until ctx, the hold or the session ends.
+// holdTurnstile tries to lock a turnstile, which stops new readers, and keeps it until ctx, the
+// hold or the session ends.
 func (s *Session) holdTurnstile(ctx context.Context, r request) {
 	h, err := s.lock(ctx, r)
 	if err != nil {
@@ -104,10 +109,12 @@ func (t *turnstile) unlock() {
 	}
 }
 
-// Starving stops the new readers that would pass this writer.
+// Starving is called when new readers could keep overtaking this writer. It stops them by locking
+// the key's turnstile.
 func (c *lockCall) Starving() { c.turnstile.lock(c.ctx, c.s, &c.request) }
 
-// passTurnstile checks the turnstile if a check is due, and waits while a writer holds it.
+// passTurnstile makes a reader wait while a writer holds the turnstile, the lock that stops new
+// readers. It asks the store only if a check is due.
 func (c *lockCall) passTurnstile() error {
 	s, r := c.s, c.request
 	// A reader that is already in the store's queue skips the turnstile. The store could grant it
@@ -139,8 +146,8 @@ func (c *lockCall) passTurnstile() error {
 	return err
 }
 
-// checkTurnstile reports whether a writer holds the turnstile. It uses Inspect, or tries a read
-// lock if a layer hides Inspect.
+// checkTurnstile reports whether a writer holds the turnstile, the lock that stops new readers. It
+// uses Inspect, or tries a read lock if a layer hides Inspect.
 func (s *Session) checkTurnstile(ctx context.Context, reader request) (locked bool) {
 	limited, cancel := context.WithTimeout(ctx, fail.SlowCall)
 	defer cancel()
@@ -161,8 +168,8 @@ func (s *Session) checkTurnstile(ctx context.Context, reader request) (locked bo
 	return locked
 }
 
-// readRuns remembers which keys are read without a break. A writer can starve only on such a key,
-// so the readers of other keys hardly ever look at the turnstile.
+// readRuns tracks which keys are read-locked continuously. A writer can starve only on such a key,
+// so the readers of other keys rarely need to check for a starving writer at the turnstile.
 type readRuns struct {
 	mu    sync.Mutex
 	byKey map[string]readRun
@@ -178,7 +185,8 @@ type readRun struct {
 	repeatedAt time.Duration // when an interrupted check was last repeated
 }
 
-// noteGrant notes a shared lease.
+// noteGrant records that the session got a shared lease of key, which may make a check of the
+// turnstile due.
 func (r *readRuns) noteGrant(key string, token backend.Token, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -188,8 +196,9 @@ func (r *readRuns) noteGrant(key string, token backend.Token, now time.Duration)
 		r.makeRoom()
 	}
 	if known && token == run.token { // the key was not free in between
-		// Check the turnstile twice. If a writer locks it just after the first check, the other
-		// readers stop, and the repeated token that triggers a check is gone.
+		// Schedule two checks of the turnstile. A writer may lock it just after the first check.
+		// The other readers then stop, so the token no longer repeats, and nothing else would
+		// trigger another check.
 		run.checksDue = 2
 	}
 	run.token = token
@@ -208,7 +217,7 @@ func (r *readRuns) makeRoom() {
 	}
 }
 
-// isCheckDue reports whether a reader has to look at the turnstile.
+// isCheckDue reports whether a reader has to check if a starving writer has locked the turnstile.
 func (r *readRuns) isCheckDue(key string, now time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -217,7 +226,8 @@ func (r *readRuns) isCheckDue(key string, now time.Duration) bool {
 	return mayBeUnbroken && now-run.checkedAt >= turnstileInterval
 }
 
-// mayRepeatCheck allows one check in the background in each turnstileInterval.
+// mayRepeatCheck reports whether an interrupted check of the turnstile may be retried in the
+// background. It allows one retry per turnstileInterval.
 func (r *readRuns) mayRepeatCheck(key string, now time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -21,8 +21,8 @@ import (
 // coreOnlyBackend is a layer that hides Wait and Inspect.
 type coreOnlyBackend struct{ backend.Backend }
 
-// keepReading has each of the locks read again and again, so that the key is never free, until the
-// test ends.
+// keepReading takes overlapping read locks in a loop until the test ends, so that the key is never
+// free.
 func keepReading(t *testing.T, length time.Duration, locks ...*mutex.RWMutex) {
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
@@ -147,8 +147,9 @@ func TestWriterWhoseRequestsTimeOutIsNotStarvedByReaders(t *testing.T) {
 	}
 }
 
-// The other readers stop between a session's turnstile check and its next lease, so that lease has
-// a new token.
+// A writer locks the turnstile, which stops new readers, just after a session has checked it. The
+// other readers have left, so the session's next lease has a new token and reading no longer looks
+// continuous. The session must still check again, and stop.
 func TestLastReaderNoticesATurnstileLockedAfterItsCheck(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
@@ -195,7 +196,8 @@ func TestWriterWithoutRenewalsIsNotStarvedByReaders(t *testing.T) {
 	})
 }
 
-// A quorum and a move have Wait even if their stores have none, or forget the writer at each poll.
+// The quorum and move backends offer Wait even if their stores have none, or forget the writer at
+// each poll. Readers must not starve such a writer.
 func TestReadersLetInAWriterWhoseWaitKeepsNoQueueEntry(t *testing.T) {
 	hidden := func() backend.Backend { return coreOnlyBackend{memory.New(nil)} }
 	quorumOf := func(t *testing.T, nodes ...backend.Backend) backend.Backend {

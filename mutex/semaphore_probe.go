@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// smallSemaphoreSlots is the number of slots up to which the holder of the queue lock queues
-	// for each slot. With more slots it polls.
+	// smallSemaphoreSlots is the largest number of slots for which the first waiter, which holds
+	// the queue lock, joins the queue of every slot. With more slots it polls.
 	smallSemaphoreSlots = 32
 
 	// slotsPerProbe is the number of slots in one probe. It leaves room for the queue lock.
@@ -29,8 +29,8 @@ type prober struct {
 
 	state proberState
 
-	// The holder of the queue lock compares stamps, to find out whether others get slots before it
-	// does.
+	// A slot's stamp changes with its holder. The first waiter, which holds the queue lock,
+	// compares stamps to find out whether other callers overtake it.
 	stamps    map[int]backend.Stamp // each slot's last stamp other than zero; nil for other callers
 	overtaken bool                  // a slot has changed hands between two probes
 }
@@ -90,7 +90,9 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 			p.noteStamp(i, stamps[j])
 		}
 	}
-	if len(free) == 0 { // otherwise an Acquire follows, which also shows whether the server takes writes
+	// If a slot is free, leave this to the Acquire that follows, which also shows whether the
+	// server takes writes.
+	if len(free) == 0 {
 		p.s.acquirer.EndOutage()
 	}
 	p.size.crowded.Store(2*len(free) < len(slots))
@@ -98,8 +100,8 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	return free, queueStamp != 0, true
 }
 
-// noteStamp compares the stamp of a held slot with the slot's last stamp, if the caller holds the
-// queue lock.
+// noteStamp sets p.overtaken if the stamp shows that the slot has a new holder since the last
+// probe. It does nothing unless the caller holds the queue lock.
 func (p *prober) noteStamp(slot int, stamp backend.Stamp) {
 	if p.stamps == nil {
 		return

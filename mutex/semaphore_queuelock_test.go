@@ -50,8 +50,8 @@ func TestImpatientProcessesWaitForTheQueueLock(t *testing.T) {
 	})
 }
 
-// The caller's calls time out before the store answers, and each grant is released before the next
-// call comes.
+// A caller's retries time out before the store answers, and each grant is released before its next
+// retry. Such a caller must not keep the semaphore's queue lock and block others.
 func TestCallerThatCannotGetASlotGivesUpTheQueueLock(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		w := backendtest.Waiting{Double: newDouble()}

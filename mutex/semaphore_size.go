@@ -36,15 +36,24 @@ type semaphoreID struct {
 // semaphore, the session locks the marker and puts its n into the label. So while two values are in
 // use, every session sees both, and a brief use costs one read.
 type sizeWatch struct {
-	m         *Semaphore
-	began     time.Time
-	users     atomic.Int64 // the number of waiting callers and holders
-	usedAt    time.Time    // when the last caller came, if that was after the last check; guarded by sizeWatches.mu
-	scannedAt time.Time    // when a waiter last tried all slots; guarded by sizeWatches.mu
-	crowded   atomic.Bool  // the last probe found most slots held, so a try at random would waste a request
-	reported  atomic.Bool
+	m     *Semaphore
+	began time.Time
+	users atomic.Int64 // the number of waiting callers and holders
 
-	queueLockGrace atomic.Pointer[grace[*Hold]] // keeps the queue lock for a caller that is expected back; or nil
+	// usedAt is when the last caller came, if that was after the last check. It is guarded by
+	// sizeWatches.mu.
+	usedAt time.Time
+
+	scannedAt time.Time // when a waiter last tried all slots; guarded by sizeWatches.mu
+
+	// crowded is set if the last probe found most slots held, so that a try at random would waste a
+	// request.
+	crowded atomic.Bool
+
+	reported atomic.Bool
+
+	// queueLockGrace, if not nil, keeps the queue lock for a caller that is expected back.
+	queueLockGrace atomic.Pointer[grace[*Hold]]
 
 	// Only check uses these fields, and check never runs twice at once.
 	announcement *Hold // this session's hold on a marker, or nil
@@ -87,7 +96,8 @@ func (w *sizeWatch) claimScan() bool {
 	return due
 }
 
-// check reads the markers. Then it plans the next check, or ends the watch if nobody needs it.
+// check looks for processes that use a different n, and reports them. Then it schedules the next
+// check, or ends the watch if the semaphore is no longer in use.
 func (w *sizeWatch) check() {
 	needed, sustained := w.takeUsage()
 	defer func() {
@@ -138,7 +148,8 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 	defer s.work.End()
 	ctx, cancel := context.WithTimeout(s.openCtx, sizeCheckTimeout)
 	defer cancel()
-	ctx = spanbudget.With(ctx, spanbudget.Empty) // no caller has asked for this work, so it begins no traces
+	// No caller has asked for this work, so it begins no traces.
+	ctx = spanbudget.With(ctx, spanbudget.Empty)
 	if !needed {
 		w.withdraw(ctx)
 		return 0, false
@@ -149,8 +160,9 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 	return w.readMarkers(ctx, sustained)
 }
 
-// readMarkers does the work of update while the semaphore is in use. It moves this session's
-// announcement to the first marker that does not show a different n.
+// readMarkers inspects the marker locks, whose labels show the values of n in use. It returns an n
+// that differs from ours, or zero. It also moves this session's announcement to the first marker
+// that does not show a different n.
 func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int, ok bool) {
 	s := w.m.s
 	announced := false // whether an earlier marker shows our n
@@ -174,7 +186,8 @@ func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int,
 			}
 			return other, true
 		case seen.Holder == nil:
-			announced = true // assume that the marker has our n, since its description is still on its way
+			// Assume that the marker has our n, since its description is still on its way.
+			announced = true
 		default:
 			var n int
 			_, err := fmt.Sscanf(seen.Holder.Label, sizeLabelFormat, &n)
@@ -188,7 +201,8 @@ func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int,
 	return other, true
 }
 
-// announce tries to take a free marker, and describes it with this session's n.
+// announce publishes this session's n: it tries to lock the key marker, and stores n in that lock's
+// label.
 func (w *sizeWatch) announce(ctx context.Context, marker string) {
 	opts := w.m.opts.auxiliary(fmt.Sprintf(sizeLabelFormat, w.m.n))
 	h, err := w.m.s.lock(ctx, request{key: marker, opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true})

@@ -34,8 +34,8 @@ const (
 	// maxTryRounds limits how often a TryAcquire tries when other callers take the slots first.
 	maxTryRounds = 5
 
-	// refusalsBeforeHurry is the number of refusals after which a search with slotSearch.hurry tries
-	// more slots at a time.
+	// refusalsBeforeHurry is the number of refused slots after which a search tries more slots at a
+	// time, if slotSearch.hurry is set.
 	refusalsBeforeHurry = 8
 )
 
@@ -101,8 +101,8 @@ func (c *slotCall) blockedBy(keys []string) bool {
 	return !c.try && usable < c.weight
 }
 
-// missingSlotCount returns the number of slots that the caller still needs. It is negative if there is a
-// surplus.
+// missingSlotCount returns the number of slots that the caller still needs. It is negative if there
+// is a surplus.
 func (c *slotCall) missingSlotCount() int { return c.weight - len(c.heldSlots) }
 
 func (c *slotCall) hasEnough() bool { return c.missingSlotCount() <= 0 }
@@ -159,12 +159,12 @@ func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 	return err
 }
 
-// missID returns the ID under which the session remembers the misses of calls for one slot. It has
-// no TTL, so it differs from the ID of every lock.
+// missID returns the ID under which the session records the missed deadlines of calls with weight
+// 1. The ID has no TTL, so it differs from the ID of every lock.
 func (c *slotCall) missID() missID { return missID{key: c.key} }
 
-// noteOutcome notes how the call has ended. If its caller loops, it leaves the queue lock to the
-// session's next call.
+// noteOutcome records whether the call succeeded or missed its deadline. If the caller retries in a
+// loop, the queue lock is kept for its next call.
 func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
 	if c.hasEnough() {
 		c.s.misses.noteSuccess(c.missID())
@@ -189,8 +189,8 @@ func (c *slotCall) keepQueueLock(ctx context.Context, d time.Duration) {
 	c.size.queueLockGrace.Store(newGrace(hold, d, func() { _ = hold.Unlock(ctx) }))
 }
 
-// mayKeepQueueLock reports whether the next caller could go on where this call stops. That needs a
-// call that has no slot to give back, and queues for every slot.
+// mayKeepQueueLock reports whether this call, if it times out, could pass the queue lock on to a
+// retry. That works only if the call has no slot to release, and queues for every slot.
 func (c *slotCall) mayKeepQueueLock() bool {
 	return c.weight == 1 && c.n <= smallSemaphoreSlots && c.s.hasWaiter
 }
@@ -296,8 +296,11 @@ func (c *slotCall) takeWithoutQueueLock(ctx context.Context) bool {
 
 // slotSearch says how takeFree looks for slots.
 type slotSearch struct {
-	maxRefusals int  // the search ends when more slots than this were held
-	hurry       bool // after many refusals, try more slots at a time; the caller may then get a few too many
+	maxRefusals int // the search ends when more slots than this were held
+
+	// hurry makes the search try more slots at a time after many refusals. The caller may then get
+	// a few too many.
+	hurry bool
 }
 
 // takeFree tries one slot after the other, until the caller has enough, all were tried, or too many
@@ -378,7 +381,8 @@ func (c *slotCall) probeNext(ctx context.Context, count int) (free []int, held i
 	}
 	c.contended = c.contended || len(free) == 0
 	if c.awaitsQueueLock && len(free) > 0 {
-		sleep.For(ctx, c.probes.longestPause()*3/2) // let the holder of the queue lock see the free slots first
+		// Let the holder of the queue lock see the free slots first.
+		sleep.For(ctx, c.probes.longestPause()*3/2)
 	}
 	return free, count - len(free), true
 }
@@ -441,9 +445,12 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 		case failure == nil:
 			failure = err
 		case errors.Is(failure, ctx.Err()) && errors.Is(err, backend.ErrUnavailable):
-			failure = err // prefer the error that names the outage to one that only says that the context has ended
+			// Prefer the error that names the outage to an error that only says that the context
+			// has ended.
+			failure = err
 		}
-		waitsInVain := c.hasEnough() && !onlyTries // let tries finish: they end soon, and a cancelled try costs a release
+		// Let tries finish: they end soon, and a cancelled try costs a release.
+		waitsInVain := c.hasEnough() && !onlyTries
 		if failure != nil || waitsInVain {
 			stop()
 		}

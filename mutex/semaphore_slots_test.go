@@ -27,7 +27,8 @@ func mustAcquire(t *testing.T, m *mutex.Semaphore, weight int) *mutex.Holds {
 	return keepReachable(t, hs)
 }
 
-// The context ends just as the nth slot is granted.
+// The context ends just as the nth slot is granted. Acquire must return all slots or an error, and
+// leak no slot.
 func TestSemaphoreReturnsAllItsSlotsOrAnError(t *testing.T) {
 	for nth := range int32(4) {
 		runInBubble(t, func(t *testing.T) {
@@ -53,7 +54,8 @@ func TestSemaphoreReturnsAllItsSlotsOrAnError(t *testing.T) {
 	}
 }
 
-// Callers do job after job. If they were served in order, each would wait for 230 ms.
+// Callers run jobs in a loop. Served in order, each would wait for 230 ms. None may wait for more
+// than 1.5 s.
 func TestNobodyStarvesAtABusySemaphore(t *testing.T) {
 	const slots, callers, job = 30, 100, 100 * ms
 	runInBubble(t, func(t *testing.T) {
@@ -164,7 +166,8 @@ func TestBothProcessesReportASemaphoreSizeMismatch(t *testing.T) {
 	})
 }
 
-// markerCounter counts the calls for the markers of semaphores.
+// markerCounter counts the reads and writes of the marker locks, with which sessions publish a
+// semaphore's size.
 type markerCounter struct {
 	*memory.Backend
 	reads, writes atomic.Int32
@@ -192,8 +195,8 @@ func TestBriefSemaphoreUseCostsOneMarkerRead(t *testing.T) {
 	})
 }
 
-// The session that came second has to move to the first marker, which is all that a brief user
-// reads.
+// Sessions publish a semaphore's size on two marker locks, and a brief user stops reading at a free
+// marker. So when the first marker becomes free, the session on the second must move to it.
 func TestBriefSemaphoreUseNoticesASizeMismatch(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b, quiet := memory.New(nil), &mutex.Options{Report: func(string, error) {}}

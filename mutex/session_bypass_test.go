@@ -43,7 +43,8 @@ type inheritingRenamer struct {
 
 type embeddedStore struct{ *memory.Backend }
 
-// waitForwardingLayer is a layer that changes nothing, and finds the next Waiter as released layers do.
+// waitForwardingLayer is a layer that changes nothing. It finds the next Waiter with backend.As,
+// like the layers of earlier versions of distmutex.
 type waitForwardingLayer struct{ backendtest.Layer }
 
 func (f waitForwardingLayer) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -84,8 +85,8 @@ func storedKeys(m *memory.Backend) (keys []string) {
 	return keys
 }
 
-// waitBehind makes the session second wait for a key that the session first holds. It calls the
-// function meanwhile before first unlocks.
+// waitBehind locks "k" in the first session, and starts a Lock in the second. While that Lock
+// waits, it runs the callback. Then it unlocks, and expects the Lock to succeed.
 func waitBehind(t *testing.T, first, second *mutex.Session, meanwhile func()) {
 	t.Helper()
 	h, err := first.Mutex("k").Hold(t.Context())

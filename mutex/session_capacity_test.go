@@ -113,7 +113,8 @@ func TestInvalidOrUnsupportedInspectFailsImmediately(t *testing.T) {
 	}
 }
 
-// As on etcd, each waiter sends a request a second from within Wait.
+// As on etcd, each waiter polls once a second from within Wait. That load must not make a holder
+// lose its lock.
 func TestPollsWithinWaitCauseNoLoss(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		store := newThrottledStore()

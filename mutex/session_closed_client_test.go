@@ -20,7 +20,8 @@ import (
 // set.
 func newClosableBackend(closed *atomic.Bool) backend.Backend {
 	refuse := func(ctx context.Context, c backend.Call) (backend.Reply, error) {
-		r, err := c.Next(ctx) // apply the call anyway, so that the session can't assume that nothing was sent
+		// Apply the call anyway, so that the session can't assume that nothing was sent.
+		r, err := c.Next(ctx)
 		if closed.Load() {
 			return backend.Reply{}, backend.ClientClosed(errLinkDown)
 		}

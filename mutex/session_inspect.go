@@ -34,7 +34,9 @@ func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, 
 // renewals.
 func (s *Session) inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if !s.stack.CanInspect() || backend.ValidateKey(key) != nil {
-		return s.stack.Inspect(ctx, key) // take no slot, since the stack refuses without a request
+		// The stack rejects this call without sending a request, so it does not count against the
+		// limit.
+		return s.stack.Inspect(ctx, key)
 	}
 	slot, err := s.leases.Requests.Enter(ctx, limit.Ordinary)
 	if err != nil {
@@ -48,11 +50,12 @@ func (s *Session) inspect(ctx context.Context, key string) (backend.Inspection, 
 	return seen, err
 }
 
-// descriptionWait is the time within which a leader, or the last holder of a lease that was handed
-// over, describes itself.
+// descriptionWait is how long to wait for a holder to store its description. A leader, or the last
+// holder of a lease that was handed over, does so within this time.
 const descriptionWait = 100 * time.Millisecond
 
-// inspectSettled is Inspect, but gives a holder that has not described itself a moment to do so.
+// inspectSettled inspects key. If the holder has not stored its description yet, it waits briefly
+// and inspects again.
 func (s *Session) inspectSettled(ctx context.Context, key string) (backend.Inspection, error) {
 	seen, err := s.Inspect(ctx, key)
 	undescribed := seen.Held && !seen.Revoked && seen.Holder == nil

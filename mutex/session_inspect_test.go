@@ -91,8 +91,8 @@ func TestShortHoldsAreNotDescribed(t *testing.T) {
 	})
 }
 
-// Without a park, the key may stay locked for as long as the process runs, so an operator has to be
-// able to find that process.
+// If the backend has no Park, the process itself keeps the key locked during MinHold, possibly for
+// as long as it runs. So Inspect must show an operator which process that is.
 func TestInspectShowsTheHolderDuringMinHold(t *testing.T) {
 	for name, test := range map[string]struct {
 		minHold time.Duration

@@ -20,7 +20,8 @@ import (
 func TestTenThousandHoldsNeedNoGoroutines(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		const many = 10_000
-		s, err := mutex.NewSession(memory.New(nil), &mutex.Options{TTL: time.Hour}) // no renewal is due
+		// With this TTL, no renewal is due during the test.
+		s, err := mutex.NewSession(memory.New(nil), &mutex.Options{TTL: time.Hour})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -32,9 +32,9 @@ func TestMaxInFlightSetsThePaceOfABurst(t *testing.T) {
 	}
 }
 
-// sessionWithOneRequestSlot returns a session with a MaxInFlight of 1, on which the key "silent" gets no
-// answer, and "flaky" gets an unknown outcome. The function jam occupies the session's only request
-// slot.
+// sessionWithOneRequestSlot returns a session with a MaxInFlight of 1, on which the key "silent"
+// gets no answer, and "flaky" gets an unknown outcome. The function jam occupies the session's only
+// request slot.
 func sessionWithOneRequestSlot(t *testing.T, patience time.Duration) (s *mutex.Session, jam func()) {
 	faulty := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		switch key := c.Keys()[0]; {
@@ -44,7 +44,8 @@ func sessionWithOneRequestSlot(t *testing.T, patience time.Duration) (s *mutex.S
 		case key == "flaky" && c.Op == backend.OpAcquire:
 			_, _ = c.Next(ctx)
 			return backend.Reply{}, backend.ErrUnavailable
-		case strings.HasPrefix(key, "unsent") && c.Op != backend.OpProbe && t.Context().Err() == nil: // the jam ends with the test
+		// Ignore calls after the test, when the jam has ended.
+		case strings.HasPrefix(key, "unsent") && c.Op != backend.OpProbe && t.Context().Err() == nil:
 			t.Errorf("the store has got a call of %s for %q", c.Op, key)
 		}
 		return c.Next(ctx)
@@ -123,7 +124,8 @@ func TestLockQueuedBehindABackloggedLockReturnsErrBacklog(t *testing.T) {
 		m := s.Mutex("unsent")
 		go func() { _ = m.Lock(t.Context()) }()
 		synctest.Wait()
-		for _, deadline := range []time.Duration{time.Second, 7 * time.Second} { // before and after the first failure of the Lock ahead
+		// One deadline comes before the first failure of the Lock ahead, and one after it.
+		for _, deadline := range []time.Duration{time.Second, 7 * time.Second} {
 			err := doWithin(t, deadline, m.Do)
 			wantErr(t, err, mutex.ErrBacklog, context.DeadlineExceeded)
 			if !backend.Unsent(err) || errors.Is(err, mutex.ErrHeld) {

@@ -113,7 +113,8 @@ func TestLockStaysRevokedIfRevokeTimesOut(t *testing.T) {
 		if err != nil || !seen.Revoked || seen.Token != h.Token() {
 			t.Errorf("got %+v, %v; want it revoked", seen, err)
 		}
-		if err := m.Session().Revoke(t.Context(), "k", h.Token()); err != nil { // waits for the rest of the term
+		// The second Revoke waits for the rest of the term.
+		if err := m.Session().Revoke(t.Context(), "k", h.Token()); err != nil {
 			t.Errorf("the second Revoke: %v", err)
 		}
 		wantKeyFree(t, b)
@@ -164,8 +165,9 @@ func TestRevokeChecksAgainWhenTheTermEnds(t *testing.T) {
 	})
 }
 
-// The backend knows one token for all holds of a lease that is handed over, until the last holder
-// describes itself.
+// When goroutines pass a lease to each other, the backend knows only one token for all of their
+// holds, until the last holder stores its description. A Revoke meant for an earlier hold must not
+// end the last one.
 func TestRevokeSparesALaterHolderOfTheSameSession(t *testing.T) {
 	for _, pause := range []time.Duration{0, 10 * ms, 500 * ms} {
 		runInBubble(t, func(t *testing.T) {

@@ -51,7 +51,7 @@ func newSettings(given Options, maxTTL time.Duration) *settings {
 	return o
 }
 
-// with returns the settings with the fields that are set in own.
+// with returns a copy of the settings, overridden by the non-zero fields of own.
 func (o *settings) with(own LockOptions) *settings {
 	given := o.given
 	given.TTL = cmp.Or(own.TTL, given.TTL)
@@ -68,10 +68,13 @@ func (o *settings) with(own LockOptions) *settings {
 	return next
 }
 
-// withDefaults returns the settings with the fields of defaults that the user has not set.
+// withDefaults returns a copy of the settings in which defaults fills the fields that the user has
+// not set.
 func (o *settings) withDefaults(defaults LockOptions) *settings {
 	if o.given.MinHold != 0 {
-		defaults.MinHold = 0 // keep the user's MinHold; setting the session's MinHold again would make it the lock's own
+		// Keep the user's MinHold. Setting the session's MinHold again would make it the lock's
+		// own.
+		defaults.MinHold = 0
 	}
 	setByUser := LockOptions{TTL: o.given.TTL, MaxHold: o.given.MaxHold, Label: o.given.Label}
 	return o.with(defaults).with(setByUser)

@@ -163,7 +163,8 @@ func TestSessionsOfOneProcessExcludeEachOther(t *testing.T) {
 	})
 }
 
-// The context of each backend call has the cause that ended it.
+// When a deadline or Close cancels a backend call, context.Cause must tell the backend which of the
+// two it was.
 func TestCloseCancelsBackendCallsInFlight(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		var causes []error

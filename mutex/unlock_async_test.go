@@ -93,7 +93,7 @@ func TestAsyncUnlockReportsWhatItCannotReturn(t *testing.T) {
 		fail := func(context.Context, backend.Lease) error { return errLinkDown }
 		n.OnRelease(fail)
 		wantNoErr(t, m.Do(t.Context(), doNothing))
-		wantErr(t, m.TryLock(t.Context()), errLinkDown) // and not ErrHeld
+		wantErr(t, m.TryLock(t.Context()), errLinkDown) // the error must not be ErrHeld
 		n.OnRelease(nil)
 		wantNoErr(t, m.TryLock(t.Context()))
 		time.Sleep(time.Second)
@@ -156,7 +156,8 @@ func TestSessionWithAsyncUnlockCanRelockDuringADelayedRelease(t *testing.T) {
 	}
 }
 
-// Where waiters have no queue, the pause after the release is their only chance.
+// On a backend without a queue, other processes can get the key only while the session pauses after
+// its release. So the session must still pause with AsyncUnlock.
 func TestAsyncUnlockLetsOthersGoFirstAfterHandOver(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
@@ -175,8 +176,8 @@ func TestAsyncUnlockLetsOthersGoFirstAfterHandOver(t *testing.T) {
 	})
 }
 
-// The probe shows the slot as held, although its holder has unlocked it and may have taken another
-// slot.
+// The release is still in flight, so the probe shows the slot as held, although its holder has
+// unlocked it and may have taken another slot. TryAcquire must still get the slot.
 func TestTryAcquireFindsASlotUnlockedAsynchronouslyDuringItsProbe(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)

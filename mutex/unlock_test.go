@@ -130,7 +130,8 @@ func TestRepeatedUnlockDoesNotTouchTheNextHold(t *testing.T) {
 		wantErr(t, old.Unlock(t.Context()), errLinkDown)
 		n.OnRelease(nil)
 		next := mustHold(t, m)
-		// The lease would still be valid, so nobody else can have freed the key.
+		// The old lease has not expired, so only the first Unlock can have freed the key. The
+		// repeated Unlock must therefore succeed.
 		if err := old.Unlock(t.Context()); err != nil {
 			t.Error(err)
 		}

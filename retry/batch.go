@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// AcquireBatch repeats the leases whose outcome is unknown, until one lease is granted or refused.
-// Then it returns, with ErrPostponed for the rest, since the caller can't renew or release a grant
-// before it knows of it.
+// AcquireBatch retries the leases whose outcome is unknown, but only until any lease is granted or
+// refused. It then returns, with ErrPostponed for those that still need a retry. Going on would
+// withhold a grant from the caller, who has to renew or release it.
 func (r *retryLayer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	sent := make([]backend.Lease, len(wants))
 	open := make([]int, len(wants)) // the indexes of the leases without an answer
@@ -53,7 +53,7 @@ func (r *retryLayer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([
 			}
 			return results, nil
 		}
-		// One request carries all leases, so it is sent as soon as one of them has a chance.
+		// All leases are retried in one request, so wait only for the outage that ends first.
 		first := slices.MinFunc(open, func(i, j int) int { return tries[i].outageEnd.Compare(tries[j].outageEnd) })
 		if !sleep.For(ctx, wait) || !pace.waitOutOutage(ctx, tries[first].outageEnd, sent[first]) {
 			for _, i := range open {
@@ -68,9 +68,9 @@ func (r *retryLayer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([
 
 func isAnswered(r backend.Result) bool { return r.Err == nil || errors.Is(r.Err, backend.ErrHeld) }
 
-// acquireAgain makes another attempt for some of the leases. If the backend declines the batch, it
-// makes single calls: the layer can't decline any more, since the first attempt may have had an
-// effect.
+// acquireAgain retries the leases of all whose indexes are in some, and returns their results. If
+// the backend declines the batch, it calls Acquire for each lease. It can't pass ErrUnsupported on,
+// since that promises no effect, and the first attempt may have had one.
 func (r *retryLayer) acquireAgain(ctx context.Context, all []backend.Lease, some []int) []backend.Result {
 	wants := make([]backend.Lease, len(some))
 	for j, i := range some {

@@ -82,7 +82,7 @@ func (r *retryLayer) repeat(ctx context.Context, l backend.Lease, call func(back
 // attemptHistory sums up the attempts for one lease so far.
 type attemptHistory struct {
 	maybeSent bool      // an attempt may have reached the server
-	cause     error     // the caller's error if no attempt follows
+	cause     error     // the error to return if there is no further retry
 	outageEnd time.Time // the end of the outage, according to the last error; zero if unknown
 }
 
@@ -95,7 +95,8 @@ func (a *attemptHistory) record(ctx context.Context, l backend.Lease, err error)
 	if err == nil || backend.IsDefinite(err) {
 		return false, err
 	}
-	// The end of ctx explains nothing, so keep the failure that caused the repetition.
+	// An error that only says that ctx has ended is not informative, so keep the earlier failure
+	// that led to the retry.
 	if a.cause == nil || ctx.Err() == nil || !errors.Is(err, ctx.Err()) {
 		a.cause = err
 	}

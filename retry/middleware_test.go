@@ -286,8 +286,8 @@ func TestCancelInterruptsTheBackoffDuringAnOutage(t *testing.T) {
 	})
 }
 
-// If a majority of a quorum fails with errors other than ErrUnavailable, UnavailableFor returns an
-// endless duration. The layer must not treat that as a known outage.
+// If most nodes of a quorum fail with errors other than ErrUnavailable, UnavailableFor returns an
+// endless duration. The layer must still retry, and not treat that as a known outage.
 func TestQuorumFailureWithoutAKnownOutageIsRetried(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		quarantined := &backend.Error{Err: backend.ErrUnavailable, For: time.Hour}
@@ -298,7 +298,8 @@ func TestQuorumFailureWithoutAKnownOutageIsRetried(t *testing.T) {
 	})
 }
 
-// An ExponentialBackOff reads InitialInterval only in Reset.
+// The layer must call Reset on a new back-off, since an ExponentialBackOff applies a changed
+// InitialInterval only in Reset.
 func TestBackOffIsReset(t *testing.T) {
 	policy := retry.Limit(func() backoff.BackOff {
 		b := backoff.NewExponentialBackOff()

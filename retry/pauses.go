@@ -34,8 +34,8 @@ func (p *pauseSchedule) next() time.Duration {
 
 // waitOutOutage sleeps through further pauses until an outage ends, and so skips the attempts that
 // would fall within it. It returns early if the policy stops, or if the next pause would outlast
-// the term of l. The attempt that follows then gets a fresh error. waitOutOutage returns false if ctx
-// ends first.
+// the term of l. The attempt that follows then gets a fresh error. waitOutOutage returns false if
+// ctx ends first.
 func (p *pauseSchedule) waitOutOutage(ctx context.Context, outageEnd time.Time, l backend.Lease) bool {
 	for time.Now().Before(outageEnd) {
 		pause := p.next()
@@ -49,8 +49,8 @@ func (p *pauseSchedule) waitOutOutage(ctx context.Context, outageEnd time.Time, 
 	return true
 }
 
-// outageEnd returns the time before which a call that has just failed with err will fail again. It
-// returns the zero time if that is unknown.
+// outageEnd returns when the outage that err reports will end at the earliest, or the zero time if
+// that is unknown.
 func outageEnd(err error) time.Time {
 	left := backend.UnavailableFor(err)
 	if left <= 0 || !errors.Is(err, backend.ErrUnavailable) {

@@ -45,8 +45,8 @@ func TestPoliciesWithoutJitterAreExact(t *testing.T) {
 	}
 }
 
-// The waits cover their whole range uniformly. The check of the mean is safe: an error of a tenth
-// is ten standard deviations.
+// The waits must cover their whole range uniformly. The check of the mean is not flaky: its 10%
+// tolerance is ten standard deviations.
 func TestFullJitterIsUniformUpToTheExponentialWait(t *testing.T) {
 	const draws = 4000
 	p := retry.FullJitter(10*ms, 100*ms)
@@ -95,8 +95,8 @@ func TestDecorrelatedStaysBetweenBaseAndThreeTimesTheLast(t *testing.T) {
 	}
 }
 
-// By default, the exponential back-off of backoff/v4 stops after 15 minutes and exceeds its cap by
-// half.
+// By default, the exponential back-off of backoff/v4 stops after 15 minutes, and exceeds its
+// maximum by up to 50%. The policies of this package must do neither.
 func TestPoliciesNeverStopNorExceedTheirMaximum(t *testing.T) {
 	for name, p := range map[string]retry.Policy{
 		"constant":     retry.Constant(100 * ms),

@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// The server refuses connections. If the first attempt reached it before that, the key may have
-// been granted.
+// The retries never reach the server. If the first attempt did, it may have been granted the key,
+// so the final error must not be Unsent.
 func TestCallIsUnsentOnlyIfAllItsAttemptsAre(t *testing.T) {
 	for _, unsent := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

@@ -60,8 +60,8 @@ func BenchmarkLockUnlock(b *testing.B) {
 	}
 }
 
-// Without a provider that records, a Lock and an Unlock allocate no more than
-// the session does for any observer: the context that a hold keeps.
+// If no provider records, the layer must add no allocations of its own to Lock and Unlock. The test
+// allows for the hold's context, which the session allocates for any observer.
 func TestLayerAllocatesNothingWithoutAnSDK(t *testing.T) {
 	allocs := map[string]float64{}
 	for name, layer := range layerConfigs(t) {

@@ -16,13 +16,14 @@ type lateSpan struct {
 	options []trace.SpanStartOption
 }
 
-// startOperationSpan starts the span of o if the budget and the sampling of its hold allow it. The
-// context that it returns has the budget for the calls of the backend that o makes.
+// startOperationSpan starts the span of o, unless the span budget (the limit on spans per user
+// call) is used up, or the hold's request is not sampled. It returns a context that carries the
+// span budget for o's backend calls.
 func (l *layer) startOperationSpan(ctx context.Context, o *operation, e mutex.Event, name string, options []trace.SpanStartOption) context.Context {
 	muted := l.untracedLockOf(e)
 	if muted != nil && spanbudget.From(ctx) == nil {
-		// Count the failures of all muted keys together, or an outage would give each of them a
-		// span.
+		// Charge failed renewals to the span budget of the original Lock, which all its untraced
+		// keys share. Otherwise an outage would produce a span for each key.
 		ctx = spanbudget.With(ctx, muted.budget)
 	}
 	ctx, o.budget = spanbudget.Of(ctx)
@@ -35,9 +36,9 @@ func (l *layer) startOperationSpan(ctx context.Context, o *operation, e mutex.Ev
 	return ctx
 }
 
-// untracedLockOf returns the Lock that began the hold which e renews, if that Lock's budget had no span
-// left for the key. Otherwise it returns nil. The renewals of such a muted key get no spans either,
-// or the session would make spans for all keys in every term.
+// untracedLockOf returns the Lock operation whose hold e renews, if the key got no span because
+// that Lock had reached its limit of spans. Otherwise it returns nil. Renewals of such a key get no
+// spans either, or each round of renewals would make spans for all keys.
 func (l *layer) untracedLockOf(e mutex.Event) *operation {
 	if e.Op != mutex.OpRenew {
 		return nil
@@ -48,12 +49,12 @@ func (l *layer) untracedLockOf(e mutex.Event) *operation {
 	return nil
 }
 
-// followsUnsampledLock reports whether e would begin a trace of its own, for a hold of a request
-// that is not sampled. The sampler sees no parent there, so it can't follow the request's decision
-// by itself.
+// followsUnsampledLock reports whether e would start a new trace for a lock that an unsampled
+// request has taken. The layer must drop that span itself, since the sampler sees no parent whose
+// decision it could follow.
 //
-// A Lock without a parent span belongs to no request. The sampler then decides for each trace, so
-// that one decision does not hide all renewals of a leader.
+// It returns false if the Lock had no parent span. The sampler then decides for each trace, so that
+// a single decision does not hide all renewals of a long-running leader.
 func (l *layer) followsUnsampledLock(ctx context.Context, e mutex.Event) bool {
 	lock := l.lockOperation(e)
 	if lock == nil {
@@ -61,12 +62,14 @@ func (l *layer) followsUnsampledLock(ctx context.Context, e mutex.Event) bool {
 	}
 	beginsTrace := e.Op == mutex.OpRenew || !trace.SpanContextFromContext(ctx).IsValid()
 	request := lock.lock.hold.callerSpan.SpanContext()
-	sampled := request.IsSampled() || lock.span.SpanContext().IsSampled() // a sampler may overrule the request
+	// A sampler may overrule the request's decision.
+	sampled := request.IsSampled() || lock.span.SpanContext().IsSampled()
 	return beginsTrace && request.IsValid() && !sampled
 }
 
-// earnsLateSpan reports whether an operation without a span gets one after all. Among many keys,
-// the reader of a trace looks for those that have failed or were slow.
+// earnsLateSpan reports whether an operation that started without a span should get one now that it
+// has ended. It should if it failed or had to wait, and the span budget allows it, since those are
+// the keys that people look for in a trace.
 func (o *operation) earnsLateSpan(ctx context.Context, out outcome) bool {
 	if o.op == mutex.OpRenew && ctx.Err() == context.Canceled {
 		return false // Unlock has canceled the renewal, which is not a failure

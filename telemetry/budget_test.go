@@ -50,8 +50,9 @@ func (r *testRig) wantFewSpans(name string, call func()) {
 	}
 }
 
-// wantSpansWithinBudget is a stricter wantFewSpans for a call that locks nothing. The limit does not grow
-// with the nodes.
+// wantSpansWithinBudget fails the test if call starts no span, or more than a single span budget
+// allows, however many nodes there are. It is for calls that acquire nothing, and is stricter than
+// wantFewSpans.
 func (r *testRig) wantSpansWithinBudget(name string, call func()) {
 	r.t.Helper()
 	const most = spanbudget.MaxKeys + spanbudget.MaxCalls + spanbudget.MaxFailures
@@ -196,7 +197,8 @@ func TestDoInAnOutageMakesFewSpans(t *testing.T) {
 				t.Error("the releases have succeeded")
 			}
 			time.Sleep(ttl / 4)
-			c.down.Store(false) // the session and the quorum now send what they have put off
+			// End the outage, so that the session and the quorum send their postponed releases.
+			c.down.Store(false)
 			time.Sleep(2 * ttl)
 		})
 	})
@@ -241,7 +243,8 @@ func TestFewKeysKeepAllSpans(t *testing.T) {
 			onServerAndQuorum(t, o, func(t *testing.T, c *clusterRig) {
 				hs := c.mustHoldAll(fewKeys)
 				want := fewKeys * (1 + c.nodes)
-				for range spanbudget.MaxKeys { // together these calls would exceed a single budget
+				// Renew many times, to check that each call gets its own span budget.
+				for range spanbudget.MaxKeys {
 					if got := c.countSpans(func() { c.wantNoErr(hs.Renew(t.Context())) }); got != want {
 						t.Fatalf("Renew has made %d spans, want %d", got, want)
 					}
@@ -261,7 +264,8 @@ func TestFewKeysKeepAllSpans(t *testing.T) {
 func TestLongWaitMakesFewSpansAndStillTracesTheHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
-		r.startSession(r.tel.Middleware(r.server.Double), &mutex.Options{TTL: ttl}) // without Wait, the session polls
+		// This backend has no Wait, so the session polls.
+		r.startSession(r.tel.Middleware(r.server.Double), &mutex.Options{TTL: ttl})
 		r.holdElsewhere(10 * time.Minute)
 		r.wantFewSpans("Lock", func() { r.wantNoErr(r.m.Lock(t.Context())) })
 		time.Sleep(ttl / 2)

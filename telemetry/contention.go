@@ -26,16 +26,16 @@ type lockID struct {
 	slots int
 }
 
-// contentionTracker records which holders block the Locks of one layer. A Lock's own calls can't
-// show that, since only one goroutine of a session asks the store for a key, and none does while
-// the session holds it.
+// contentionTracker records which holders block the Lock calls that pass through one layer. A Lock
+// often can't learn that from the store: only one goroutine of a session sends requests for a key,
+// and none does while the session holds it.
 type contentionTracker struct {
 	mu    sync.Mutex
 	locks map[lockID]*lockState
 
-	// lostHolders has the holds that were lost. Such a hold blocks its session until Unlock, for
-	// which the layer gets no event. The next backend call for the lock shows that Unlock was
-	// called.
+	// lostHolders records lost holds, which keep blocking their session's other goroutines until
+	// Unlock. The layer gets no event for that Unlock, so it removes an entry at the next Acquire
+	// or Wait for the lock.
 	lostHolders map[lockID]*holder
 }
 
@@ -51,10 +51,11 @@ type lockState struct {
 	// ErrHeld.
 	refusedBy *holder
 
-	storeUnanswered bool // the last Acquire is under way, or the last call has failed
+	// storeUnanswered is true if the last Acquire is still in flight, or the last call has failed.
+	storeUnanswered bool
 
-	// All writers that have not been blocked so far share writersBlocker, and all such readers
-	// share readersBlocker. Each is nil if there are no such Locks.
+	// writersBlocker and readersBlocker are shared by all pending writers, and all pending readers,
+	// that no holder has blocked yet. Each is nil if there are no such callers.
 	writersBlocker, readersBlocker *blockerRef
 }
 
@@ -66,7 +67,8 @@ type localHold struct {
 	reader bool
 }
 
-// update calls f with the state of a lock, and forgets what is outdated afterwards.
+// update calls f with the state of a lock, under c.mu. Afterwards it clears the store's last answer
+// if no call is in progress, and deletes the state if the lock is not held either.
 func (c *contentionTracker) update(id lockID, f func(*lockState)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -86,7 +88,8 @@ func (c *contentionTracker) update(id lockID, f func(*lockState)) {
 	}
 }
 
-// beginLock notes that a Lock begins. The caller must call endLock later.
+// beginLock records the start of a Lock call, and returns a reference that will point to the first
+// holder that blocks it. The caller must call endLock later.
 func (c *contentionTracker) beginLock(id lockID, reader bool) (b *blockerRef) {
 	c.update(id, func(s *lockState) {
 		s.inProgress++
@@ -107,7 +110,8 @@ func (c *contentionTracker) beginLock(id lockID, reader bool) (b *blockerRef) {
 	return b
 }
 
-// endLock notes the end of a Lock, and reports whether the store still owes an answer.
+// endLock records the end of a Lock call. It reports whether the last request for the lock is still
+// in flight or has failed.
 func (c *contentionTracker) endLock(id lockID) (unanswered bool) {
 	c.update(id, func(s *lockState) {
 		s.inProgress--

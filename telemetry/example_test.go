@@ -100,7 +100,7 @@ func ExampleLog() {
 }
 
 func ExampleLogNode() {
-	onNode := telemetry.LogNode(newStdoutLogger()) // for quorum.Options
+	onNode := telemetry.LogNode(newStdoutLogger()) // set this as OnNode in quorum.Options
 	onNode(backend.NodeState{Name: "r1:6379", Aside: true, Err: errors.New("connection refused")})
 	onNode(backend.NodeState{Name: "r1:6379"})
 	// Output:

@@ -11,7 +11,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// trackedHold is what one Lock has acquired: a key, or slots of a semaphore. It has one span.
+// trackedHold is the tracing state of everything that one Lock call has acquired: a single key, or
+// several slots of a semaphore. They share one "hold lock" span.
 type trackedHold struct {
 	callerSpan trace.Span
 
@@ -19,8 +20,8 @@ type trackedHold struct {
 	span  trace.Span          // nil if the hold has no span
 	parts map[string]holdPart // the parts that have not ended, by key
 
-	// untracedSlots has the slots for which the budget had no span left. An entry stays after its slot
-	// has ended.
+	// untracedSlots contains the semaphore slots that get no spans, because the Lock had reached
+	// its limit of spans. An entry stays after its slot is released or lost.
 	untracedSlots map[string]bool
 
 	endReason mutex.Reason
@@ -40,9 +41,11 @@ type leaseID struct {
 	token backend.Token
 }
 
-// holderOf returns the hold that a refusal of key names.
+// holderOf identifies the holder of key from the lease that came with ErrHeld. If that holder was
+// traced in this process, the result includes its span.
 func (t *Instrumentation) holderOf(key string, refusal backend.Lease) *holder {
-	if refusal.Shared { // no span has a reader's token
+	// Readers hold the key. Their token would be of no use, since no span records it.
+	if refusal.Shared {
 		return new(holder)
 	}
 	if local, ok := t.holders.Load(leaseID{key, refusal.Token}); ok {
@@ -93,7 +96,7 @@ func (l *layer) onAcquired(ctx context.Context, e mutex.Event) {
 		return
 	}
 	if h.span == nil {
-		if h.callerSpan.SpanContext().IsValid() { // otherwise the Lock's span is the root of the trace
+		if h.callerSpan.SpanContext().IsValid() { // if not, the Lock's span is the trace's root
 			ctx = trace.ContextWithSpan(ctx, h.callerSpan)
 		}
 		_, h.span = l.startSpan(ctx, "hold lock", o.lock.id.key)
@@ -129,7 +132,8 @@ func (l *layer) onHoldEnded(ctx context.Context, e mutex.Event) func(error) {
 	return func(loss error) {
 		if p, ok := o.lock.hold.endPart(key, why, loss); ok {
 			l.contention.removeHold(o.lock.id, p.element, loss != nil)
-			l.tel.holders.CompareAndDelete(p.lease, p.holder) // the lease may have been handed over
+			// Delete only this hold's entry: another goroutine may have taken over the lease.
+			l.tel.holders.CompareAndDelete(p.lease, p.holder)
 		}
 	}
 }

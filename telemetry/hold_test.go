@@ -129,7 +129,7 @@ func TestFailedRenewalsOfAnUnsampledRequestHaveSpans(t *testing.T) {
 	runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
 		r.wantNoErr(r.m.Lock(unsampledContext(t)))
 		var want []string
-		for range spanbudget.MaxFailures + 1 { // each renewal has its own budget
+		for range spanbudget.MaxFailures + 1 { // each renewal has its own span budget
 			// Renew now, so that no regular renewal is due during the failure.
 			r.wantNoErr(r.m.Current().Renew(t.Context()))
 			r.server.answerRenewalsWith(errConnReset)
@@ -195,8 +195,9 @@ func TestSamplerDecidesOnRenewals(t *testing.T) {
 	}
 }
 
-// The store is down for most of a term. Each attempt is quick, so only the validity metric shows
-// the danger.
+// The store is down for most of the TTL, so the renewal succeeds only just in time. Each attempt is
+// quick, so the durations look normal. The renew.validity metric must show how little time was
+// left.
 func TestValidityMetricShowsALateRenewal(t *testing.T) {
 	for outage, want := range map[time.Duration][2]float64{0: {0.6, 0.7}, 8 * time.Second: {0, 0.2}} {
 		runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
@@ -262,7 +263,8 @@ func TestUnansweredRenewalHasAnUnknownOutcome(t *testing.T) {
 			t.Error("no renewal")
 		}
 		for _, s := range all {
-			failed := s.EndTime().Before(closed) // Close cancels the last renewal, which is not a failure
+			// Close cancels the last renewal, which is not a failure.
+			failed := s.EndTime().Before(closed)
 			want := ", canceled, token 1"
 			if failed {
 				want = ", !unknown, token 1, cause unavailable"
@@ -339,7 +341,9 @@ func TestEachKindOfLossIsCountedOnce(t *testing.T) {
 	}
 }
 
-// wantTakenLossRecorded checks a loss that a renewal discovered at a random time.
+// wantTakenLossRecorded checks the spans and metrics of a lock that another owner has taken. It
+// reads the expected durations from the spans, since the renewal that finds the loss runs at a
+// random time.
 func (r *testRig) wantTakenLossRecorded() {
 	r.t.Helper()
 	renewed := r.endedSpans()["renew lock"]

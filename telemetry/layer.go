@@ -70,7 +70,8 @@ type callKind struct {
 	name     string
 	spanName string
 
-	// coveredBy is the operation within which the call has no span of its own.
+	// coveredBy is the session operation whose span already covers this call. Within that
+	// operation, the call gets no span of its own.
 	coveredBy mutex.Op
 }
 
@@ -90,13 +91,16 @@ var callKindByOp = map[backend.Op]*callKind{backend.OpAcquire: acquireCall, back
 
 // backendCall is one call of the backend. If the call is not measured, only layer and kind are set.
 type backendCall struct {
-	layer     *layer
-	parent    *operation // the operation that makes the call, or nil
-	kind      *callKind
-	keys      []string
-	span      *trace.Span // a pointer, since spans need not be comparable
-	spanOwner *lockCall   // the Lock that has adopted the span, or nil
-	begun     time.Time
+	layer  *layer
+	parent *operation // the operation that makes the call, or nil
+	kind   *callKind
+	keys   []string
+	span   *trace.Span // a pointer, since spans need not be comparable
+
+	// spanOwner is the Lock call that ends the span early if it gives up, or nil.
+	spanOwner *lockCall
+
+	begun time.Time
 }
 
 // outerCall describes a backend call that a Lock makes. The session's layer passes it in the
@@ -146,7 +150,8 @@ func (l *layer) beginBackendCall(ctx context.Context, v *callKind, of backend.Ca
 	if !tracing || a.untraced {
 		return ctx, c
 	}
-	if !c.asksForLock() { // otherwise beginCall has already charged the budget
+	// For a Lock's Acquire or Wait, beginCall has already counted the span against the limit.
+	if !c.asksForLock() {
 		var budget *spanbudget.Budget
 		ctx, budget = spanbudget.Of(ctx)
 		if !budget.TakeCall() {
@@ -154,7 +159,8 @@ func (l *layer) beginBackendCall(ctx context.Context, v *callKind, of backend.Ca
 		}
 	}
 	c.span = new(trace.Span)
-	ctx, *c.span = l.startSpan(ctx, v.spanName, strings.Clone(c.keys[0])) // the span is exported after the call
+	// Copy the key, since the span is exported after the call.
+	ctx, *c.span = l.startSpan(ctx, v.spanName, strings.Clone(c.keys[0]))
 	if v == batchCall {
 		(*c.span).SetAttributes(attrKeys.Int(len(c.keys)))
 	}
@@ -236,9 +242,10 @@ func (c backendCall) end(ctx context.Context, token backend.Token, r backend.Rep
 	if granted {
 		token = r.Lease().Token
 	} else if c.kind == acquireCall || c.kind == waitCall {
-		token = 0 // the caller's token was only a floor
+		token = 0 // the requested token was only a lower bound
 	}
-	if token != 0 && span.IsRecording() && !isReaderContext(ctx) { // a reader's token fences nothing
+	// Leave out a reader's token, which fences nothing.
+	if token != 0 && span.IsRecording() && !isReaderContext(ctx) {
 		span.SetAttributes(attrToken.Int64(int64(token)))
 	}
 	o.endSpan(span)

@@ -18,12 +18,12 @@ import (
 // minReportedWait is the shortest delay within the session that counts as a wait.
 const minReportedWait = time.Millisecond
 
-// lockCall is the extra state of an operation that is a Lock: which holder blocked it, and which
-// backend calls belong in its trace.
+// lockCall is the tracing state of one Lock call: which holder blocked it, and which backend calls
+// belong in its trace.
 //
-// A backend call can outlive its Lock, and serve the session's next caller. So a Lock that gives up
-// ends the spans of its calls, and a Lock that waits without a call of its own still gets a wait
-// span.
+// A backend call can outlive the Lock that started it, and then serve the session's next caller. So
+// a Lock that gives up ends the spans of its unfinished backend calls, and a Lock that waits
+// without making a backend call still gets a wait span.
 type lockCall struct {
 	layer           *layer
 	operation       *operation
@@ -81,8 +81,8 @@ func (c *lockCall) beginCall(v *callKind) (shown bool) {
 	case !c.operation.recorded, c.isSemaphore() && c.hasCallSpan:
 		return false
 	case !v.canGrant():
-		// The request may belong to a later call of the program, so the layer charges the budget in
-		// the request's context instead.
+		// This request may be caused by a later user call, so don't count it against this Lock's
+		// span budget. beginBackendCall uses the budget in the request's context.
 		return true
 	case c.gaveUp:
 		return false
@@ -139,7 +139,7 @@ func (c *lockCall) noteAnswer(failed bool, by *holder) {
 		c.noteRefusal(by)
 	}
 	if c.operation.try {
-		by = nil // nobody waits behind a TryLock
+		by = nil // a refused TryLock does not go on waiting
 	}
 	c.layer.contention.endRequest(c.id, failed, by)
 }
@@ -154,7 +154,8 @@ func (c *lockCall) noteRefusal(by *holder) {
 	if c.blocker == nil {
 		return
 	}
-	// The store does not name readers, but the layer knows the readers that have locked through it.
+	// The store does not identify holders that are readers, so fall back on a holder that locked
+	// through this layer.
 	if local := c.blocker.Load(); local != nil && !by.isKnown() {
 		c.holder = local
 	}
@@ -231,9 +232,9 @@ func (c *lockCall) firstHolder() *holder {
 	return c.holder
 }
 
-// causeOf says whether a holder or the store has made the caller give up. The error alone does not
-// show that: a session also returns ErrHeld to callers behind a goroutine that waits for an
-// unresponsive store.
+// causeOf returns causeBlocked if the Lock gave up because of a holder, causeUnavailable if it gave
+// up because of the store, and otherwise "". The error alone does not show that: a session also
+// returns ErrHeld to callers queued behind a goroutine that waits for an unresponsive store.
 func (c *lockCall) causeOf(out outcome, unanswered bool) errorCause {
 	if out.err == nil || out.cause != "" || c.ctxEndedAtStart {
 		return out.cause
@@ -263,7 +264,8 @@ func (c *lockCall) measureStall(out outcome) {
 		return
 	}
 	var token backend.Token
-	// For a semaphore, a different token may only mean a different slot.
+	// Ignore the token of a semaphore. A new token may just belong to another slot, so it does not
+	// show that the holder has changed.
 	if c.holder != nil && !c.isSemaphore() {
 		token = c.holder.leaseToken
 	}

@@ -12,7 +12,8 @@ import (
 
 var errConnReset = errors.New("connection reset")
 
-// Each metric fires, and contention is never a failure.
+// A Lock and an Unlock without contention must record all of their spans and metrics, and no
+// failure.
 func TestUncontendedLockRecordsSpansAndMetrics(t *testing.T) {
 	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		r.mustLock()
@@ -47,7 +48,8 @@ func TestLockThatWaitsHasAWaitSpan(t *testing.T) {
 	})
 }
 
-// A wait that ends in a hint is the first part of an attempt.
+// If Wait returns without a grant, the Wait and the Acquire that follows it must count as one
+// attempt.
 func TestHintAndItsAcquireCountAsOneAttempt(t *testing.T) {
 	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		r.server.OnWait(func(context.Context, backend.Lease) (backend.Lease, error) {
@@ -204,7 +206,8 @@ func TestLockWithACanceledContextCountsNoAttempt(t *testing.T) {
 
 func TestLockGrantedTooLateHasTheOutcomeLate(t *testing.T) {
 	runWithRig(t, nil, func(t *testing.T, r *testRig) {
-		r.startSession(r.tel.Middleware(r.server), &mutex.Options{Patience: -1}) // allow only one attempt
+		// Allow only one attempt.
+		r.startSession(r.tel.Middleware(r.server), &mutex.Options{Patience: -1})
 		r.server.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := r.server.Inner.Acquire(ctx, want)
 			time.Sleep(ttl)
@@ -222,7 +225,8 @@ func TestLockGrantedTooLateHasTheOutcomeLate(t *testing.T) {
 	})
 }
 
-// A session that closes while a grant is on its way gives it back, and nobody has held or lost it.
+// The session closes while a grant is in flight, and then releases the grant. The metrics must
+// count neither a hold nor a loss.
 func TestGrantToAClosedSessionCountsNoHold(t *testing.T) {
 	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		r.server.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

@@ -114,8 +114,8 @@ func TestLogReportsLossesAboveInfo(t *testing.T) {
 	}
 }
 
-// backend.As finds only the outermost observer, which calls the one below. A
-// layer between them that observes nothing is no obstacle.
+// A session sends events only to the outermost observer. That observer must forward them to the
+// next, even if a layer that is not an observer lies between them.
 func TestStackedObserversBothGetEvents(t *testing.T) {
 	paced := retry.Middleware(retry.Constant(ms))
 	for name, layers := range map[string]func(tel *telemetry.Instrumentation, log *slog.Logger) []backend.Middleware{

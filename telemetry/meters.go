@@ -111,11 +111,12 @@ func (m *meters) enabled(ctx context.Context) bool {
 // lossReasons are the values of distmutex.reason on distmutex.lost.
 var lossReasons = []mutex.Reason{mutex.Expired, mutex.Taken, mutex.MaxHold, mutex.Closed, mutex.Together}
 
-// counted maps each operation that distmutex.failures counts to its value of distmutex.operation.
+// failureKindByOp maps each operation that the metric distmutex.failures counts to the callKind
+// that supplies its distmutex.operation attribute.
 var failureKindByOp = map[mutex.Op]*callKind{mutex.OpLock: acquireCall, mutex.OpRenew: renewCall, mutex.OpUnlock: releaseCall}
 
-// initCounters makes the series of the counters exist with the value 0. An alert on a rising
-// counter misses a series whose first sample is already 1.
+// initCounters creates each series of the loss and failure counters with the value 0. Otherwise an
+// alert on an increase would miss the first event, since the series would begin at 1.
 func (m *meters) initCounters(ctx context.Context, key string) {
 	if !m.withKey {
 		key = ""
@@ -134,7 +135,8 @@ func (m *meters) initCounters(ctx context.Context, key string) {
 	}
 }
 
-// countFailure counts an operation that has a cause, or has failed without being canceled.
+// countFailure increments distmutex.failures if the operation was blocked, found the store
+// unavailable, or failed for another reason before ctx ended.
 func (m *meters) countFailure(ctx context.Context, op mutex.Op, key string, out outcome) {
 	switch v := failureKindByOp[op]; {
 	case v == nil:
@@ -192,8 +194,8 @@ func (m *meters) recordDuration(ctx context.Context, h metric.Float64Histogram, 
 	h.Record(ctx, d.Seconds(), m.optionsFor(l).record...)
 }
 
-// recordNodeState records a change of a node's state. It adds 1 or -1, so that the sum is right even if
-// changes come from several quorums or out of order.
+// recordNodeState records a change of a node's state. It adds 1 or -1, so that the sum is right
+// even if changes come from several quorums or out of order.
 func (m *meters) recordNodeState(s backend.NodeState) {
 	by := int64(-1)
 	if s.Aside {

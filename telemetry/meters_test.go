@@ -94,7 +94,8 @@ func formatPoints(m metricdata.Metrics) []string {
 		}
 	case metricdata.Histogram[float64]:
 		for _, p := range d.DataPoints {
-			if m.Unit == "1" { // jitter moves each share by up to 0.034
+			// Round the fraction of the TTL, since renewal jitter changes it by up to 0.034.
+			if m.Unit == "1" {
 				add(p.Attributes, "%d: %.1f", p.Count, p.Sum)
 			} else {
 				add(p.Attributes, "%d: %gs", p.Count, p.Sum)

@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// In a quorum each node is measured by its name, within the quorum's span. That includes the repair
-// of a node that has missed the grant.
+// Each node of a quorum must get spans and metrics under its own name, within the quorum's span.
+// That includes the requests by which the quorum later locks a node that missed the grant.
 func TestEachNodeOfAQuorumIsMeasured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
@@ -47,7 +47,8 @@ func TestEachNodeOfAQuorumIsMeasured(t *testing.T) {
 			"acquire attempt < acquire attempt: 0s, !unknown, node c",
 			"acquire attempt < acquire lock: 0s, ok, token 1",
 			"acquire lock: 0s, ok, token 1, attempts 1",
-			"renew attempt < acquire attempt: 0s, !lost, token 1, node c", // the ping that finds node c up again
+			// This is the ping that finds node c up again.
+			"renew attempt < acquire attempt: 0s, !lost, token 1, node c",
 			"renew attempt < acquire attempt: 0s, ok, token 1, node a",
 			"renew attempt < acquire attempt: 0s, ok, token 1, node b",
 			"renew attempt < acquire attempt: 0s, !lost, token 1, node c",
@@ -92,8 +93,8 @@ func TestAsideMetricFollowsAFailingNode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// A cycle sends each node two requests. It takes no time, since a longer hold would add the
-		// requests of a repair.
+		// cycle locks and unlocks, which sends each node two requests. It unlocks at once, since
+		// during a longer hold the quorum would send extra requests to repair the failing node.
 		cycle := func() {
 			t.Helper()
 			if err := m.Lock(t.Context()); err != nil {
@@ -118,7 +119,8 @@ func TestAsideMetricFollowsAFailingNode(t *testing.T) {
 	})
 }
 
-// Two quorums report the same node, in any order.
+// Two quorums report state changes of the same node, in any order. The metric must show how many of
+// them currently leave the node out.
 func TestAsideMetricSumsTheReportsOfTwoQuorums(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)

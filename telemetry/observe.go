@@ -13,8 +13,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// operation is an event that takes time. The context carries it to the calls of the
-// backend that it makes, and from a Lock to the later events of its hold.
+// operation is the telemetry state of one session call: a Lock, renewal, Unlock or Revoke. It is
+// stored in the context, where its backend calls find it. The later events of a hold find the
+// operation of their Lock in the same way.
 type operation struct {
 	op     mutex.Op
 	try    bool
@@ -31,7 +32,7 @@ type operation struct {
 	recorded   bool // the span was recording before it ended
 	attempts   atomic.Int64
 
-	// budget is the span budget of the program's call to which the operation belongs. It is nil
+	// budget limits the number of spans for the user call to which the operation belongs. It is nil
 	// unless the operation is traced.
 	budget *spanbudget.Budget
 
@@ -62,7 +63,7 @@ func (l *layer) Observe(ctx context.Context, e mutex.Event) (context.Context, fu
 	case mutex.OpLock:
 		ctx, end = l.beginOperation(ctx, e, "acquire lock")
 	case mutex.OpRenew:
-		// The trace of the Lock may have ended long ago.
+		// Start a new trace, since the Lock's trace may have ended long ago.
 		ctx, end = l.beginOperation(ctx, e, "renew lock", trace.WithNewRoot())
 	case mutex.OpUnlock:
 		var traced context.Context
@@ -117,7 +118,8 @@ func (l *layer) beginOperation(ctx context.Context, e mutex.Event, name string, 
 		o.lock.hold.callerSpan = caller
 	}
 	if metrics && e.Op == mutex.OpLock {
-		// New could not start the counters for a key or a provider that came later.
+		// Initialize the counters to 0 here too, since New knows neither the keys nor a global
+		// provider that is set later.
 		l.tel.meters.initCounters(ctx, e.Key)
 		if !e.Try {
 			l.tel.meters.addCount(ctx, l.tel.meters.waiting, 1, e.Key)
@@ -190,8 +192,8 @@ func (l *layer) endOperation(ctx context.Context, o *operation, key string, out 
 	out.endSpan(span)
 }
 
-// wasRenewalCanceled reports whether a renewal has ended with err only because nobody needs it any more,
-// as after Unlock.
+// wasRenewalCanceled reports whether a renewal failed with err only because the session canceled
+// it, for example in Unlock.
 func wasRenewalCanceled(ctx context.Context, err error) bool {
 	return err != nil && !backend.IsDefinite(err) && ctx.Err() == context.Canceled
 }

@@ -56,7 +56,8 @@ func outcomeOfWait(ctx context.Context, got backend.Lease, err error) outcome {
 	return o
 }
 
-// errorType maps err to one of a few words.
+// errorType returns the value of the distmutex.outcome attribute for err, such as "ok", "held" or
+// "lost".
 func errorType(err error) string {
 	var invalid *backend.InvalidError
 	var typed backend.TypedError

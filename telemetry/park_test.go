@@ -32,7 +32,8 @@ func TestParkIsMeasuredLikeARenewal(t *testing.T) {
 	})
 }
 
-// The caller renews instead, so nothing has failed.
+// If Park is unsupported, the caller renews the lease instead. So the span and the metrics must
+// show no failure.
 func TestAnUnsupportedParkIsNoFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)

@@ -39,8 +39,8 @@ func (w *concurrentLog) hasLineWith(words ...string) bool {
 	})
 }
 
-// A server that restarted empty is healthy, but quarantined for a while: a line in
-// the log and the metric say when that begins, why, and when it ends.
+// A server that has restarted without its data is quarantined: the quorum ignores its answers for a
+// while. The log and the metric must show when that begins and ends, and the log must say why.
 func TestQuarantinedNodeIsReportedAsSetAside(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {

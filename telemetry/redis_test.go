@@ -23,8 +23,8 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// On real servers, one of which dies: each is measured by its address, contention
-// is no failure, and no owner is exported.
+// A quorum runs on three real servers, and one is killed. Metrics must name each server by its
+// address, contention must not count as a failure, and no owner secret may be exported.
 func TestQuorumOnServersIsMeasuredByAddress(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)

@@ -8,12 +8,13 @@ import (
 )
 
 const (
-	// maxStallGap ends a stall: if no caller has given up for this long, the stall counts as over.
+	// maxStallGap is how long a lock still counts as stalled after the last caller gave up waiting
+	// for it.
 	maxStallGap = 10 * time.Minute
 
-	// maxTokenlessStallGap replaces maxStallGap if no token shows that the holder is still the
-	// same. It is well below the five minutes after which the alert fires. Otherwise two unrelated
-	// time-outs would look like a stuck lock.
+	// maxTokenlessStallGap is used instead of maxStallGap if the holder's token is unknown, so that
+	// a change of holder can't be detected. It is well below the five minutes after which the
+	// stuck-lock alert fires, so that two unrelated time-outs don't trigger that alert.
 	maxTokenlessStallGap = 90 * time.Second
 
 	// maxStalls bounds the locks whose stalls a layer remembers.
@@ -39,8 +40,8 @@ type stall struct {
 	first, last time.Time
 }
 
-// extend notes a Lock that has given up behind holder, which may be zero. It returns the age of the
-// stall.
+// extend records that a Lock gave up waiting, and returns how long the lock has been stalled.
+// holder is the token of the blocking hold, or zero if unknown.
 func (all *stallTracker) extend(id stallID, holder backend.Token) time.Duration {
 	all.mu.Lock()
 	defer all.mu.Unlock()

@@ -36,11 +36,13 @@ type Options struct {
 // Instrumentation measures locks. It is safe for concurrent use, by any number of
 // backends.
 type Instrumentation struct {
-	tracer             trace.Tracer
-	noTraces           bool                                 // the TracerProvider is a noop
-	noMetrics          bool                                 // the MeterProvider is a noop
-	usesGlobalTracer   bool                                 // the global TracerProvider may have no SDK yet
-	providerWithoutSDK atomic.Pointer[trace.TracerProvider] // a global provider that turned out to have no SDK
+	tracer           trace.Tracer
+	noTraces         bool // the TracerProvider is a noop
+	noMetrics        bool // the MeterProvider is a noop
+	usesGlobalTracer bool // the global provider may lack an SDK
+
+	// providerWithoutSDK is a global provider that turned out to have no SDK.
+	providerWithoutSDK atomic.Pointer[trace.TracerProvider]
 
 	meters *meters
 
@@ -120,11 +122,12 @@ func (t *Instrumentation) Middleware(b backend.Backend) backend.Backend {
 	return o
 }
 
-// OnNode counts the nodes that are set aside. It is for quorum.Options.OnNode.
+// OnNode updates the metric distmutex.node.aside, which counts the nodes that a quorum currently
+// leaves out. Pass it as quorum.Options.OnNode.
 func (t *Instrumentation) OnNode(s backend.NodeState) { t.meters.recordNodeState(s) }
 
-// isTracing reports whether a span may be recorded. Without an SDK, starting a span
-// would cost more than the rest of the layer.
+// isTracing reports whether spans may be recorded. Callers check it first because starting a span,
+// even without an SDK, costs more than all the rest of the layer.
 func (t *Instrumentation) isTracing() bool {
 	if !t.usesGlobalTracer {
 		return !t.noTraces
@@ -133,8 +136,8 @@ func (t *Instrumentation) isTracing() bool {
 	return idle == nil || *idle != otel.GetTracerProvider()
 }
 
-// noteMissingSDK remembers the global provider if span shows that it has no SDK. The
-// spans of an SDK are valid even if they are not recorded.
+// noteMissingSDK records that the global provider has no SDK if span has an invalid SpanContext, so
+// that isTracing returns false. An SDK gives even unrecorded spans a valid SpanContext.
 func (t *Instrumentation) noteMissingSDK(span trace.Span) {
 	if !t.usesGlobalTracer || span.SpanContext().IsValid() {
 		return

@@ -5,9 +5,10 @@ import (
 	"unicode/utf8"
 )
 
-// escapeInvalidUTF8 returns s if it is valid UTF-8. Otherwise it returns s with Go's escapes, the way error
-// messages show a key. OTLP allows only UTF-8, and an exporter drops a whole batch because of one
-// invalid string. Escapes keep different keys apart, which replacement characters would not.
+// escapeInvalidUTF8 returns s if it is valid UTF-8. Otherwise it returns s with Go's escapes, the
+// way error messages show a key. OTLP allows only UTF-8, and an exporter drops a whole batch
+// because of one invalid string. Escapes keep different keys apart, which replacement characters
+// would not.
 func escapeInvalidUTF8(s string) string {
 	if utf8.ValidString(s) {
 		return s
@@ -16,7 +17,8 @@ func escapeInvalidUTF8(s string) string {
 	return quoted[1 : len(quoted)-1]
 }
 
-// escapeErrorText returns err if its text is valid UTF-8, and otherwise a wrapper that escapes the text.
+// escapeErrorText returns err if its text is valid UTF-8, and otherwise a wrapper that escapes the
+// text.
 func escapeErrorText(err error) error {
 	if utf8.ValidString(err.Error()) {
 		return err

@@ -330,7 +330,9 @@ func (r *testRig) wantStalls(want string) {
 	}
 }
 
-// After a hand-over, the holder's session and the store know one hold by different tokens.
+// After one goroutine hands the lock to another, the session and the store know the hold by
+// different tokens. The stall metric must not mistake that for a change of holder, even without
+// tracing.
 func TestStallMetricSeesOneHolderAfterAnUntracedHandOver(t *testing.T) {
 	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		r.metricReader = sdkmetric.NewManualReader()

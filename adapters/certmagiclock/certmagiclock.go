@@ -23,7 +23,8 @@ import (
 
 // Locker is a certmagic.Locker, TryLocker and LockLeaseRenewer. It is safe for concurrent use.
 //
-// certmagic can't be told that a lock is lost, so a loss goes to mutex.Options.Report.
+// certmagic has no way to learn that a lock was lost, so Locker reports a loss to
+// mutex.Options.Report.
 type Locker struct {
 	s        *mutex.Session
 	options  mutex.LockOptions
@@ -81,7 +82,8 @@ func (l *Locker) TryLock(ctx context.Context, name string) (bool, error) {
 func (l *Locker) Unlock(ctx context.Context, name string) error {
 	var err error
 	if sec, h := l.sections.find(name); sec == nil {
-		err = l.mutex(name).Unlock(ctx) // This repeats a failed Unlock, or releases a lock that another Locker took.
+		// This repeats a failed Unlock, or releases a lock that another Locker took.
+		err = l.mutex(name).Unlock(ctx)
 	} else {
 		defer l.sections.end(sec)
 		if err = h.Unlock(ctx); errors.Is(err, mutex.ErrLost) {
@@ -149,9 +151,9 @@ func (l *Locker) takeHold(ctx context.Context, sec *section, lock func(context.C
 	return nil
 }
 
-// A section lasts from certmagic's Lock to its Unlock, and may span several holds. Other
-// goroutines wait for its end. If one of them could lock the name between two holds, the Unlock
-// of this section would release its lock, since certmagic's calls carry only the name.
+// A section is the critical section from certmagic's Lock to its Unlock. It spans several holds if
+// the lock is lost and taken again. Other goroutines must wait for the whole section: certmagic
+// unlocks by name alone, so it would release the lock of a goroutine that got in between two holds.
 type section struct {
 	name     string
 	reporter *mutex.Reporter

@@ -31,7 +31,8 @@ func ExampleWrapper() {
 		defer locks.Close(ctx)
 
 		nightly := locks.Mutex("nightly").With(mutex.LockOptions{MinHold: 5 * time.Minute})
-		single := cronlock.Wrapper[Job](ctx, nightly, nil) // Wrapper[cron.Job](ctx, nightly, cron.DefaultLogger)
+		// With package cron, write Wrapper[cron.Job](ctx, nightly, cron.DefaultLogger).
+		single := cronlock.Wrapper[Job](ctx, nightly, nil)
 		job := single(FuncJob(func() { fmt.Println("the", host, "host runs the job") }))
 
 		job.Run() // c.AddJob("0 3 * * *", job)
@@ -39,7 +40,8 @@ func ExampleWrapper() {
 	// Output: the first host runs the job
 }
 
-// An interval counts from the start of each host, so the lock has to cover almost all of it.
+// An @every interval counts from each host's own start time, so the hosts try at different times.
+// MinHold therefore has to cover almost the whole interval.
 func ExampleWrapper_interval() {
 	ctx := context.Background()
 	b := memory.New(nil) // or redis.Open

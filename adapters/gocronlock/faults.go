@@ -6,8 +6,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// maxFailedJobs limits the failed jobs that a Locker remembers, since a one-time job never
-// recovers. A job that was forgotten reports its next failure again, and no recovery before that.
+// maxFailedJobs limits how many failed jobs a Locker remembers, since a one-time job never runs
+// again to clear its entry. If a job is evicted, its next failure is reported as new, and its
+// recovery is not reported.
 const maxFailedJobs = 1024
 
 // failedJobs maps the name of each job whose last run failed to the job's Reporter.
@@ -38,7 +39,8 @@ func (f *failedJobs) reporter(m *mutex.Leased, outcome error) *mutex.Reporter {
 	return r
 }
 
-// jobReporter is the Reporter of one job. It takes no memory between runs while the job goes well.
+// jobReporter reports the failures and recoveries of one job. It keeps state between runs only
+// while the job is failing.
 type jobReporter struct {
 	failedJobs *failedJobs
 	m          *mutex.Leased

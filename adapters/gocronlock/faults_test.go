@@ -25,7 +25,8 @@ func (b *refusingBackend) Acquire(ctx context.Context, want backend.Lease) (back
 }
 
 func TestLockerRemembersOnlyAFewJobsThatFailed(t *testing.T) {
-	synctest.Test(t, testRemembersOnlyAFewJobs) // each failure is tried again after a pause
+	// Use a fake clock, since each failure is retried after a pause.
+	synctest.Test(t, testRemembersOnlyAFewJobs)
 }
 
 func testRemembersOnlyAFewJobs(t *testing.T) {

@@ -69,8 +69,9 @@ func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] {
 }
 
 // Lock takes the lock of a job, or returns mutex.ErrHeld if another host runs the job. Like
-// mutex.Leased.TryDo, it waits out a quarantine. It also waits out an outage that follows the
-// quarantine, but fails if an outage comes first. After any error, gocron skips this run.
+// mutex.Leased.TryDo, it waits out a quarantine, in which a restarted store grants no locks. It
+// also waits out an outage that follows the quarantine, but fails if an outage comes first. After
+// any error, gocron skips this run.
 func (l *Locker[L]) Lock(ctx context.Context, job string) (L, error) {
 	m := l.s.Mutex(job).With(l.options)
 	reporter := jobReporter{l.failedJobs, m}
@@ -121,8 +122,8 @@ func NewElector(m *mutex.Leased) *Elector {
 	return &Elector{m: m.ForLeader(), reporter: m.Reporter(), turn: make(chan struct{}, 1)}
 }
 
-// releaseWait is how long a leader whose hold has ended waits for the lock. Its old lease is
-// released in the background, and until then no host can become the leader.
+// releaseWait is how long a former leader waits to get the lock back. It has to wait because its
+// old lease is released in the background, and until then no host can become the leader.
 const releaseWait = time.Second
 
 // IsLeader returns nil if this host is the leader, or has just become it. If no host leads, it
@@ -149,10 +150,12 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 	return nil
 }
 
-// awaitTurn waits for the IsLeader of another job, which may be waiting out a quarantine.
+// awaitTurn acquires the semaphore e.turn, or fails when ctx ends. That can take long, since
+// another job's IsLeader may hold the semaphore while it waits for the store.
 func (e *Elector) awaitTurn(ctx context.Context) error {
 	select {
-	case e.turn <- struct{}{}: // a leader remains the leader even if ctx has ended
+	// Try without ctx first, so that a leader gets its answer even if ctx has ended.
+	case e.turn <- struct{}{}:
 		return nil
 	default:
 	}

@@ -57,7 +57,8 @@ var schedulers = map[string]func(context.Context, *mutex.Session, job){
 	},
 }
 
-// The job is much shorter than a pause between two attempts, and has no MinHold.
+// Five hosts wait for the store's quarantine to end. The job has no MinHold, and is much shorter
+// than the pause between two attempts. It must still run only once.
 func TestJobRunsOnceAfterAQuarantine(t *testing.T) {
 	for name, due := range schedulers {
 		t.Run(name, func(t *testing.T) {
@@ -99,7 +100,8 @@ func TestJobIsSkippedAtOnceIfAQuarantineOutlastsPatience(t *testing.T) {
 	}
 }
 
-// The first host's MinHold ends during the quarantine that the late host meets.
+// The first host runs the job, and its MinHold ends while a late host is waiting out a quarantine.
+// The late host must not run the job again.
 func TestLateHostDoesNotRepeatARunAfterAQuarantine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, o := memory.New(nil), mutex.Options{MinHold: 10 * time.Second}
@@ -113,8 +115,8 @@ func TestLateHostDoesNotRepeatARunAfterAQuarantine(t *testing.T) {
 	})
 }
 
-// A host that waits can start the job long after another host has run it. The manual says which
-// settings prevent that.
+// A host that waits for the store can start the job long after another host has run it. The
+// settings of MinHold and Patience that the manual recommends must prevent that second run.
 func TestMinHoldHasToOutlastTheWaitOfAHost(t *testing.T) {
 	const clockError = 2 * time.Second
 	// Each fault returns the store as the late host sees it.
@@ -143,7 +145,7 @@ func TestMinHoldHasToOutlastTheWaitOfAHost(t *testing.T) {
 					late := newHostSession(t, fault(store), set.o)
 					var hosts sync.WaitGroup
 					hosts.Go(func() { schedulers[adapter](t.Context(), late, run) })
-					time.Sleep(clockError) // the late host has begun first, so it has seen no holder
+					time.Sleep(clockError) // the late host begins first, so it sees no holder
 					schedulers[adapter](t.Context(), newHostSession(t, store, set.o), run)
 					hosts.Wait()
 					if got := runs.Load(); got != set.runs {
@@ -155,7 +157,8 @@ func TestMinHoldHasToOutlastTheWaitOfAHost(t *testing.T) {
 	}
 }
 
-// downUntil returns a layer that fails each acquisition before end, and does not say for how long.
+// downUntil returns a layer that fails each acquisition with ErrUnavailable until end. The error
+// does not say how long the outage will last.
 func downUntil(end time.Time) backend.Middleware {
 	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Op == backend.OpAcquire && time.Now().Before(end) {

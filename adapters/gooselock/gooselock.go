@@ -21,7 +21,7 @@ import (
 // never touches the database. Providers may share it.
 type Locker struct{ m *mutex.Leased }
 
-// New returns a Locker that locks m. A migration goes on when its lock ends, so MaxHold is
+// New returns a Locker that locks m. goose keeps migrating after the lock is lost, so MaxHold is
 // unlimited, unless m or its session sets it.
 func New(m *mutex.Leased) *Locker {
 	return &Locker{m.WithDefaults(mutex.LockOptions{MaxHold: mutex.Unlimited})}

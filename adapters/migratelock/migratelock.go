@@ -51,13 +51,13 @@ type Driver[D Database[D]] struct {
 const defaultWait = 14 * time.Second
 
 // New returns a Driver that passes migrations to db, and locks m instead of the lock of db. The
-// type argument is database.Driver. A migration goes on when its lock ends, so MaxHold is
+// type argument is database.Driver. A migration keeps running after the lock is lost, so MaxHold is
 // unlimited, unless m or its session sets it.
 //
 // Lock gives up after wait, which must be less than Migrate.LockTimeout: after that time migrate
-// returns without telling the driver, and would never release a lock that comes later. Zero means
-// 14 s, which suits the default. If migrations take longer, raise both, or the other processes
-// fail to start.
+// returns without telling the driver, and would never release a lock that is granted later. Zero
+// means 14 s, which suits the default. If migrations take longer, raise both, or the other
+// processes fail to start.
 func New[D Database[D]](db D, m *mutex.Leased, wait time.Duration) *Driver[D] {
 	if wait <= 0 {
 		wait = defaultWait

@@ -106,8 +106,9 @@ func (l *Lock) Release(ctx context.Context) error {
 	return h.release(ctx)
 }
 
-// holdOrNil returns the hold of l, or nil. l may come from a program's mock. If such a Lock has a
-// Client from New, its calls go to that client without keys, as in the original library.
+// holdOrNil returns the hold of l, or nil. A Lock that a program's mock has built has no hold. If
+// its Client came from New, holdOrNil returns a hold without keys, so that calls still reach that
+// client, as in the original library.
 func (l *Lock) holdOrNil() hold {
 	if l == nil {
 		return nil

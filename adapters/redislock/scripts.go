@@ -34,7 +34,8 @@ for i = 1, #KEYS do
 end
 return 1`)
 
-	// ARGV[2] is the prefix of the channels, or empty. The user may lack the right to publish.
+	// ARGV[2] is the prefix of the channels on which to announce the release, or empty. PUBLISH
+	// uses pcall because the Redis user may lack permission for it.
 	releaseScript = goredis.NewScript(refuseUnlessHeld + `
 for i = 1, #KEYS do
   redis.call('DEL', KEYS[i])

@@ -20,12 +20,14 @@ var errPipeline error = &backend.InvalidError{Field: "client", Reason: "is a pip
 type serverStore struct{ client RedisClient }
 
 func (s serverStore) obtain(ctx context.Context, keys []string, token string, ttl time.Duration, o Options) (hold, error) {
-	if _, queues := s.client.(goredis.Pipeliner); queues { // its Exec would take a lock that nobody holds
+	// Refuse a pipeline, since its Exec would take a lock that nobody holds.
+	if _, queues := s.client.(goredis.Pipeliner); queues {
 		return nil, errPipeline
 	}
 	h := &serverHold{client: s.client, keys: keys, value: token + o.Metadata}
 	h.publishesRelease = plainlock.Announces(s.client, keys[0])
-	millis := max(ttl.Milliseconds(), 1) // the original takes any TTL, and SET does not
+	// The original library accepts any TTL, but SET needs at least 1 ms.
+	millis := max(ttl.Milliseconds(), 1)
 	try := func() error { return h.run(ctx, obtainScript, ErrNotObtained, h.value, token, millis) }
 	waiter := plainlock.Waiter{Keys: keys, Servers: []goredis.Scripter{s.client}}
 	defer waiter.Close()
@@ -42,7 +44,8 @@ func (s serverStore) obtain(ctx context.Context, keys []string, token string, tt
 		if pause <= 0 {
 			return nil, ErrNotObtained
 		}
-		// If the reply to an early try is lost, the next try finds its own token.
+		// Errors of an early try can be ignored. If the try succeeded but its reply was lost, the
+		// next try finds its own token in the key, and succeeds.
 		if waiter.Pause(ctx, pause, func() bool { return try() == nil }) {
 			h.publishesRelease = false // see plainlock.Waiter
 			return h, nil
@@ -101,7 +104,8 @@ func (h *serverHold) run(ctx context.Context, script *goredis.Script, refusal er
 		return err
 	case reply == int64(0):
 		return refusal
-	// The command is only queued. A mock's result may be empty too, but it names no command.
+	// An empty reply to EVAL means that a pipeline has only queued the command. A mock's reply may
+	// be empty too, but has no command name.
 	case reply == nil && strings.HasPrefix(cmd.Name(), "eval"):
 		return errPipeline
 	}

@@ -29,7 +29,7 @@ func TestDelayedObtainDoesNotShortenARefreshedTTL(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.Start(t, f, 1)[0]
 		proxy := redistest.NewProxy(t, s.Addr)
-		client := goredis.NewClient(&goredis.Options{Addr: proxy.Addr}) // with its default retries
+		client := goredis.NewClient(&goredis.Options{Addr: proxy.Addr}) // retries by default
 		defer client.Close()
 		locks := redislock.New(client)
 		must(locks.Obtain(t.Context(), "loads the script", time.Hour, nil))

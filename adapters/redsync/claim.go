@@ -31,8 +31,8 @@ type claim struct {
 
 	queues []requestQueue
 
-	// hasCustomValue is true if the program chose the value. A key with that value may then belong to
-	// another holder.
+	// hasCustomValue is true if the program chose the value. A key with that value may then belong
+	// to another holder.
 	hasCustomValue bool
 
 	// wonEarly is true if an early try won the lock. The release is then not announced: see
@@ -51,13 +51,14 @@ func newClaim(nodes []*node, value string) *claim {
 	return c
 }
 
-// valuePrefixLength keeps 96 random bits, and leaves room for eight digits in a value as long as
-// the original library's values.
+// valuePrefixLength is how many characters of the random value all tries share. They hold 96 random
+// bits. With an eight-digit try number, the value is as long as in the original library.
 const valuePrefixLength = 16
 
-// nextValue returns the value of a new try. It must differ from any that was undone, since that
-// undo may arrive after this try has won. The original calls the program's function once for a
-// Lock, so we call it again only after an undo.
+// nextValue returns the value to store in the next try. It must differ from the value of any try
+// that was undone, since a delayed undo could otherwise delete the new lock. A function from
+// WithGenValueFunc is called again only after an undo, because the original library calls it once
+// per Lock.
 func (c *claim) nextValue(s *settings) (string, error) {
 	c.tries++
 	switch {
@@ -69,7 +70,8 @@ func (c *claim) nextValue(s *settings) (string, error) {
 	return c.value, nil
 }
 
-// try asks for the lock once, and undoes that if it fails.
+// try makes one attempt to set the key on a majority of the servers. If it fails, it deletes the
+// keys that it may have set.
 func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool) error {
 	key, expiry := s.key, s.expiry
 	value, err := c.nextValue(s)
@@ -96,8 +98,8 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 	return cmp.Or(got.err(), ErrFailed)
 }
 
-// disownIfExpired forbids deleting the key once the try's expiry has passed, if the next holder may
-// have set the same value since.
+// disownIfExpired clears l.mayDelete if the try has expired and the program chose the value. By
+// then another holder may have set the key to the same value.
 func (c *claim) disownIfExpired(l *requestQueue, expires time.Time) {
 	if c.hasCustomValue && !time.Now().Before(expires) {
 		l.mayDelete = false

@@ -23,8 +23,8 @@ local ofEarlierTry = tryNumber(holder) and tryNumber(holder) < tryNumber(ARGV[1]
 // The scripts answer 1 if they have acted, 0 if they refuse, and -1 if there was nothing to
 // release.
 var (
-	// ARGV: the value, a channel or nothing, and the prefix. The user may lack the right to
-	// publish.
+	// ARGV: the value, a channel or "", and the value prefix. PUBLISH uses pcall because the Redis
+	// user may lack permission for it.
 	releaseScript = newScript(scriptPrelude + `
 if holder ~= ARGV[1] and not ofEarlierTry then
   return holder and 0 or -1
@@ -35,8 +35,9 @@ if ARGV[2] ~= '' then
 end
 return 1`)
 
-	// ARGV: the value, the expiry in milliseconds, what to do with a free key, and the prefix. The
-	// value of an earlier try is replaced, since its undo may still arrive.
+	// ARGV: the value, the expiry in milliseconds, what to do with a free key, and the value
+	// prefix. If the key has the value of an earlier try, the script overwrites it, so that a
+	// delayed undo of that try can't delete the key.
 	extendScript = newScript(scriptPrelude + `
 if ofEarlierTry or not holder and ARGV[3] == 'take' then
   redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
@@ -59,7 +60,8 @@ func runScript(conn redis.Conn, script *redis.Script, keyAndArgs ...any) answer 
 	case reply == int64(-1):
 		return answer{vote: voteFoundFree}
 	}
-	return answer{vote: voteAgreed} // a server says 1; the original also accepts whatever else a mock returns
+	// A server replies 1. The original also accepts whatever else a mock returns.
+	return answer{vote: voteAgreed}
 }
 
 func setIfFree(conn redis.Conn, key, value string, expiry time.Duration) answer {
@@ -74,7 +76,8 @@ func hasValue(conn redis.Conn, key, value string) answer {
 	return agreedIf(stored == value, err)
 }
 
-// freeOrTaken answers as a release does for a caller that does not hold the key.
+// freeOrTaken reads the key, and returns voteFoundFree if it is free, or voteRefused if it is set.
+// Those are the answers that releaseScript gives to a caller that does not hold the key.
 func freeOrTaken(conn redis.Conn, key string) answer {
 	stored, err := conn.Get(key)
 	if err == nil && stored == "" {

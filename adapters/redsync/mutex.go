@@ -134,7 +134,8 @@ func (m *Mutex) storeOrZero() store {
 	return m.store
 }
 
-// orBackground accepts a nil context, as the original does.
+// orBackground returns ctx, or context.Background if ctx is nil. The original library accepts a nil
+// context.
 func orBackground(ctx context.Context) context.Context {
 	if ctx == nil {
 		return context.Background()

@@ -35,8 +35,8 @@ type store interface {
 	// the winning try's value, which may differ from the given value.
 	lock(ctx context.Context, s *settings, value string, tries int) (hold, string, error)
 
-	// adopt returns the hold of a mutex that has not locked. value is empty unless WithValue has
-	// set it.
+	// adopt returns a hold for a mutex on which Lock has not succeeded, so that it can unlock or
+	// extend a lock by its value. value is empty unless WithValue has set it.
 	adopt(value string) hold
 }
 

@@ -76,7 +76,8 @@ func (h *sessionHold) extend(ctx context.Context, s *settings) (bool, error) {
 	if !s.retakeOnExtend {
 		return false, translateError(mutex.ErrHeld)
 	}
-	_ = old.Unlock(ctx) // it has ended, but its release may still be on its way
+	// The old lock has ended, but wait for its release, which may still be in flight.
+	_ = old.Unlock(ctx)
 	l, err := h.source.Lock(ctx, []string{s.key}, s.expiry, expiring.NoPauses)
 	if err != nil {
 		return false, translateError(err)

@@ -44,7 +44,8 @@ type Locker[L Lock] struct {
 	lockErr error
 	options mutex.LockOptions
 
-	// Hold.Wanted has its own reporter, since it can fail for good while locking works.
+	// Errors of Hold.Wanted have a separate reporter, since Wanted can keep failing while locking
+	// works.
 	lockReporter, wantedReporter *mutex.Reporter
 }
 
@@ -100,7 +101,8 @@ type uploadLock struct {
 // waits, or if the lock is lost.
 func (u *uploadLock) Lock(ctx context.Context, requestUnlock func()) error {
 	h, err := u.m.Hold(ctx)
-	if backend.ValidateKey(u.m.Key()) == nil { // a client must not be able to fill the log with bad IDs
+	// Report only valid keys, so that a client can't fill the log with bad IDs.
+	if backend.ValidateKey(u.m.Key()) == nil {
 		watch.Attempt(u.lockReporter, err)
 	}
 	if err != nil {
@@ -115,7 +117,8 @@ func (u *uploadLock) Lock(ctx context.Context, requestUnlock func()) error {
 	return nil
 }
 
-// awaitReasonToYield waits until h is wanted, lost or unlocked, and returns false in the last case.
+// awaitReasonToYield blocks until another request waits for the lock or h is lost, and then returns
+// true. It returns false if h is unlocked first.
 func (u *uploadLock) awaitReasonToYield(h *mutex.Hold) bool {
 	ctx, cancel := h.Context(context.Background())
 	defer cancel()

@@ -76,7 +76,8 @@ func TestTermEndsByTheLocalClock(t *testing.T) {
 	}
 }
 
-// The Swap of each verb is delayed until a later call has given a definite answer.
+// Each method's Swap is delayed until a later call has given a definite answer. When the Swap
+// arrives, it must have no effect.
 func TestLateSwapChangesNothing(t *testing.T) {
 	const ttl = 10 * time.Second
 	a, b := newLease("k", "a", ttl), newLease("k", "b", time.Hour)
@@ -119,7 +120,8 @@ func TestLateSwapChangesNothing(t *testing.T) {
 	}
 }
 
-// A store's client library repeats each Swap, so the caller sees a conflict with its own write.
+// A store's client library sends each Swap twice, so the caller sees a conflict with its own write.
+// Each call must still succeed.
 func TestMethodsSucceedIfASwapArrivesTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, ctx := newClient(t, newFakeServer(fineClockResolution), true, nil), t.Context()
@@ -221,7 +223,8 @@ func TestDeadWaitersBlockAcquireForOnlyOneTurn(t *testing.T) {
 		}
 		wantErrorIs(t, "Release", c.Release(t.Context(), held), nil)
 		wantRefused(t, newCheckedClient(t, c.server), "k")
-		time.Sleep(2*time.Second + 41*time.Millisecond) // the turn, and the time for a waiter to pass it on
+		// Wait for the turn to end, and for a waiter to pass it on.
+		time.Sleep(2*time.Second + 41*time.Millisecond)
 		mustAcquire(t, newCheckedClient(t, c.server), newLease("k", "cron", time.Second))
 	})
 }

@@ -25,14 +25,14 @@ type call struct {
 	urgent  bool // see newUrgentCall
 	sent    bool // a Swap may have taken effect
 
-	// These fields serve to admit callers in order.
-	// checkedQueue is set once the call has read the queue although the lock's record had no mark.
+	// These fields serve to admit callers in order. checkedQueue is set once the call has checked
+	// the queue for waiters that the lock's record did not show.
 	checkedQueue bool
 
 	queue  *call   // see queueCall
 	joiner *joiner // nil unless a reader asks for the key
 
-	// groupRaces counts the races that the call has lost while readers held the key.
+	// groupRaces counts the write conflicts that the call has had while readers held the key.
 	groupRaces lostRaces
 
 	nextBarrierCheck time.Time // when to check the barrier again, so that it stays closed
@@ -75,7 +75,8 @@ func (c *call) update(ctx context.Context, decide func(*state) error) error {
 			return c.wrapError(ctx, err)
 		}
 		answer := decide(s)
-		// A refusal may need a write too, to cancel a Swap or to advance the turn list.
+		// A refusal may need a write too, to cancel a Swap in flight or to move on to the next
+		// waiter.
 		if isInvalid(answer) || !s.dirty {
 			return c.wrapError(ctx, answer)
 		}
@@ -99,8 +100,8 @@ const maxRefusals = 7
 
 var errStuck = backend.Unavailable(errors.New("the store keeps refusing a write with the version that it returns for the record"))
 
-// swap writes s for a caller that reads again after a conflict. If the write begins a turn, swap
-// checks that the waiter is still there.
+// swap writes s. After ErrConflict the caller reads again and retries. If the write reserves the
+// key for a waiter, swap checks that the waiter is still in the queue.
 //
 // A store may report a conflict although the version is unchanged, as when another write is under
 // way. swap pauses after such a conflict, and fails after maxRefusals of them.
@@ -157,7 +158,7 @@ func (c *call) read(ctx context.Context) (*state, error) {
 	return s, nil
 }
 
-// stateOf interprets what the store has just returned.
+// stateOf decodes an entry that the store has just returned into the state of the lock.
 func (b *Backend) stateOf(key string, e Entry) (*state, error) {
 	clocks, err := clockReadingOf(e)
 	if err != nil {
@@ -168,7 +169,8 @@ func (b *Backend) stateOf(key string, e Entry) (*state, error) {
 	if s.exists() && !onlyForeign {
 		s.record, err = parseRecord(e.Data)
 		if err != nil {
-			// Otherwise a Release that skips its read could overwrite the unreadable record.
+			// Forget the cached state, or a Release that skips its read could overwrite the
+			// unreadable record.
 			b.tracker.forget(key)
 			return nil, err
 		}
@@ -193,8 +195,8 @@ func (c *call) write(ctx context.Context, s *state) error {
 		return err
 	}
 	if !s.guessed && limit.ClassOf(ctx) == limit.Ordinary {
-		// The read has waited in the limiter already, so the write goes first. Otherwise the
-		// version would go stale, and a new term run out.
+		// Give the write priority in the limiter, since the read has waited there already. During a
+		// second wait the version would go stale, and a new lease could expire.
 		ctx = limit.WithClass(ctx, limit.Renewal)
 	}
 	var next string

@@ -44,8 +44,8 @@ func TestHolderDoesNotPauseAfterConflicts(t *testing.T) {
 	})
 }
 
-// Waiters are nearer to the store than the holder, and one comes and goes before each of its
-// writes.
+// A waiter joins and leaves the queue just before each of the holder's writes. The holder must
+// still renew in time.
 func TestHolderRenewsWhileWaitersComeAndGo(t *testing.T) {
 	for _, tick := range []time.Duration{fineClockResolution, time.Second} {
 		runInBubble(t, "a clock of "+tick.String(), func(t *testing.T) {
@@ -110,7 +110,8 @@ func TestWaitersKeepTheirOrderBehindAHolderThatDoesNotRenew(t *testing.T) {
 	}
 }
 
-// The holder is far from the store, and renews late, as it would after a failed renewal.
+// The holder has high latency, and renews late, as it would after a failed renewal. The arriving
+// waiters must not make that renewal fail.
 func TestLateRenewalSucceedsWhileWaitersKeepArriving(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeServer(fineClockResolution)
@@ -138,8 +139,8 @@ func TestLateRenewalSucceedsWhileWaitersKeepArriving(t *testing.T) {
 	})
 }
 
-// The waiters are as far from the store as the holder, and wait again as soon as they have given
-// up.
+// The waiters have the same latency as the holder, and wait again as soon as they have given up.
+// Every renewal must still succeed.
 func TestHolderKeepsItsLockAmongManyImpatientWaiters(t *testing.T) {
 	effort.Long(t, "three minutes of 40 impatient clients")
 	for _, patience := range []time.Duration{time.Second, 1500 * time.Millisecond, 2 * time.Second} {
@@ -202,8 +203,8 @@ func TestWaiterDoesNotSpinNearExpiryOnACoarseClock(t *testing.T) {
 	})
 }
 
-// A Release usually skips its write if another owner holds the key or has the turn. But it must
-// write while a Swap of its client may still take the key.
+// Release usually skips its write if the key is held by another owner or reserved for a waiter. But
+// it must write if a delayed Swap of its own client could still take the key.
 func TestReleaseCancelsALateSwap(t *testing.T) {
 	for _, verb := range []string{"Transfer", "Acquire with a ticket"} {
 		runInBubble(t, verb, func(t *testing.T) {
@@ -222,7 +223,8 @@ func TestReleaseCancelsALateSwap(t *testing.T) {
 				wantErrorIs(t, "Release", holder.Release(t.Context(), held), nil)
 				c.intercept("k", "swap", 0, keep)
 				_, err = c.Acquire(t.Context(), want)
-				c.intercept(cas.QueueKey("k"), "get", 0, failingRoute) // keeps the client from passing its turn on
+				// Keep the client from passing its turn on.
+				c.intercept(cas.QueueKey("k"), "get", 0, failingRoute)
 				held.Token = 0
 			}
 			wantErrorIs(t, verb, err, backend.ErrUnavailable)
@@ -240,8 +242,8 @@ func TestReleaseCancelsALateSwap(t *testing.T) {
 	}
 }
 
-// skewedStore is a store whose client allows for a larger difference between the clocks of the
-// servers.
+// skewedStore widens the store's clock bounds by 8 s, like a client that is configured for more
+// clock skew between the servers.
 type skewedStore struct{ cas.Store }
 
 func (s skewedStore) Get(ctx context.Context, key string) (cas.Entry, error) {
@@ -267,8 +269,8 @@ func TestWaiterWithALargerClockSkewJoinsTheQueue(t *testing.T) {
 	})
 }
 
-// After a sweep, the late Swap would again find no record, and succeed. So the record has to
-// outlast that Swap's term.
+// A Swap that creates the record is delayed. If a sweep deleted the record, that Swap would succeed
+// on arrival. So Release must keep the record for the TTL of that Swap's lease.
 func TestReleaseByANonHolderCancelsADelayedCreate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeServer(fineClockResolution)
@@ -286,7 +288,8 @@ func TestReleaseByANonHolderCancelsADelayedCreate(t *testing.T) {
 	})
 }
 
-// Two Transfers of one client fail, and the one that was based on the older version fails last.
+// Two Transfers of one client get no reply, and the Transfer that read the older version fails
+// last. Release must still cancel the newer Transfer's write.
 func TestClientRemembersEachUnansweredGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeServer(fineClockResolution)

@@ -47,8 +47,8 @@ func (w *writeTimes) outdated() bool {
 	return w.last > 0 && time.Since(w.lastEnded) > writeTimesMaxAge
 }
 
-// measureWrite brings the write times up to date. It writes an open barrier that belongs to no
-// lock, and so disturbs no other call.
+// measureWrite makes a dummy write, to measure how long writes take now. It writes an open barrier
+// record that belongs to no lock, and so disturbs no other call.
 //
 // A refused Acquire writes nothing. So without measureWrite, a client that never waits would not
 // learn that a slow store has recovered.
@@ -60,5 +60,6 @@ func (c *call) measureWrite(ctx context.Context) {
 	}
 	s.note = barrierNote(barrier{since: s.now, until: s.now})
 	s.markUsedFor(minBarrierLength)
-	_ = via.writeOptional(ctx, s) // after a failure the old times count, and the next try measures again
+	// After a failure the old times still apply, and the next try measures again.
+	_ = via.writeOptional(ctx, s)
 }

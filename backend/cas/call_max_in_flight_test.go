@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Waiters poll from within Wait, where only the backend can hold them back.
+// Waiters poll inside Wait, where the session can't limit their requests. So the backend itself
+// must apply the session's MaxInFlight.
 func TestMaxInFlightOfASessionGovernsItsRequests(t *testing.T) {
 	const keys = 100
 	for maxInFlight, want := range map[int]int64{3: 3, 0: keys, 80: 80, -1: keys} {

@@ -35,7 +35,8 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// The manual offers a quorum of any backends, layers over any backend, and a move between any two.
+// The manual promises that any backend works in a quorum, under middleware, and with package move.
+// So each of these combinations must pass the suite.
 func TestConformanceInCombinations(t *testing.T) {
 	effort.Long(t, "the suite on combinations of package cas")
 	overLayers := func(b backend.Backend) backend.Backend {
@@ -163,7 +164,7 @@ func newHarness(tick time.Duration, allInterfaces bool) conformance.Harness {
 	}
 }
 
-// reroute sets a route until restore is called.
+// reroute passes all requests to route until restore is called.
 func (l *link) reroute(route func(context.Context, request) error) (restore func()) {
 	l.setRoute(route)
 	return func() { l.setRoute(nil) }

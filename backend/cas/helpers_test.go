@@ -24,7 +24,8 @@ type fakeServer struct {
 	// clockDrift is the fraction by which the server's clock runs faster than the clients' clocks.
 	clockDrift float64
 
-	// supportsSwapEntry adds EntrySwapper to the links that have the optional interfaces.
+	// supportsSwapEntry makes the clients that have all optional interfaces implement EntrySwapper
+	// too.
 	supportsSwapEntry bool
 
 	mu          sync.Mutex
@@ -90,7 +91,8 @@ type request struct {
 	apply func()
 }
 
-// link is a Store with the two required methods. A test sets its route to cause faults.
+// link is one client's connection to a fakeServer. It implements only Get and Swap. A test injects
+// faults by setting route.
 type link struct {
 	server *fakeServer
 
@@ -224,7 +226,7 @@ func (l entrySwapperLink) SwapEntry(ctx context.Context, key string, old cas.Ent
 	})
 }
 
-// client is a backend with its link.
+// client is a backend together with its connection to the fake server.
 type client struct {
 	*cas.Backend
 	*link

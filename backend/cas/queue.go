@@ -45,10 +45,10 @@ func ticketOf(l backend.Lease) ticket {
 type queueEntry struct {
 	ticket
 
-	// expires is the time after which the waiter gets no turn. It is compared with reading.now.
+	// expires is the time after which the waiter is skipped. It is compared with clockReading.now.
 	expires time.Time
 
-	neededTurn time.Duration // see neededTurnLength
+	neededTurn time.Duration // how long the waiter needs to take the key
 }
 
 // queue is the record of a queue as one call has read it. Its Token is the last number given out.
@@ -78,8 +78,8 @@ func (q *queue) findOrAdd(id string, next, former int64) (i int, ok bool) {
 	stillToCome := former >= max(next, 1) && former <= int64(q.Token)
 	if stillToCome {
 		i, stillThere := slices.BinarySearchFunc(q.entries, former, func(e queueEntry, n int64) int { return cmp.Compare(e.number, n) })
-		// If the former entry is still there, reuse it. Its release is on its way, and will find
-		// nothing.
+		// If the former entry is still there, reuse it. The Release of the former attempt is in
+		// flight, and will find no entry to remove.
 		if !stillThere {
 			q.entries = slices.Insert(q.entries, i, queueEntry{})
 		}
@@ -129,8 +129,8 @@ func (c *call) readQueue(ctx context.Context, lock *state) (*queue, error) {
 		return nil, err
 	}
 	entries := slices.DeleteFunc(s.note.entries(), func(e queueEntry) bool {
-		// The lock's record keeps the next number, so a waiter that was served need not leave the
-		// queue.
+		// The lock's record stores the next queue number to serve, so a waiter that was served need
+		// not remove its entry.
 		served := e.number < lock.next
 		ended := !e.expires.After(s.now)
 		return served || ended
@@ -144,9 +144,9 @@ func (c *call) writeQueue(ctx context.Context, q *queue) error {
 	return c.queueCall().writeOptional(ctx, q.state)
 }
 
-// startNextTurn reads the queue, and gives its first waiter the turn at a key that has no owner. It
-// returns that waiter's entry. If nobody waits, it removes the mark. If the queue can't be read,
-// the mark keeps its number, which gets the turn whether a waiter has that number or not.
+// startNextTurn reads the queue, reserves the free key for the first waiter, and returns that
+// waiter's entry. If nobody waits, it removes the queue mark from s. If the queue can't be read,
+// the key stays reserved for the number in the mark, whether or not a waiter has that number.
 func (c *call) startNextTurn(ctx context.Context, s *state) (called queueEntry, ok bool) {
 	// Leave time for the write of the lock's record.
 	if deadline, ok := ctx.Deadline(); ok {
@@ -164,7 +164,8 @@ func (c *call) startNextTurn(ctx context.Context, s *state) (called queueEntry, 
 	return queueEntry{}, false
 }
 
-// giveTurnToFirst is startNextTurn for a queue that was read already.
+// giveTurnToFirst reserves the free key for the first waiter in q, and returns that waiter's entry.
+// If q is empty, it removes the lock's queue mark and returns false.
 func (q *queue) giveTurnToFirst(lock *state) (called queueEntry, ok bool) {
 	if len(q.entries) == 0 {
 		lock.removeQueueMark()

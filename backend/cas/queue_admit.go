@@ -37,17 +37,18 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	switch {
 	case s.isFirst(a.number): // it is the applicant's turn, even if that turn has run out
 	case len(s.TurnList) == 0:
-		// The queue may have waiters although the mark is missing. A caller without a queue entry
-		// checks the queue only once. With that extra read in each race, it would always lose to
-		// the other callers.
+		// The queue may have waiters although the lock's record shows none. A caller without a
+		// queue entry checks the queue only once: with an extra read in each retry, it would always
+		// lose to the other callers.
 		checkIsDue := !c.checkedQueue && queueCheckIsDue(&s.draft, a.ttl)
 		if a.number > 0 || checkIsDue {
 			c.checkedQueue = true
 			c.startNextTurn(ctx, s)
 		}
 	case !a.isWait && s.turnHasJustEnded():
-		// Leave the key to the waiters, who are about to begin a short turn. If this caller took
-		// the key, its release would begin a full turn, perhaps for another dead waiter.
+		// Leave the key to the waiters, who are about to reserve it briefly for the next in the
+		// queue. If this caller took the key, its release would reserve it for a full turnLength,
+		// perhaps for another dead waiter.
 	case !s.reserved(): // a lease or a turn has run out
 		missed := s.Turn
 		s.advanceTurn()
@@ -69,10 +70,10 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	return len(s.TurnList) == 0
 }
 
-// queueCheckIsDue reports whether a caller has to read the queue before it takes a free key that
-// has no mark. A distant waiter can't set the mark while the record keeps changing. So on a busy
-// key, the first grant of each second checks the queue. A key is busy if its last grant or release
-// was less than half a second ago.
+// queueCheckIsDue reports whether a caller has to read the queue before it takes a free key whose
+// record shows no waiters. A waiter with high latency can't add the queue mark to a record that
+// keeps changing. So on a busy key, the first grant of each second checks the queue. A key is busy
+// if its last grant or release was less than half a second ago.
 //
 // With this check, a waiter with a round trip of 100 ms gets the key in 2 s instead of starving
 // while a nearby process locks in a loop.

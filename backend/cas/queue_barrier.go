@@ -30,7 +30,8 @@ const (
 	// wrong clock.
 	maxBarrierLength = 10 * time.Second
 
-	// stuckAfter is how long a caller keeps losing races before it closes the barrier.
+	// stuckAfter is how long a caller's writes keep conflicting before it closes the barrier to
+	// make new callers pause.
 	stuckAfter = 250 * time.Millisecond
 )
 
@@ -53,8 +54,8 @@ func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (
 		return left
 	}
 
-	// Nobody opens the barrier early, so close it only for as long as a few more races take, by any
-	// client's clock.
+	// Nobody opens the barrier early, so close it only for as long as a few more retries take, plus
+	// the clock skew between clients.
 	race := s.roundTrip + c.writeTimes.estimateNext(s.roundTrip)
 	length := min(minBarrierLength+8*race+s.skew(), maxBarrierLength/2)
 	if stuck && left < length/2 {
@@ -70,16 +71,16 @@ func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (
 	return 0
 }
 
-// closeBarrier closes the barrier for a stuck caller that never waits at it, such as a renewal. It
-// sends nothing while the barrier is known to stay closed, since a renewal needs its time for its
-// own writes.
+// closeBarrier makes new callers pause, so that a call whose writes keep conflicting can succeed.
+// It is for calls that never wait at the barrier themselves, such as renewals. It sends nothing
+// while the barrier is known to stay closed, since a renewal needs its time for its own writes.
 func (c *call) closeBarrier(ctx context.Context) {
 	if time.Now().After(c.nextBarrierCheck) {
 		c.passBarrier(ctx, time.Time{}, true)
 	}
 }
 
-// lostRaces counts the attempts to write a record that were lost in a row.
+// lostRaces counts the consecutive writes of a record that failed with a conflict.
 type lostRaces struct {
 	losses    int
 	firstLoss time.Time

@@ -128,9 +128,9 @@ func (c *crowd) wantNewcomerServed(roundTrip, limit time.Duration) {
 	c.t.Logf("served after %v", time.Since(began))
 }
 
-// The distant waiter can't set the mark. Against one busy process, it relies on that process
-// checking the queue. Several busy processes write the queue for each hold, so against them it
-// relies on the barrier.
+// A waiter with high latency can't announce itself in the lock's record, which changes too often.
+// It must still get the key: a single busy process finds it by checking the queue. Several busy
+// processes keep changing the queue too, so the waiter has to pause them with the barrier.
 func TestFarWaiterIsServed(t *testing.T) {
 	for _, near := range []int{1, 3} {
 		for _, far := range []time.Duration{50 * ms, 200 * ms} {
@@ -143,8 +143,8 @@ func TestFarWaiterIsServed(t *testing.T) {
 	}
 }
 
-// The grants are far apart, but the record never stays unchanged for a whole round trip of the
-// waiter.
+// Grants are infrequent, but the record still changes within each of the waiter's round trips. The
+// waiter must get the key anyway.
 func TestFarWaiterIsServedDespiteLongHolds(t *testing.T) {
 	for _, test := range []struct{ work, idle, far time.Duration }{
 		{work: 300 * ms, idle: 250 * ms, far: 400 * ms},
@@ -172,7 +172,8 @@ func TestFarWaiterIsServedIfTokensDoNotFollowTheClock(t *testing.T) {
 	})
 }
 
-// The waiter's reads find the key free, and its writes come too late.
+// The waiter always finds the key free, but another client always writes first. The waiter must
+// still join the queue and get the key.
 func TestFarWaiterJoinsWithoutSeeingAHolder(t *testing.T) {
 	runWithAndWithoutWatch(t, "short holds", func(t *testing.T, c *crowd) {
 		near, far := c.newClient(0), c.newClient(0)
@@ -190,7 +191,8 @@ func TestFarWaiterJoinsWithoutSeeingAHolder(t *testing.T) {
 	})
 }
 
-// A Lock begins with Acquire, which must not go on racing for a key that it always finds free.
+// Lock begins with an Acquire, which here always finds the key free and always loses the write.
+// Acquire must give up, so that Lock joins the queue.
 func TestDistantClientGetsAKeyThatIsOftenHeldBriefly(t *testing.T) {
 	runWithAndWithoutWatch(t, "every 20 ms", func(t *testing.T, c *crowd) {
 		near := c.newSession(c.newClient(100 * time.Microsecond))
@@ -309,7 +311,8 @@ func TestManyWaitersOfOneProcessSendFewRequests(t *testing.T) {
 	}
 }
 
-// Clients whose clocks are wrong see time pass only when the store's clock ticks.
+// Clients whose clocks are wrong see time pass only when the store's clock ticks, once a second. A
+// waiter with high latency must still get the key.
 func TestFarWaiterIsServedOnACoarseClock(t *testing.T) {
 	runWithAndWithoutWatch(t, "clients are 5 s behind", func(t *testing.T, c *crowd) {
 		c.server.clockResolution = time.Second

@@ -14,29 +14,32 @@ const (
 	// minGroupCapacity is the number of readers that a group admits however slow the store is.
 	minGroupCapacity = 4
 
-	// timeToJoinBeforeWait is short, since a session suspects a dead connection after a second.
+	// timeToJoinBeforeWait limits how long a reader's Acquire tries to join other readers if a Wait
+	// will follow. It is short, since a session suspects a dead connection after a second.
 	timeToJoinBeforeWait = 400 * time.Millisecond
 
 	maxTimeToJoin = 5 * time.Second
 
-	// barrierRecloseInterval is the time after which a reader that can't join closes the barrier again.
+	// barrierRecloseInterval is the time after which a reader that can't join closes the barrier
+	// again.
 	barrierRecloseInterval = 30 * time.Second
 )
 
-// joiner is what a reader's Acquire or Wait knows about the others that want the key.
+// joiner is the state of a reader's Acquire or Wait while it tries to join the readers that hold
+// the key.
 type joiner struct {
 	applicant // a copy from the start of the call
 	ticketID  string
 	giveUpAt  time.Time // when timeToJoin runs out
 
-	// arrived is when the reader reached the barrier, in terms of reading.now.
+	// arrived is when the reader reached the barrier, in terms of clockReading.now.
 	arrived time.Time
 
 	passedBarrier bool // the reader has found the barrier open
 	isTryLock     bool // the call is an Acquire that no Wait will follow
 
-	// The reader reads the queue only once for all its races, since another read would make it lose
-	// the next race.
+	// The reader reads the queue only once for all its retries, since the delay of another read
+	// would make its next write conflict too.
 	queue        *queue // nil if the read failed
 	hasReadQueue bool
 
@@ -44,8 +47,8 @@ type joiner struct {
 	stall markStall
 }
 
-// markStall records since when the mark has had the same number. A long stall means that the waiter
-// with that number has died.
+// markStall records since when the queue mark has named the same waiter as next. A long stall means
+// that this waiter has died.
 type markStall struct {
 	since      time.Time
 	markNumber int64
@@ -62,10 +65,10 @@ func newJoinerIfReader(ctx context.Context, want backend.Lease, a applicant) *jo
 	return j
 }
 
-// groupCapacity returns how many readers can keep their leases alive in one record. A renewal loses
-// its race if another renewal succeeds during its write, and gets no priority in the next race. A
-// reader renews about three times in a term, so with this many readers, fewer than half of the
-// races are lost.
+// groupCapacity returns how many readers can keep their leases alive in one record. A renewal
+// conflicts if another renewal succeeds during its write, and gets no priority when it retries. A
+// reader renews about three times per TTL, so with this many readers, fewer than half of the writes
+// conflict.
 func (c *call) groupCapacity(read time.Duration) int {
 	readers := c.joiner.ttl / (8 * max(read, c.writeTimes.usual(), 1))
 	return int(min(max(readers, minGroupCapacity), maxReaders))
@@ -95,8 +98,8 @@ func (j *joiner) arrival(s *state) time.Time {
 	return s.now
 }
 
-// readAndAwaitBarrier reads the lock. If the caller is a new reader and finds a group, it first waits
-// until the barrier is open.
+// readAndAwaitBarrier reads the lock. If the caller is a new reader and other readers hold the key,
+// it first waits until the barrier, which pauses new callers, is open.
 func (c *call) readAndAwaitBarrier(ctx context.Context) (*state, error) {
 	j := c.joiner
 	if j == nil || j.passedBarrier {
@@ -125,23 +128,24 @@ func (c *call) readAndAwaitBarrier(ctx context.Context) (*state, error) {
 // stuck closes the barrier, to make new readers pause.
 func (c *call) noteGroupConflict(ctx context.Context) {
 	c.groupRaces.noteLoss()
-	// The barrier does not stop renewals, so a distant reader may never manage to join. It leaves
-	// the barrier open at intervals, or it would keep all other readers out for ever.
+	// The barrier does not stop renewals, so a reader with high latency may never manage to join.
+	// Such a reader leaves the barrier open at intervals, or it would keep all other readers out
+	// for ever.
 	rests := c.joiner != nil && time.Since(c.groupRaces.firstLoss)%barrierRecloseInterval > maxTimeToJoin
 	if c.groupRaces.stuck() && !rests {
 		c.closeBarrier(ctx)
 	}
 }
 
-// joinGroup reports whether the reader may enter the group of s now. If so, it moves the mark past
-// the reader's queue entry.
+// joinGroup reports whether the reader may join the readers that hold s now. If so, it advances the
+// queue past the reader's entry.
 func (c *call) joinGroup(ctx context.Context, s *state) (admitted bool) {
 	j := c.joiner
 	lastStall := j.stall
 	j.stall = markStall{}
 
-	// Items other than the mark are waiters of clients that predate the queue record. All of them
-	// are writers.
+	// Any item other than queueMark is a waiter from a version of distmutex that has no queue
+	// record. All such waiters are writers.
 	writerListed := slices.ContainsFunc(s.TurnList, func(item string) bool { return item != queueMark })
 	others := len(s.readers.without(j.ownerDigest))
 	givesUp := c.groupRaces.losses > 0 && j.outOfTime(0)
@@ -158,18 +162,19 @@ func (c *call) joinGroup(ctx context.Context, s *state) (admitted bool) {
 	return admitted
 }
 
-// tryJoinInQueueOrder is the part of joinGroup that depends on the queue. others is the number of readers in
-// the group.
+// tryJoinInQueueOrder reports whether the waiters in the queue and the group's capacity allow the
+// reader to join now. If so, it advances the queue past the reader's entry. others is the number of
+// readers in the group.
 func (c *call) tryJoinInQueueOrder(s *state, others int, lastStall markStall) bool {
 	j := c.joiner
 
-	// A writer that can't write the queue sets a mark without a number.
+	// A queue mark without a number stands for a waiting writer that can't write the queue.
 	if j.queue == nil || s.hasQueueMark() && s.next == 0 {
 		return !s.hasQueueMark() && others < c.groupCapacity(s.roundTrip)
 	}
 
-	// Find waiting writers in the queue, and not by the mark. A distant writer can't set the mark,
-	// and the mark stays when a writer gives up.
+	// Look for waiting writers in the queue itself. The queue mark in the lock's record is
+	// unreliable: a writer with high latency can't set it, and it stays when a writer gives up.
 	ahead, own, behind := j.queue.splitAround(j.ticketID, s.next)
 	writerAhead := slices.ContainsFunc(ahead, func(e queueEntry) bool { return !e.isReader() })
 	full := others >= c.groupCapacity(min(s.roundTrip, j.queue.roundTrip))
@@ -191,8 +196,8 @@ func (c *call) tryJoinInQueueOrder(s *state, others int, lastStall markStall) bo
 		}
 	}
 
-	// Move the mark past this entry. That wakes the next waiter, and this entry gets no further
-	// turn.
+	// Advance the queue past this entry. That wakes the next waiter, and keeps this entry from
+	// being served again.
 	next := own + 1
 	if len(behind) > 0 {
 		next = behind[0].number

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// forceReaderConflicts makes each write of the lock by c fail for the given time, since another reader renews
-// first.
+// forceReaderConflicts makes c's writes of the lock fail with a conflict for the duration d, by
+// having another reader renew just before each write.
 func forceReaderConflicts(t *testing.T, s *fakeServer, c *client, d time.Duration) {
 	busy := newCheckedClient(t, s)
 	other := mustAcquireShared(t, busy, "busy", time.Hour)
@@ -27,8 +27,8 @@ func forceReaderConflicts(t *testing.T, s *fakeServer, c *client, d time.Duratio
 	})
 }
 
-// keepBarrierClosed makes a reader's renewal lose its races, so that it closes the barrier. That
-// lasts until about d after keepBarrierClosed returns.
+// keepBarrierClosed makes a reader's renewal keep conflicting, so that it closes the barrier, which
+// pauses new readers. That lasts until about d after keepBarrierClosed returns.
 func keepBarrierClosed(t *testing.T, s *fakeServer, _ *client, d time.Duration) {
 	stuck := newCheckedClient(t, s)
 	held := mustAcquireShared(t, stuck, "stuck", time.Hour)
@@ -101,7 +101,8 @@ func TestReaderThatHasPassedTheBarrierGetsAQueueEntry(t *testing.T) {
 	})
 }
 
-// The near reader always finds the key free, so the barrier does not stop it.
+// The nearby reader always finds the key free, so the barrier, which only pauses readers that join
+// other readers, does not stop it. The distant reader must still get the key.
 func TestFarReaderIsNotStarvedByOneBusyReader(t *testing.T) {
 	runWithAndWithoutWatch(t, "", func(t *testing.T, c *crowd) {
 		work := func(context.Context) error {

@@ -20,8 +20,8 @@ type queueMember struct {
 	// formerNumber is the number of a queue entry that the caller has given up, or zero.
 	formerNumber int64
 
-	// arrived is when the member began to wait, in terms of reading.now. It is zero once the member
-	// has passed the barrier.
+	// arrived is when the member began to wait, in terms of clockReading.now. It is zero once the
+	// member has passed the barrier.
 	arrived time.Time
 
 	nextAttempt time.Time // when to try again to take or renew the entry
@@ -32,7 +32,7 @@ type queueMember struct {
 
 	queueFull bool
 
-	// nextWhenFull is the lock's next number at the time when the queue was found full.
+	// nextWhenFull is the queue number that was next to be served when the queue was found full.
 	nextWhenFull int64
 
 	hasLeft bool // the member has removed its entry
@@ -79,14 +79,16 @@ func (m *queueMember) ensureEntry(ctx context.Context, lock *state) bool {
 		return false
 	}
 	m.noteEntry(q, i)
-	m.nextAttempt = began.Add(queueEntryLife*2/3 - rand.N(queueEntryLife/6)) // waiters that came together must not renew together
+	// Add jitter, so that waiters that came together don't renew together.
+	m.nextAttempt = began.Add(queueEntryLife*2/3 - rand.N(queueEntryLife/6))
 	return true
 }
 
 // getPastBarrier reports whether the member may write the queue. If not, it schedules the next
 // attempt.
 func (m *queueMember) getPastBarrier(ctx context.Context) bool {
-	if m.joiner != nil && m.joiner.passedBarrier { // a reader passes only once, since it may have closed the barrier itself
+	// A reader passes the barrier only once, since it may have closed the barrier itself.
+	if m.joiner != nil && m.joiner.passedBarrier {
 		m.arrived = time.Time{}
 	}
 	if m.arrived.IsZero() && !m.stuck() {
@@ -131,8 +133,9 @@ func (m *queueMember) hasTurn(lock *state) bool {
 	return m.number > 0 && lock.Owner == "" && lock.isFirst(m.number)
 }
 
-// leaveQueue gives up a queue entry that has not expired, and passes its turn on. It reports
-// whether the caller has to read the lock, and then call leaveQueue again.
+// leaveQueue gives up a queue entry that has not expired. If the key is reserved for this member,
+// it passes the reservation to the next waiter. It reports whether the caller has to read the lock,
+// and then call leaveQueue again.
 func (m *queueMember) leaveQueue(ctx context.Context, lock *state) (again bool) {
 	if m.hasLeft && !m.hasTurn(lock) {
 		return false

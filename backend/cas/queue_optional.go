@@ -71,7 +71,7 @@ func (b *breaker) note(ctx context.Context, err error) {
 	switch {
 	case err == nil:
 		b.nextSuspension = 0
-	case errors.Is(err, ErrConflict), errors.Is(err, ErrBadRecord): // these errors concern only one record
+	case errors.Is(err, ErrConflict), errors.Is(err, ErrBadRecord): // only one record is affected
 	case ctx.Err() != nil: // the caller gave up
 	case now.Before(b.suspendedUntil): // a concurrent failure has already begun this suspension
 	case b.nextSuspension == 0, errors.Is(err, backend.ErrUnavailable):

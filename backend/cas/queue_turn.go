@@ -16,21 +16,23 @@ const (
 	turnSlack      = 10 * time.Millisecond // margin for timers that fire late
 )
 
-// maxPauseDuringTurn returns the longest pause of a waiter that has seen another waiter get a turn of this
-// length. The waiter can't simply read when that turn ends, since it would need an exact clock to
-// know when that is.
+// maxPauseDuringTurn returns a waiter's longest pause between two reads while the key is reserved
+// for another waiter for the given length of time. The waiter can't simply read when the
+// reservation ends, since that would need an exact clock.
 func maxPauseDuringTurn(length time.Duration) time.Duration { return max(length/4, minPauseInTurn) }
 
-// neededTurnLength returns the time in which a waiter can take a key, given how long its requests take.
-// It may lose the race to begin its turn, and then has to read and write again.
+// neededTurnLength returns how long a key must stay reserved for a waiter whose reads and writes
+// take the given times. It allows for one retry, since the waiter's first write may conflict.
 func neededTurnLength(read, write time.Duration) time.Duration { return turnSlack + 4*(read+write) }
 
-// turnLengthAfterMiss returns the length of the turn that follows a missed one.
+// turnLengthAfterMiss returns how long to reserve the key for the next waiter, after the previous
+// waiter has let its reservation expire.
 func turnLengthAfterMiss(missed, needed time.Duration) time.Duration {
 	return min(maxPauseDuringTurn(missed)+needed, turnLength)
 }
 
-// turnHasJustEnded reports whether a turn has run out so recently that no waiter may have noticed.
+// turnHasJustEnded reports whether the key's reservation for a waiter has expired so recently that
+// the other waiters may not have noticed yet.
 func (s *state) turnHasJustEnded() bool {
 	if s.reserved() || !s.Turn.isSet() || !s.hasClock() {
 		return false
@@ -38,11 +40,12 @@ func (s *state) turnHasJustEnded() bool {
 	return s.latest.Sub(time.UnixMicro(s.Turn.Ends)).Abs() < minPauseInTurn
 }
 
-// confirmTurn passes on the turn that this call has just written in s, if its waiter has gone.
+// confirmTurn checks that the waiter for which this call has just reserved the key is still in the
+// queue. If not, it reserves the key for the next waiter.
 //
 // A waiter that leaves writes the queue and then reads the lock. This call has written the lock,
-// and now reads the queue. So at least one of them sees the other. After an error the turn runs
-// out.
+// and now reads the queue. So at least one of them sees the other's write. After an error the
+// reservation simply expires.
 //
 // Among many waiters that give up, this check keeps a lock in use for 53 % of the time instead of
 // 37 %.

@@ -39,8 +39,8 @@ type record struct {
 	Park   period        `json:"park,omitzero"`
 	Holder *description  `json:"holder,omitempty"`
 
-	// TurnList says who gets the next turns. It usually has at most the mark: the waiters are in a
-	// record of their own (queue.go).
+	// TurnList lists who gets the key next. It is usually empty, or has one item, the queue mark,
+	// which stands for all waiters in the separate queue record (queue.go).
 	TurnList []string `json:"queue,omitempty"`
 
 	// Turn is the period for which the free key is reserved for TurnList[0].

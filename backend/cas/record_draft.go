@@ -14,8 +14,11 @@ type draft struct {
 	data    []byte // the bytes that are stored with that version
 	guessed bool   // there was no read, so the store has to check data, earliest and latest too
 
-	dirty      bool // the record has to be written
-	makesClaim bool // the write takes the key or a queue entry, so it has to be cancelled if it gets no answer
+	dirty bool // the record has to be written
+
+	// claims is set if the write takes the key or a queue entry. Such a write has to be cancelled
+	// if it gets no answer.
+	makesClaim bool
 }
 
 // periodsLeft has an upper bound for the remaining time of each period of a record.
@@ -45,9 +48,9 @@ func (d *draft) extendPeriod(old period, left, length time.Duration) period {
 	return p
 }
 
-// markUsedFor marks the record as used for ttl from now, in case it is written. An unanswered Swap
-// that creates the record would succeed after a sweep, so the record has to outlast that Swap's
-// term.
+// markUsedFor protects the record from being swept for ttl from now, if the draft gets written. A
+// delayed Swap that creates the record would succeed once a sweep has deleted it, so the record has
+// to outlast the lease in that Swap.
 func (d *draft) markUsedFor(ttl time.Duration) {
 	if d.hasClock() {
 		d.Keep = max(d.Keep, d.latest.Add(ttl).UnixMicro())

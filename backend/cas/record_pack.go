@@ -86,7 +86,8 @@ func unpackReaders(text string) (all readerGroup) {
 	return all
 }
 
-// waiterName is what Turn returns when the key is reserved for a number of its queue.
+// waiterName returns the name of the waiter with this queue number. Turn returns that name when the
+// key is reserved for the waiter.
 func waiterName(key string, number int64) string {
 	return fmt.Sprintf("%s~%x", digest(key)[:8], number)
 }
@@ -111,9 +112,9 @@ func (n packedNote) next() int64 {
 	return 0
 }
 
-// queueNote encodes the entries of a queue. If a waiter needs less than a full turn, the length
-// that it needs is appended to its id. Clients that don't know short turns append nothing, and keep
-// the ids of other waiters as they are.
+// queueNote encodes the entries of a queue. If a waiter needs less than turnLength to take the key,
+// the time that it needs is appended to its id. Earlier versions of distmutex append nothing, and
+// keep the ids of other waiters as they are.
 func queueNote(all []queueEntry) packedNote {
 	text := []byte("~line")
 	for _, e := range all {

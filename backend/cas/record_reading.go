@@ -19,8 +19,8 @@ type clockReading struct {
 
 var errClock = errors.New("the store returned a clock whose Earliest is missing or after its Latest")
 
-// clockReadingOf interprets the clock of an entry that has just arrived. The caller sets askedAt and
-// roundTrip.
+// clockReadingOf returns the clock reading for an entry that the store has just returned. The
+// caller sets askedAt and roundTrip.
 func clockReadingOf(e Entry) (clockReading, error) {
 	if e.Earliest.IsZero() != e.Latest.IsZero() || e.Earliest.After(e.Latest) {
 		return clockReading{}, errClock
@@ -42,8 +42,8 @@ func (r *clockReading) hasClock() bool { return !r.latest.IsZero() }
 // clockUncertainty returns the distance between the bounds of the store's clock.
 func (r *clockReading) clockUncertainty() time.Duration { return r.latest.Sub(r.earliest) }
 
-// skew returns how far the field now is assumed to differ between two clients. The bounds of the
-// store's clock limit that difference.
+// skew returns the assumed largest difference between the values of r.now on two clients. The
+// bounds of the store's clock limit that difference.
 func (r *clockReading) skew() time.Duration {
 	const most = time.Second
 	if !r.hasClock() {

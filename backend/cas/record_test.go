@@ -77,7 +77,7 @@ var badRecords = map[string]string{
 	`{"format":1,"nonce":"N","token":1,"turn":{"stamp":"S","length_ms":1}}`:             "queue",
 }
 
-// callEveryMethod returns the error of each verb for the key "k".
+// callEveryMethod calls each method of the backend for the key "k", and returns their errors.
 func callEveryMethod(ctx context.Context, c *client) []error {
 	a := newLease("k", "a", time.Second)
 	_, inspect := c.Inspect(ctx, "k")

@@ -9,7 +9,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A tracker that knows more than minKeysToPrune keys forgets those that were not used for trackedKeyMaxIdle.
+// A tracker that knows more than minKeysToPrune keys forgets those that were not used for
+// trackedKeyMaxIdle.
 const (
 	minKeysToPrune    = 1024
 	trackedKeyMaxIdle = time.Minute
@@ -28,13 +29,18 @@ type tracker struct {
 type trackedKey struct {
 	lastUsed                       time.Time
 	term, park, shown, turn, sweep periodSighting
-	readers                        map[string]periodSighting // keyed by the stamp of the reader's term
-	lastWrittenState               *state                    // nil unless the last write left a lease
-	claims                         []unansweredClaim
+
+	// readers is keyed by the stamp of each reader's term.
+	readers map[string]periodSighting
+
+	// written is nil unless the last write left a lease.
+	lastWrittenState *state
+
+	claims []unansweredClaim
 }
 
-// unansweredClaim is a Swap without an answer, which takes the key or a queue entry if it still
-// arrives.
+// unansweredClaim is a Swap that got no reply. If it still reaches the store, it acquires the key
+// or adds a queue entry.
 type unansweredClaim struct {
 	version  string        // the version that the Swap expects
 	term     time.Duration // the term of the lease that the Swap writes
@@ -76,7 +82,8 @@ func ignoreDrift(d time.Duration) time.Duration { return d }
 // since its holder allows for the drift.
 func subtractDrift(d time.Duration) time.Duration { return max(0, d-backend.Drift(d)) }
 
-// observe sets what is left of the periods of s, which the store has just returned.
+// observe computes the remaining time of each period of s, and stores it in s.left. s must just
+// have been read.
 func (t *tracker) observe(key string, s *state) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

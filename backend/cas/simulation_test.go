@@ -134,13 +134,14 @@ func simulate(t *testing.T, seed uint64, plant func(*fakeServer)) (w *simulation
 		w.server.supportsSwapEntry = seed%5 < 3
 		w.faultPercent = 1 + w.randomInt(6)
 		w.server.clockOffset = w.randomDuration(2000*time.Hour) - 1000*time.Hour
-		w.server.clockDrift = float64(w.randomInt(19)-9) / 1000 // within the drift that a holder allows for
+		// Stay within the drift that a holder allows for.
+		w.server.clockDrift = float64(w.randomInt(19)-9) / 1000
 		if plant != nil {
 			plant(w.server)
 		}
 		for round := range 3 {
 			w.runRound(round, seed%2 == 0)
-			time.Sleep(2 * simRetain) // so that the next round sweeps
+			time.Sleep(2 * simRetain) // make the next round sweep
 		}
 		w.inFlight.Wait()
 		w.checkProgress()
@@ -250,7 +251,7 @@ func (w *simulation) route(ctx context.Context, r request) error {
 	return nil
 }
 
-// startProcess returns a process at a random distance from the store.
+// startProcess returns the client and session of a simulated process with a random latency.
 func (w *simulation) startProcess(o mutex.Options) (*client, *mutex.Session) {
 	oneWay := []time.Duration{0, 0, 10 * ms, 50 * ms}[w.randomInt(4)]
 	c := newClient(w.t, w.server, w.allInterfaces, &cas.Options{Retain: simRetain, Timeout: 2 * time.Second, Poll: 20 * time.Millisecond})
@@ -355,7 +356,8 @@ func (w *simulation) withRandomTimeout(lock func(context.Context) (*mutex.Hold, 
 	}
 }
 
-// useHold relies on a hold for a while, or until it is lost.
+// useHold simulates work under h for a random time, or until h is lost, and records the hold for
+// checkHolds.
 func (w *simulation) useHold(h *mutex.Hold, asked time.Time) {
 	x := &observedHold{key: h.Key(), token: h.Token(), asked: asked, granted: time.Now()}
 	select {

@@ -39,7 +39,7 @@ func (s *state) held() bool               { return s.Owner != "" && max(s.left.t
 func (s *state) heldBy(me string) bool    { return s.held() && s.Owner == me && !s.isRetired(me) }
 func (s *state) isRetired(me string) bool { return slices.Contains(s.Retired, me) }
 
-// holdToken returns the token by which others know the hold.
+// holdToken returns the token that identifies the hold in Inspect and Revoke.
 func (s *state) holdToken() backend.Token {
 	if s.Holder != nil {
 		return s.Holder.Token
@@ -47,7 +47,8 @@ func (s *state) holdToken() backend.Token {
 	return s.Token
 }
 
-// grant makes me the owner or a reader, or starts its term anew. It returns want with its tokens.
+// grant gives the key to the owner me, exclusively or as a reader, or restarts the term if that
+// owner holds it already. It returns want with its tokens.
 func (s *state) grant(me string, want backend.Lease) (backend.Lease, error) {
 	if want.Reader {
 		return s.grantShared(me, want)
@@ -72,8 +73,8 @@ func (s *state) take(owner string) error {
 		return &backend.InvalidError{Field: "Token", Reason: "can't be reached: the key has had the largest token"}
 	}
 	s.replaceOwner(owner)
-	// A late write can bring a deleted record back with an old counter. So each token is at
-	// least the clock, and not only the first.
+	// A late write can bring a deleted record back with an old counter. So the store's time is a
+	// floor for every token, not only for the record's first token.
 	s.Token = max(s.Token+1, s.clockToken)
 	s.First = s.Token
 	return nil
@@ -86,7 +87,7 @@ func (s *state) replaceOwner(owner string) {
 	s.Turn = period{}
 }
 
-// free removes the lease, if there is one, and starts the turn of the first waiter anew.
+// free removes the lease, if there is one, and reserves the key anew for the first waiter.
 func (s *state) free() {
 	s.dirty = true
 	s.Owner = ""
@@ -130,9 +131,9 @@ func (s *state) confirmLost(me string, ttl time.Duration) error {
 	return backend.ErrLost
 }
 
-// adoptForeign brings the record up to date with a foreign lock. The next write then stores when
-// the foreign term ends, so a process that tries only once gets a dead holder's key at its next
-// run.
+// adoptForeign copies the state of another protocol's lock into the record. The next write then
+// stores when that lock expires, so a process that tries only once gets a dead holder's key at its
+// next run.
 func (s *state) adoptForeign(f Foreign) {
 	if f.Holder == "" {
 		// Keep a distmutex holder even if the other protocol no longer shows it, since it may still
@@ -232,8 +233,8 @@ func (s *state) setReaders(g readerGroup) {
 func (s *state) hasQueueMark() bool { return slices.Contains(s.TurnList, queueMark) }
 func (s *state) reserved() bool     { return s.Owner == "" && s.left.turn > 0 }
 
-// queueHasTurn reports whether the record has a turn, and that turn belongs to a waiter of the
-// queue.
+// queueHasTurn reports whether the record has a reservation, even an expired one, for a waiter in
+// the queue record.
 func (s *state) queueHasTurn() bool { return s.Turn.isSet() && s.isFirst(s.next) }
 
 // isFirst reports whether the waiter with this queue number is at the head of the turn list.
@@ -241,7 +242,8 @@ func (s *state) isFirst(number int64) bool {
 	return len(s.TurnList) > 0 && s.TurnList[0] == queueMark && s.next == number
 }
 
-// setQueueMark gives the mark this number. It adds a missing mark if the turn list has room.
+// setQueueMark records that the waiter with this queue number is next. It adds queueMark to the
+// turn list if it is missing and the list has room.
 func (s *state) setQueueMark(number int64) {
 	if !s.hasQueueMark() {
 		if len(s.TurnList) >= maxTurnList {
@@ -253,7 +255,7 @@ func (s *state) setQueueMark(number int64) {
 	s.dirty = true
 }
 
-// removeQueueMark removes the mark of a key that is not held.
+// removeQueueMark records that nobody waits in the queue. The key must not be held.
 func (s *state) removeQueueMark() {
 	if i := slices.Index(s.TurnList, queueMark); i >= 0 {
 		s.TurnList = slices.Concat(s.TurnList[:i], s.TurnList[i+1:])
@@ -261,8 +263,8 @@ func (s *state) removeQueueMark() {
 	}
 }
 
-// popFirstWaiter removes the first waiter. The mark goes to the end with the next number, so the
-// queue takes turns with the other items.
+// popFirstWaiter removes the first item of the turn list. If that item is queueMark, it goes to the
+// end with the next queue number, so the queue alternates with the other items.
 func (s *state) popFirstWaiter() {
 	first := s.TurnList[0]
 	s.TurnList = s.TurnList[1:]
@@ -285,7 +287,8 @@ func (s *state) advanceTurn() {
 	}
 	s.free()
 	if queueMissed {
-		// Otherwise a client that can't read the queue would give turns to unused numbers for ever.
+		// Remove the queue mark, or a client that can't read the queue would for ever reserve the
+		// key for numbers that no waiter has.
 		s.removeQueueMark()
 	}
 }

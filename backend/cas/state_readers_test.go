@@ -62,8 +62,8 @@ func TestEachReaderHasItsOwnTerm(t *testing.T) {
 		wantReaders(t, c, 1)
 		wantErrorIs(t, "Renew of the dead reader", c.Renew(t.Context(), dead), backend.ErrLost)
 
-		// A short term does not shorten a long term, and a reader with a long term keeps nobody
-		// waiting once it has left.
+		// One reader's short TTL must not shorten another reader's long TTL. Once the reader with
+		// the long TTL has released, that TTL must no longer delay the writer.
 		long := mustAcquireShared(t, c, "long", time.Hour)
 		wantErrorIs(t, "Renew", c.Renew(t.Context(), live), nil)
 		if term, err := cas.TermOf([]byte(s.data("k"))); err != nil || term.Length < time.Hour {
@@ -118,7 +118,8 @@ func TestDelayedWriteDoesNotRestoreAReader(t *testing.T) {
 			if test.alreadyReads {
 				mustAcquireShared(t, c, l.Owner, l.TTL)
 			}
-			// A writer has a queue entry, but has not been able to set the mark.
+			// Delay the reader's write. Then add a writer that joins the queue, but fails to write
+			// the lock's record.
 			l.TTL = time.Hour
 			deliver := c.delayRequest("k", "swap")
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -187,8 +188,8 @@ func TestGroupAdmitsReadersUpToItsCapacity(t *testing.T) {
 	})
 }
 
-// A renewal that loses its races has time for only a few more tries, and reading the barrier costs
-// half a try.
+// A renewal that keeps conflicting has time for only a few more retries, and reading the barrier
+// record costs half a retry. So it must not read the barrier before each retry.
 func TestStuckRenewalSeldomReadsTheBarrier(t *testing.T) {
 	runInBubble(t, "", func(t *testing.T) {
 		const races = 20
@@ -365,7 +366,8 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 	})
 }
 
-// Near readers change the record many times within each round trip of a far process.
+// Nearby readers change the record many times within each round trip of a distant process. That
+// process must still get the lock, both as a reader and as a writer.
 func TestFarProcessIsServedBesideBusyReaders(t *testing.T) {
 	runWithAndWithoutWatch(t, "", func(t *testing.T, c *crowd) {
 		var rw sync.RWMutex // rw is never contended if the lock works

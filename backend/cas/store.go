@@ -170,7 +170,9 @@ type PageQuery struct {
 // follow.
 type Page struct {
 	Entries map[string]Entry // the entry of each key
-	Next    string           // the next page's cursor, of at most MaxCursor bytes; empty on the last page
+
+	// Next is the next page's cursor, of at most MaxCursor bytes. It is empty on the last page.
+	Next string
 
 	// Unreadable is the error for a record that is missing from the page because it could not be
 	// read. It wraps ErrBadRecord. The backend processes the other records, and then fails with

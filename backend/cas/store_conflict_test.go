@@ -19,8 +19,8 @@ func ExampleConflict() {
 	// Output: true
 }
 
-// The write of a Release is refused, after the record was deleted or after a copy has freed the
-// key.
+// Release's write conflicts, either because the record was deleted or because a duplicate of the
+// write has freed the key. Release must report a loss only in the first case.
 func TestReleaseDistinguishesALostLockFromADuplicateWrite(t *testing.T) {
 	for _, c := range []struct {
 		cause, rival string

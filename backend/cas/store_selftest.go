@@ -79,7 +79,8 @@ func (b *Backend) selfTestOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// This saves the read of the control record that would follow the first write.
+	// Schedule the next sweep now. That saves reading the control record again after the first
+	// write.
 	b.sweeps.delay(controlRecord{&s.draft}.timeUntilNextShift())
 
 	// Whether this write succeeds or loses against another client's, stale is out of date after it.

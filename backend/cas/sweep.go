@@ -28,7 +28,8 @@ func (b *Backend) canDelete() bool {
 	return singly || inBatches
 }
 
-// runSweep runs one shift, unless no pass is due or another client is sweeping.
+// runSweep runs this client's share of a sweep, unless no sweep is due or another client is
+// sweeping.
 func (b *Backend) runSweep(r *runningSweep) {
 	defer close(r.done)
 	defer r.cancel()
@@ -94,9 +95,9 @@ func (s *sweepSchedule) delay(d time.Duration) {
 	s.due = time.Now().Add(d)
 }
 
-// noteClaim records the result of claiming a shift. It doubles the interval after each failure,
-// since access to the control record may be denied permanently. It reports whether err only repeats
-// the last failure.
+// noteClaim records the result of an attempt to become the sweeping client. It doubles the interval
+// after each failure, since access to the control record may be denied permanently. It reports
+// whether the previous attempt had failed too.
 func (s *sweepSchedule) noteClaim(err error, interval time.Duration) (repeated bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

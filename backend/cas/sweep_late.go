@@ -6,18 +6,19 @@ import (
 	"time"
 )
 
-// lateCreates remembers the terms that this client may have written long after it had found their
-// key without a record. A missing record has no version, so such a write can't detect what happened
-// in between: other owners may have held the key with larger tokens, and a sweep may have removed
-// their record.
+// lateCreates remembers leases whose tokens may be outdated, because the write that created their
+// record may have been delayed. A missing record has no version, so such a write can't detect what
+// happened since the read: other owners may have held the key with larger tokens, and a sweep may
+// have removed their record.
 type lateCreates struct {
 	mu            sync.Mutex
 	expiryByStamp map[string]time.Time
 	pruneAt       int
 }
 
-// note is called when a Swap of d has returned. It reports whether that Swap would create a lease
-// and has been under way for so long that its token can't be handed out without another read.
+// note remembers a Swap of d that creates a record with a lease, if the Swap was slow or got no
+// reply. It reports whether the Swap was so slow that its token can't be handed out without another
+// read.
 func (l *lateCreates) note(d *draft, answered bool) (late bool) {
 	createsLease := !d.exists() && d.Owner != ""
 	if !createsLease || !d.hasClock() { // without a clock there is no sweep
@@ -43,9 +44,9 @@ func (l *lateCreates) note(d *draft, answered bool) (late bool) {
 	return late
 }
 
-// outdated reports whether d has a remembered term, and is so old that a sweep may have run before
-// it was written. No caller knows the token of such a lease, since a grant that is answered begins
-// a term with another stamp.
+// outdated reports whether the lease in d needs a new token: note has remembered it, and it is so
+// old that a sweep may have run before it was written. No caller knows the token of such a lease,
+// since a grant that is answered begins a term with another stamp.
 func (l *lateCreates) outdated(d *draft) bool {
 	age := int64(d.clockToken - d.First) // tokens follow the clock, in µs
 	if d.Owner == "" || age < minRetain.Microseconds() {

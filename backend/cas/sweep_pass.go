@@ -60,8 +60,8 @@ func (c controlRecord) pass() (p sweepPass, ok bool) {
 }
 
 // setPass stores p. If p is complete, the next pass is due one Retain after p began. If it is
-// incomplete, the stored period only keeps earlier versions from claiming a sweep, which would drop
-// p's cursor.
+// incomplete, the stored period only keeps earlier versions of distmutex from starting a sweep,
+// which would drop p's cursor.
 func (c controlRecord) setPass(p sweepPass, retain time.Duration) {
 	if p.complete() {
 		retain = max(retain-c.age(p), time.Millisecond)
@@ -77,8 +77,9 @@ func (c controlRecord) skipPass(retain time.Duration) {
 
 func (c controlRecord) age(p sweepPass) time.Duration { return max(c.earliest.Sub(p.began), 0) }
 
-// timeUntilNextShift returns how long it is until any client may begin a shift. It ignores a period that an
-// earlier version has written, since that version may have swept little in it.
+// timeUntilNextShift returns how long it is until any client may start or continue a sweep. It
+// ignores a delay that an earlier version of distmutex has stored, since that version may have
+// removed few records.
 func (c controlRecord) timeUntilNextShift() time.Duration {
 	switch p, ok := c.pass(); {
 	case !ok:

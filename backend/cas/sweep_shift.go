@@ -26,14 +26,15 @@ const (
 	// maxGatherTime limits the time for collecting the records of one round of Deletes.
 	maxGatherTime = 100 * time.Millisecond
 
-	// A round that takes slowRoundMargin longer than two round trips is delaying the requests of
-	// locks.
+	// A round of Deletes that exceeds two round trips by slowRoundMargin is assumed to be delaying
+	// lock requests.
 	slowRoundMargin = 250 * time.Millisecond
 )
 
 var errTakenOver = errors.New("another client has taken over the sweep")
 
-// sweepShift is one client's part of a pass.
+// sweepShift is one client's part of a sweep pass, which scans all records and deletes the unused
+// ones.
 type sweepShift struct {
 	*Backend
 	roundTrip time.Duration
@@ -58,7 +59,8 @@ type sweepShift struct {
 	firstSkipErr error
 }
 
-// claimShift begins a pass, or takes over an incomplete one. It returns nil if neither is due.
+// claimShift makes this client the sweeper: it begins a scan of all records, or takes over an
+// incomplete scan. It returns nil if neither is due.
 func (b *Backend) claimShift(ctx context.Context) (*sweepShift, error) {
 	c := b.newCall("sweep", controlKey)
 	s, err := c.read(ctx)
@@ -76,7 +78,7 @@ func (b *Backend) claimShift(ctx context.Context) (*sweepShift, error) {
 	}
 	p, ok := ctl.pass()
 	if ok && !p.complete() {
-		// The last shift did not finish the pass at its width.
+		// The previous client did not finish the pass, so send twice as many Deletes at once.
 		p.width = min(2*p.width, maxRoundWidth)
 	} else {
 		p = sweepPass{began: s.earliest, width: minRoundWidth}
@@ -242,7 +244,8 @@ func (sh *sweepShift) gatherIfUnused(key string, e Entry) {
 	sh.unused[key] = e.Version
 }
 
-// advance sends a round if one is ready, and moves the cursor past what is done.
+// advance deletes the gathered records if there are enough of them or they have waited long enough.
+// It then moves the cursor past the records that are done.
 func (sh *sweepShift) advance(ctx context.Context) error {
 	width := sh.pass.width
 	if _, batches := sh.store.(BatchDeleter); batches {
@@ -263,9 +266,9 @@ func (sh *sweepShift) advance(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// deleteRound deletes the gathered records. Rounds get wider for as long as the pass lasts, so the
-// duration of a pass grows only with the logarithm of the number of records. They get narrower when
-// the store is slow.
+// deleteRound deletes the gathered records. The number of Deletes per round keeps doubling during a
+// pass, so the duration of a pass grows only with the logarithm of the number of records. The
+// number is halved when the store is slow.
 func (sh *sweepShift) deleteRound(ctx context.Context) error {
 	<-sh.deleteTestDone
 	if sh.testErr != nil || len(sh.unused) == 0 {

@@ -140,7 +140,8 @@ func TestShortLivedProcessesCompleteASweepTogether(t *testing.T) {
 	for _, ending := range []string{"Close", "exit"} {
 		runInBubble(t, ending, func(t *testing.T) {
 			s := serverWithSweepDue(t, 200)
-			s.addRecords("busy", 400, time.Now().Add(time.Hour)) // no job lives long enough to read past these
+			// No job lives long enough to read past these records.
+			s.addRecords("busy", 400, time.Now().Add(time.Hour))
 			var scans atomic.Int64
 			job := func() {
 				var exited atomic.Bool

@@ -52,9 +52,9 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	return got, err
 }
 
-// maxOvertaken limits the races that one Acquire loses. A distant caller may find a busy key free
-// in each read and lose each write. It has to be refused, so that it goes on to Wait and joins the
-// queue.
+// maxOvertaken is how often other owners may take the key during one Acquire before it returns
+// ErrHeld. A caller with high latency may find a busy key free in each read and conflict in each
+// write. It has to be refused, so that it goes on to Wait and joins the queue.
 const maxOvertaken = 3
 
 // overtakeCounter counts how often another owner has taken the key between two reads of one
@@ -66,7 +66,8 @@ type overtakeCounter struct {
 
 func (o *overtakeCounter) note(s *state, me string) {
 	switch {
-	case s.Owner == me || s.hasReader(me): // a copy of its own write has won, so ErrHeld would be wrong
+	// If a copy of the caller's own write has won, ErrHeld would be wrong.
+	case s.Owner == me || s.hasReader(me):
 		o.count = 0
 	case s.exists() && s.Token > o.lastToken:
 		o.count++

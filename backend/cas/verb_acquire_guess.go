@@ -17,8 +17,10 @@ const (
 	// guessSlack allows for the time that a request needs to reach the store.
 	guessSlack = 50 * time.Millisecond
 
-	maxReadTimeForGuess = 200 * time.Millisecond // a slower read says too little about the store's clock
-	maxFreedRecords     = 1024
+	// maxReadTimeForGuess excludes slow reads, which say too little about the store's clock.
+	maxReadTimeForGuess = 200 * time.Millisecond
+
+	maxFreedRecords = 1024
 )
 
 // guesser predicts the read before a grant, for a store that is an EntrySwapper: the record is the
@@ -129,7 +131,8 @@ func (c *call) grantWithoutRead(ctx context.Context, me string, want backend.Lea
 // guessState returns the likely state of a free key, or nil if the caller has to read. Its bounds
 // of the store's clock include only times at which a read would lead straight to a grant.
 func (c *call) guessState(me string, want backend.Lease) *state {
-	// The tracker knows a key that was last seen taken, or for which a write may be under way.
+	// Don't guess if the tracker knows the key: it was last seen taken, or a write to it may be in
+	// flight.
 	if c.guesser == nil || c.tracker.knows(c.key) || !c.isTrusted() {
 		return nil
 	}
@@ -155,8 +158,8 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 		return nil
 	}
 
-	// The first grant of each second may have to read the queue. This write skips that read, so it
-	// must fail if it arrives after the second of the last grant has ended.
+	// The first grant in each second of the clock may have to read the queue. This write skips that
+	// read, so it must succeed only within the same second as the last grant.
 	nextSecond := time.UnixMicro(int64(s.Token)).Truncate(time.Second).Add(time.Second)
 	if s.exists() && nextSecond.After(s.earliest) && nextSecond.Before(s.latest) {
 		likelyArrival := e.Earliest.Add((e.Latest.Sub(e.Earliest) - guessSlack) / 2)

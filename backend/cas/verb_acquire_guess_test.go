@@ -41,7 +41,8 @@ func TestFreeKeyIsLockedAndReleasedWithoutARead(t *testing.T) {
 			for i := range cycles {
 				requests += countLockUnlockRequests(t, c, key(i))
 			}
-			if most := 2*cycles + 2*seconds; requests > most { // a check of the queue reads the lock too
+			// The limit allows for checks of the queue, which read the lock too.
+			if most := 2*cycles + 2*seconds; requests > most {
 				t.Errorf("%d cycles took %d requests, want at most %d", cycles, requests, most)
 			}
 		})
@@ -71,7 +72,8 @@ func TestGuessingStopsAfterAWrongGuess(t *testing.T) {
 	})
 }
 
-// To a client that was suspended, it looks as if the store's clock had leapt.
+// The store's clock jumps, which is also what a client sees after it was suspended. A lease that is
+// granted from a guess of that clock must still last its whole TTL.
 func TestGrantWithoutAReadNeverExpiresEarly(t *testing.T) {
 	for _, leap := range []time.Duration{-time.Hour, 0, 40 * ms, 10 * time.Second} {
 		for _, key := range []string{"k", "new"} {
@@ -89,7 +91,8 @@ func TestGrantWithoutAReadNeverExpiresEarly(t *testing.T) {
 	}
 }
 
-// The store loses another client's grant, long after the guesser has last read its clock.
+// The store loses another client's grant, long after this client has last read the store's clock.
+// This client's next token must still be larger than the lost token.
 func TestGrantWithoutAReadHasALargerTokenAfterDataLoss(t *testing.T) {
 	for _, key := range []string{"k", "new"} {
 		for _, leap := range []time.Duration{-10 * ms, 0, 40 * ms} {

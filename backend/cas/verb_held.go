@@ -121,7 +121,8 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	err = b.newCall("revoke", key).update(ctx, func(s *state) error {
 		left = 0
 		if revoked != "" && s.isRetired(revoked) && !s.held() {
-			return nil // the store applied this call's Swap, and reported a conflict with a copy of it
+			// The store applied this call's Swap, and then reported a conflict with a copy of it.
+			return nil
 		}
 		if !s.held() || s.holdToken() != token {
 			return backend.ErrLost

@@ -87,11 +87,11 @@ func (r *releaseCall) decide(ctx context.Context, s *state) error {
 	wasHeld := s.heldBy(r.ownerDigest) || s.hasReader(r.ownerDigest)
 	amongReaders := r.held.Reader && s.shared()
 	taken := s.held() && !amongReaders
-	// If a copy of this call's write had freed the key, the record would exist and would not name
-	// this owner.
+	// A duplicate of this call's write can have freed the key only if the record exists and no
+	// longer names this owner.
 	notFreedHere := r.duplicates == noDuplicate || !s.exists() || s.Owner == r.ownerDigest
 
-	owns := s.Owner == r.ownerDigest && !s.isRetired(r.ownerDigest) // true even if the term has ended
+	owns := s.Owner == r.ownerDigest && !s.isRetired(r.ownerDigest) // true even after the term
 	lastReader := s.dropReader(r.ownerDigest)
 	if owns || lastReader {
 		r.passOn(ctx, s)

@@ -91,8 +91,8 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 		return w.take(ctx, s)
 	}
 	w.contended = true
-	// A lost race also means that the lock has moved. The step that lost it returned before it
-	// reached this comparison.
+	// A write conflict in the previous step also means that the lock has changed hands. That step
+	// returned before it reached this comparison.
 	if last == nil || w.keyRaces.losses > 0 || w.hasMoved(last, s) {
 		if last != nil && last.held() {
 			w.lastHold = max(last.askedAt.Sub(w.movedAt), 0) // zero if only one read saw the hold
@@ -104,7 +104,8 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 
 	err = w.announce(ctx, s)
 	conflict := errors.Is(err, ErrConflict)
-	if err != nil && !conflict && s.newTurn { // the waiter can do without the mark, but a new turn has to be written
+	// The waiter can do without the mark, but a new turn has to be written.
+	if err != nil && !conflict && s.newTurn {
 		return nil, err
 	}
 	joined := w.ensureEntry(ctx, s)
@@ -129,8 +130,9 @@ func (w *waiter) classOfRead() limit.Class {
 	return limit.Ordinary
 }
 
-// hasMoved reports whether a hold or a turn has begun between two reads. For a reader, another
-// reader that joins the group counts too, since it may be next.
+// hasMoved reports whether the key was granted or reserved anew between two reads. If the waiter is
+// a reader, it also counts when another reader has joined the holders, since the waiter may be
+// next.
 func (w *waiter) hasMoved(before, after *state) bool {
 	readerEntered := w.want.Reader && after.shared() && before.next != after.next
 	return before.First != after.First || before.Turn != after.Turn || readerEntered
@@ -159,19 +161,22 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 	return nil, nil
 }
 
-// needsEntry reports whether lost races alone are a reason to join the queue. A distant waiter may
-// never see the key held.
+// needsEntry reports whether the waiter's writes have conflicted so often that it should join the
+// queue. A waiter with high latency may find the key free in every read, and would otherwise never
+// join.
 func (w *waiter) needsEntry() bool {
-	if w.want.Reader { // a reader's entry sends all later readers through the queue, so try the barrier first
+	// A reader tries the barrier first, since its entry would send all later readers through the
+	// queue.
+	if w.want.Reader {
 		return time.Since(w.keyRaces.firstLoss) > maxPause
 	}
 	return w.keyRaces.losses > 1 // the first conflict may be with a copy of its own Swap
 }
 
-// announce writes what admit has changed, and the mark if it is missing. Waiters write nothing else
-// to the record of a held key, and one mark serves them all. A waiter that can't write the queue
-// sets the mark too, so that Inspect sees it. If that waiter is a writer, its mark also stops new
-// readers.
+// announce writes what admit has changed, and adds the queue mark, which tells the holder that
+// somebody waits. Waiters write nothing else to the record of a held key, and one mark serves them
+// all. A waiter that can't write the queue sets the mark too, so that Inspect sees it. If that
+// waiter is a writer, its mark also stops new readers.
 func (w *waiter) announce(ctx context.Context, s *state) error {
 	changed := *s // s stays as it is stored, unless the write succeeds
 	queued := w.firstNumber > 0 && w.number >= max(s.next, 1)
@@ -205,7 +210,7 @@ func (w *waiter) pause(ctx context.Context, s *state, joined, unchanged bool) {
 
 // longestPause returns the time after which the waiter has to read even if nobody wakes it.
 func (w *waiter) longestPause(s *state, joined bool) time.Duration {
-	// Nobody announces that a lease or a turn has run out.
+	// Read when the lease or the reservation expires, since an expiry wakes nobody.
 	rest := max(s.left.term, s.left.park, s.left.turn)
 	// A coarse clock shows the same remaining time until its next tick. Keep a short remaining time
 	// from causing a busy loop.
@@ -215,7 +220,9 @@ func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 	if s.reserved() {
 		limit = min(limit, maxPauseDuringTurn(s.Turn.length()))
 	}
-	if joined { // read again soon: the holder may have just found the queue empty, and be removing the mark
+	// After joining, read again soon: the holder may have just found the queue empty, and be
+	// removing the mark.
+	if joined {
 		limit = min(limit, max(w.opts.Poll, 2*s.roundTrip))
 	}
 	if w.nextAttempt.After(s.askedAt) {
@@ -247,10 +254,11 @@ func (w *waiter) watch(ctx context.Context, s *state, limit time.Duration, uncha
 	return w.woken
 }
 
-// pollInterval returns a random pause between two reads. A hold that has lasted long is likely to
-// last longer, and each waiter ahead takes its time.
+// pollInterval returns a random pause between two reads. The pause grows with the number of waiters
+// ahead, and with the age of the hold, since an old hold is likely to last longer.
 func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
-	// The holds of a key tend to be alike, so the last one counts too. It adds at most one Poll.
+	// The holds of a key tend to be equally long, so a long previous hold lengthens the pause too,
+	// by at most Options.Poll.
 	age := now.Sub(w.movedAt) + min(w.lastHold, 8*w.opts.Poll)
 	ahead := 0
 	switch {

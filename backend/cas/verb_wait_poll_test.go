@@ -49,7 +49,8 @@ func TestPollPauseGrowsToItsLimitDuringALongHold(t *testing.T) {
 
 			store.reads.Store(0)
 			time.Sleep(6 * c.longest)
-			if reads := store.reads.Load(); reads < 6 || reads > 8 { // a pause is up to a quarter shorter
+			// A pause may be up to a quarter shorter than its limit.
+			if reads := store.reads.Load(); reads < 6 || reads > 8 {
 				s.Errorf("%d reads in %v, want 6 to 8", reads, 6*c.longest)
 			}
 		})

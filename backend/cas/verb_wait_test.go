@@ -167,7 +167,7 @@ func TestQueueEntryEndsByItself(t *testing.T) {
 }
 
 // reacquireFromQueue replaces the fixture's hold by a hold that was granted from the queue, so that
-// the record has the mark.
+// the lock's record tells the next Release to serve the queue.
 func (s *heldKeyFixture) reacquireFromQueue() {
 	// Use a second client. A single client might record its release after its new grant, and would
 	// then have to read before its next release.
@@ -503,7 +503,8 @@ func TestWaiterJoinsAFullQueueOnceThereIsRoom(t *testing.T) {
 	})
 }
 
-// closeBarrier has a waiter lose its writes of the queue until it has closed the barrier.
+// closeBarrier starts a waiter, and makes its writes of the queue conflict until it has closed the
+// barrier to pause new waiters. It returns the channel for that waiter's result.
 func (s heldKeyFixture) closeBarrier() <-chan waitResult {
 	c := s.newClient()
 	c.setRoute(func(_ context.Context, r request) error {
@@ -661,8 +662,8 @@ func TestConflictsWithAnUnchangedVersionAreNotRetriedForever(t *testing.T) {
 	})
 }
 
-// The test edits the record directly, to store what clients that predate the queue record would
-// store.
+// Older clients, which have no queue record, list their waiters in the lock's record. The test adds
+// two such waiters by hand. They and the queue must take turns.
 func TestQueueAlternatesWithWaitersOfOlderClients(t *testing.T) {
 	runWithHeldKey(t, "of the turn list", func(s heldKeyFixture) {
 		edit := func(old, new string) {

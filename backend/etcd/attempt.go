@@ -31,22 +31,24 @@ type attempt struct {
 	// readerGrant describes that grant if the owner is a reader.
 	readerGrant *readerGrant
 
-	// clockFloor is a lower bound for the next new token: the time just before the entry was made,
-	// or zero. Revisions advance more slowly than microseconds, so the resulting offset keeps later
-	// tokens behind the clock.
+	// clockFloor is a lower bound for the next new token: the time in µs just before the entry was
+	// made, or zero. Later tokens grow with etcd's revision, which rises by less than one per µs,
+	// so they stay behind the clock.
 	clockFloor backend.Token
 
 	// writeInDoubt is set while a request that changes or deletes the entry may be in flight.
 	writeInDoubt bool
 
-	// leasesToRevoke lists the etcd leases of requests that may be in flight and would give the owner
-	// an entry.
+	// leasesToRevoke lists the etcd leases of requests that may be in flight and would give the
+	// owner an entry.
 	leasesToRevoke []leaseID
 
-	// pendingRevocation is the lease from mustRevoke whose revocation may be in flight, or zero.
+	// pendingRevocation is the lease from leasesToRevoke whose revocation may be in flight, or
+	// zero.
 	pendingRevocation leaseID
 
-	// parkLeases lists the etcd leases of parks that were made or replaced. They may have no entry.
+	// parkLeases lists the etcd leases that Park has created or replaced, so that the unused ones
+	// can be revoked.
 	parkLeases []leaseID
 
 	forgetAt time.Time
@@ -135,7 +137,7 @@ func (a *attempt) finish(ctx context.Context, holder *entry) error {
 	if !left.reuseLease {
 		a.lease = lease{}
 	}
-	// Settle a pending revocation before the loop overwrites a.revoking.
+	// Complete a pending revocation before the loop overwrites a.pendingRevocation.
 	if err := a.settleRevocation(ctx); err != nil {
 		return err
 	}
@@ -158,7 +160,7 @@ func (a *attempt) finish(ctx context.Context, holder *entry) error {
 	return nil
 }
 
-// settleRevocation revokes a.revoking, if that is set.
+// settleRevocation revokes the etcd lease a.pendingRevocation, if that is set.
 func (a *attempt) settleRevocation(ctx context.Context) error {
 	if a.pendingRevocation == 0 {
 		return nil
@@ -170,8 +172,8 @@ func (a *attempt) settleRevocation(ctx context.Context) error {
 	return err
 }
 
-// discardParkLeases revokes the leases in a.parkLeases, except stored. No write of the owner's entry may
-// be pending.
+// discardParkLeases revokes the leases in a.parkLeases, except stored. No write of the owner's
+// entry may be pending.
 func (a *attempt) discardParkLeases(ctx context.Context, stored leaseID) {
 	for _, id := range a.parkLeases {
 		if id != stored {

@@ -10,7 +10,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Release gives up only after an error that a retry would meet again.
+// Release gives up after a permanent error, so an error that a retry could fix must not count as
+// permanent.
 func TestIsPermanentErrorExcludesOutagesAndEndedContexts(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -20,8 +21,8 @@ func TestIsPermanentErrorExcludesOutagesAndEndedContexts(t *testing.T) {
 	wantEqual(t, "an ended context", isPermanentError(ended, ended.Err()), false)
 }
 
-// If a holder's attempt were forgotten, the holder would not know of its unanswered Release, which
-// could then delete the entry after a renewal.
+// The attempt records that a Release got no reply. If it were forgotten, that Release could delete
+// the entry after a renewal. So it must be kept while the lease may last.
 func TestAttemptIsRememberedWhileItsLeaseMayLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, owners := new(Backend), 0

@@ -33,7 +33,8 @@ type cluster struct {
 	// running counts the requests in flight, including those whose callers have given up.
 	running inflight.Counter
 
-	// overdueSlots has an element for each request that counts towards maxOverdueRequests.
+	// overdueSlots is a semaphore for the requests that keep running after their callers'
+	// deadlines.
 	overdueSlots chan struct{}
 
 	// proxySeenAt is when a keep-alive last failed in the way that is typical of etcd's gRPC proxy.
@@ -161,15 +162,16 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, by answeredBy, s
 	defer cancel()
 	err = classifyError(send(ctx, c.connOf(l, by, end)))
 	deadline, _ := ctx.Deadline()
-	silent = ctx.Err() != nil || !time.Now().Before(deadline) // the server can notice the deadline first
+	// The server can notice the deadline before ctx does.
+	silent = ctx.Err() != nil || !time.Now().Before(deadline)
 	switch {
 	case !errors.Is(err, backend.ErrUnavailable):
 		l.answers.Add(1)
 		c.roundTrip.Store(int64(time.Since(began)))
 	case !silent:
 		c.links.abandon(l)
-	// A silent leader says nothing about the link, and the next member to dial may be that very
-	// leader.
+	// If the leader does not answer, the connection may still be fine. Don't redial, since the next
+	// member may be that very leader.
 	case by == onlyLeader:
 	case time.Since(began) >= c.timeout/10 && l.answers.Load() == answers:
 		c.links.redial(l)
@@ -192,8 +194,8 @@ func (c *cluster) connOf(l *link, by answeredBy, deadline time.Time) grpc.Client
 // txn sends a transaction, perhaps more than once. inFlight reports whether a copy got no answer,
 // so that it may have taken effect, or may do so later.
 func (c *cluster) txn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnResponse, inFlight bool, err error) {
-	// Even on the bare connection, the client repeats a request that a member or a proxy has
-	// cancelled.
+	// Detect hidden retries: even on the bare connection, etcd's client resends a request that a
+	// member or a proxy has cancelled.
 	var cancelled atomic.Bool
 	watchCopies := grpc.OnFinish(func(err error) {
 		if code := status.Code(err); code == codes.Canceled || code == codes.DeadlineExceeded {
@@ -308,8 +310,9 @@ func (c keepAliveConn) Invoke(ctx context.Context, method string, req, reply any
 }
 
 // canKeepAlive reports whether a keep-alive is worth trying, since the client logs each keep-alive
-// that fails. A sign of the proxy counts for only a minute, because a member that shuts down can
-// answer like the proxy.
+// that fails. It returns false while the leader is stalled, and after an answer that is typical of
+// etcd's gRPC proxy. Such an answer counts for only a minute, because a member that shuts down can
+// answer in the same way.
 func (c *cluster) canKeepAlive() bool {
 	seen := c.proxySeenAt.Load()
 	behindProxy := seen != nil && time.Since(*seen) <= time.Minute

@@ -134,7 +134,7 @@ func wantErrorIs(t *testing.T, what string, got, want error) {
 }
 
 // A holder that trusted a deposed leader, or a lease that is gone, would overlap with the next
-// holder.
+// holder. So keepAlive must fail in both cases.
 func TestAnswerAboutALeaseCountsOnlyFromTheLatestLeader(t *testing.T) {
 	for name, c := range map[string]struct {
 		raftTerm           uint64
@@ -183,8 +183,8 @@ func TestKeepAliveIsTriedOnceAMinuteBehindAProxy(t *testing.T) {
 	})
 }
 
-// A copy of a request that arrives late creates an entry. Nobody removes that entry unless the
-// caller knows that the copy may arrive.
+// An unanswered request can arrive late and create an entry. So txn must report it, even if a retry
+// has succeeded, or nobody would remove that entry.
 func TestTxnReportsWhetherARequestIsStillInFlight(t *testing.T) {
 	for name, c := range map[string]struct {
 		answers  []error
@@ -246,7 +246,8 @@ func TestRequestEndsWithinItsTimeout(t *testing.T) {
 	}
 }
 
-// The request is not cancelled with its caller, since etcd's client logs each cancelled request.
+// etcd's client logs each cancelled request. So a request must keep running for a while after its
+// caller has given up.
 func TestRequestOutlastsItsCaller(t *testing.T) {
 	const patience = 10 * time.Millisecond
 	for name, c := range map[string]struct{ answerAfter, endsAfter time.Duration }{
@@ -293,7 +294,8 @@ func TestOnlyAFewRequestsOutlastTheirDeadlines(t *testing.T) {
 	})
 }
 
-// clusterWithExpiredAuthToken returns a cluster whose requests are refused until it has logged in again.
+// clusterWithExpiredAuthToken returns a cluster whose requests are refused until it has logged in
+// again.
 func clusterWithExpiredAuthToken(t *testing.T) (*fakeEtcdServer, *cluster) {
 	m := &fakeEtcdServer{answer: func(ctx context.Context, _ int) error {
 		if !slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameGRPC), "second") {

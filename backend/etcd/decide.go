@@ -16,7 +16,8 @@ import (
 // tokens.
 const maxClockToken = 1 << 52
 
-// clockToken returns the token that a store which follows the clock would grant at now, or zero.
+// clockToken returns now as a token, in µs since 1970, as stores with time-based tokens would grant
+// it. It returns zero if now is implausible.
 func clockToken(now time.Time) backend.Token {
 	if now.Before(time.UnixMicro(0)) || now.After(time.UnixMicro(maxClockToken)) {
 		return 0
@@ -29,8 +30,9 @@ func (v *view) nextToken() backend.Token {
 	return max(v.first.token(), backend.Token(v.first.createRevision+v.offset))
 }
 
-// ownerMayKnowToken reports whether the owner may know e's token. If so, only the owner's own floor
-// changes the token. granted is the create revision of the entry that the owner was last granted.
+// ownerMayKnowToken reports whether e's token may already have been returned to the owner. If so,
+// the token may change only when the owner asks for a larger one. granted is the create revision of
+// the entry that the owner was last granted.
 func (e *entry) ownerMayKnowToken(granted int64) bool {
 	return e.Token != 0 || e.createRevision == granted
 }
@@ -58,13 +60,14 @@ func (v *view) offsetFor(e *entry) int64 {
 	return 0
 }
 
-// remainingTerm returns how much of the wanted term the entry's etcd lease still covers, if that lease was
-// last renewed age ago.
+// remainingTerm returns how much of the wanted term the entry's etcd lease still covers, if that
+// lease was last renewed age ago.
 func (e *entry) remainingTerm(age, want time.Duration) time.Duration {
 	return min(want, (e.TTL.duration() - age).Truncate(time.Millisecond))
 }
 
-// isBoundToParkLease reports whether e is bound to its park, and not to its term.
+// isBoundToParkLease reports whether e is attached to the etcd lease that Park created, and not to
+// the lease that its owner renews.
 func (e *entry) isBoundToParkLease() bool { return e.lease != e.Term }
 
 // renewedFor returns e as it is after a renewal for ttl. term is an etcd lease that lasts that
@@ -82,8 +85,8 @@ func (e entry) renewedFor(ttl seconds, term leaseID, parkLeft seconds) entry {
 }
 
 // parkedFor returns e as it is after a Park. park is a new etcd lease of length d, and left is the
-// remaining time of the lease that e is bound to. The entry stays on its term if the term outlasts
-// the park.
+// remaining time of e's current etcd lease. The entry is bound to whichever of the two lasts
+// longer.
 func (e entry) parkedFor(d seconds, park leaseID, left seconds) entry {
 	e.Park = park
 	if left < d {
@@ -92,8 +95,8 @@ func (e entry) parkedFor(d seconds, park leaseID, left seconds) entry {
 	return e
 }
 
-// revoked returns e after a Revoke: without its park, and bound to the term that its owner relies
-// on.
+// revoked returns e as it is after a Revoke: no longer parked, and bound to the etcd lease that its
+// owner last renewed.
 func (e entry) revoked() entry {
 	e.Revoked = true
 	e.Holder = nil
@@ -102,8 +105,8 @@ func (e entry) revoked() entry {
 	return e
 }
 
-// noteWrite records the result of a request that changes the owner's entry. Once such a request is
-// answered, the entry no longer has the revision that earlier requests expect.
+// noteWrite records whether a write of the owner's entry may still be in flight. An answered write
+// clears that flag, since the entry then no longer has the revision that earlier requests expect.
 func (a *attempt) noteWrite(err error, inFlight bool) {
 	a.writeInDoubt = err != nil && (a.writeInDoubt || inFlight)
 }
@@ -122,11 +125,12 @@ type cleanupPlan struct {
 	reuseSlot  bool      // the slot may serve another owner
 }
 
-// planCleanup returns the cleanupPlan of the attempt. holder is the lock's first entry, or nil.
+// planCleanup decides which of the attempt's etcd leases to revoke, and whether its lease and its
+// slot can be reused. holder is the lock's first entry, or nil.
 //
-// After a Revoke or a Transfer, holder is the owner's former entry. It still has the slot. After a
-// Revoke it also has the lease, which must neither end early nor be kept alive. In both cases the
-// owner is marked as spent, which stops its late requests.
+// After a Revoke or a Transfer, holder is the owner's former entry, and still occupies the slot.
+// After a Revoke it also has the lease, which must neither end early nor be kept alive. In both
+// cases the owner is marked as spent, which makes its late requests fail.
 func (a *attempt) planCleanup(holder *entry) cleanupPlan {
 	inUse := func(id leaseID) bool { return holder != nil && holder.lease == id }
 	return cleanupPlan{
@@ -149,15 +153,16 @@ func (q queue) holders() queue {
 	return q[:max(n, 1)]
 }
 
-// unrevoked returns q without the entries of revoked owners. Barriers count as such entries.
+// unrevoked returns q without the entries of revoked owners, and without the barrier entries that
+// Revoke adds to keep new readers out.
 func (q queue) unrevoked() queue {
 	return slices.DeleteFunc(slices.Clone(q), func(e *entry) bool { return e.Revoked })
 }
 
-// readersToRevoke returns the readers that hold the lock if a Revoke with token is meant for them,
-// and otherwise nil. begun says that this Revoke may have revoked some readers already. The reader
-// with the token may then have left, but a revoked reader shows that no other hold has come in
-// between.
+// readersToRevoke returns the readers that hold the lock if one of them has the token, and
+// otherwise nil. begun says that this Revoke may have revoked some readers already. A revoked
+// reader then counts as a match too: the reader with the token may have left, but the hold is still
+// the same.
 func (q queue) readersToRevoke(token backend.Token, begun bool) queue {
 	holders := q.holders()
 	isMeant := func(e *entry) bool {
@@ -173,9 +178,9 @@ func (q queue) readersToRevoke(token backend.Token, begun bool) queue {
 	return nil
 }
 
-// keysAhead computes queueView.ahead from the keys that listAheadOp has listed. The list begins
-// with e itself, unless e is a reader's entry. If the list begins with a later entry, it may be
-// incomplete, and the result is nil.
+// keysAhead returns the keys of the entries that e waits for, given the result of listAheadOp. That
+// list begins with e itself, unless e is a reader's entry. If the list begins with a later entry,
+// it may be incomplete, and the result is nil.
 func (e *entry) keysAhead(listed []*mvccpb.KeyValue) []string {
 	switch {
 	case len(listed) > 0 && listed[0].CreateRevision == e.createRevision:
@@ -210,7 +215,8 @@ func (qv *queueView) apply(events []*mvccpb.Event) bool {
 			qv.ahead = slices.Delete(qv.ahead, i, i+1)
 		}
 	}
-	// Read the new offset only now, or all waiters at the front would read each time it is raised.
+	// Reread a stale token offset only when at most one entry is ahead. Otherwise all waiters near
+	// the front would read each time the offset is raised.
 	if qv.offsetIsStale && len(qv.ahead) <= 1 {
 		return false
 	}

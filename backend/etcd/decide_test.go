@@ -170,8 +170,8 @@ func TestWaiterReachesTheFrontBeforeItsTurn(t *testing.T) {
 	// The watched entry is released, as were all entries before it.
 	w.position.ahead = w.position.ahead[:slices.Index(w.position.ahead, watched)]
 
-	// The waiter needs three round trips to start watching the queue, and each turn takes at least
-	// one.
+	// The waiter needs three round trips to start watching the queue, and each hand-over takes at
+	// least one. So at least three entries must still be ahead.
 	if !w.position.atFront() || len(w.position.ahead) < 3 {
 		t.Errorf("the waiter is woken with %d entries ahead, want 3 to %d", len(w.position.ahead), queueFrontSize)
 	}

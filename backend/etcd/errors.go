@@ -19,7 +19,8 @@ var (
 	errEntryKeepsChanging = backend.Unavailable(errors.New("the lock's entry changed or expired during each of several tries"))
 	errStaleMember        = backend.Unavailable(errors.New("a member answered that has missed an election"))
 
-	// After errNoKeepAlive, the entry moves to a new etcd lease instead.
+	// errNoKeepAlive means that keep-alives don't work at present. The caller then renews by moving
+	// the entry to a new etcd lease.
 	errNoKeepAlive = errors.New("the endpoint answers no single keep-alive")
 
 	errClosed = backend.ClientClosed(errors.New("the etcd client is closed"))
@@ -40,7 +41,8 @@ func classifyError(err error) error {
 	case rpctypes.ErrUserEmpty:
 		return fmt.Errorf("%w; set the client's Username and Password", known)
 	case rpctypes.ErrTooManyRequests, rpctypes.ErrNotLeader,
-		rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision: // the next request gets a new token, but see fixedTokenError
+		// After these two errors the next request gets a new token, but see fixedTokenError.
+		rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision:
 		return backend.Unavailable(known)
 	}
 	s, _ := status.FromError(err)

@@ -120,8 +120,8 @@ func (b *Backend) Name() string { return b.name }
 // Check returns nil if the cluster has a leader and free space, the user may read and write below
 // the prefix, and no later format is in use there. It changes nothing.
 func (b *Backend) Check(ctx context.Context) error {
-	// etcd checks rights and free space for both branches, and a request without conditions takes
-	// the first.
+	// etcd checks rights and free space for both branches of a transaction. Without conditions only
+	// Success runs, so the writes in Failure are checked but never executed.
 	resp, _, err := b.cluster.txn(ctx, &pb.TxnRequest{
 		Success: ops(getOp(b.layout.offset())),
 		Failure: ops(getRange(b.layout.locks("")), putOp(b.layout.offset(), nil, 0), deleteRange(b.layout.locks(""))),

@@ -97,7 +97,8 @@ func TestErrorsAreClassifiedAndKeepTheirCause(t *testing.T) {
 			rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCTimeoutDueToLeaderFail, rpctypes.ErrGRPCTimeoutDueToConnectionLost,
 			rpctypes.ErrGRPCTimeoutWaitAppliedIndex, rpctypes.ErrGRPCUnhealthy, rpctypes.ErrGRPCRequestTooManyRequests,
 			rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCCanceled,
-			rpctypes.ErrGRPCNotSupportedForLearner, rpctypes.ErrNoLeader, // a login returns ErrNoLeader in this form
+			// A login returns ErrNoLeader in this form.
+			rpctypes.ErrGRPCNotSupportedForLearner, rpctypes.ErrNoLeader,
 			status.Error(codes.Unknown, "raft proposal dropped"), status.Error(codes.Unavailable, "connection refused"), io.EOF,
 			status.Error(codes.Internal, "stream terminated by RST_STREAM with error code: INTERNAL_ERROR"),
 			status.Error(codes.Internal, "server closed the stream without sending trailers"), status.Error(codes.Internal, "unexpected EOF"),

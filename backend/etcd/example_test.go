@@ -18,7 +18,7 @@ func ExampleNew() {
 	ctx := context.Background()
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints:            []string{"etcd-0:2379", "etcd-1:2379", "etcd-2:2379"},
-		DialKeepAliveTime:    10 * time.Second, // so that the client stops asking a frozen member
+		DialKeepAliveTime:    10 * time.Second, // makes the client stop asking a frozen member
 		DialKeepAliveTimeout: 3 * time.Second,
 	})
 	if err != nil {

@@ -8,8 +8,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// abandonedRequestTimeout is how long a request may run, counted from its start, if its caller has given up.
-// Requests are allowed to finish because etcd's client logs a warning for each cancelled request.
+// abandonedRequestTimeout is how long a request may run, counted from its start, if its caller has
+// given up. Requests are allowed to finish because etcd's client logs a warning for each cancelled
+// request.
 const abandonedRequestTimeout = time.Second
 
 // maxOverdueRequests limits the requests that keep running after their callers' deadlines. A
@@ -38,7 +39,8 @@ func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any,
 	go func() {
 		defer c.cluster.running.End()
 		defer cancel()
-		defer context.AfterFunc(c.cluster.client.Ctx(), cancel)() // a closed client would repeat the request
+		// Cancel the request when the client closes, since a closed client would repeat it.
+		defer context.AfterFunc(c.cluster.client.Ctx(), cancel)()
 		done <- c.ClientConnInterface.Invoke(own, method, req, reply, opts...)
 	}()
 	select {
@@ -68,7 +70,8 @@ func (c *cluster) admitOverdue(request context.Context) bool {
 }
 
 // awaitRequests lets the requests of callers that have given up finish, since closing the client
-// would cancel them. It waits for at most abandonedRequestTimeout, even if other requests are still running.
+// would cancel them. It waits for at most abandonedRequestTimeout, even if other requests are still
+// running.
 func (c *cluster) awaitRequests(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, abandonedRequestTimeout)
 	defer cancel()

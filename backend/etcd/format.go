@@ -23,8 +23,8 @@ import (
 
 const formatVersion = 1
 
-// ErrFormat is the error for a value that this release can't read. Either a later release wrote
-// it, or another program uses the prefix.
+// ErrFormat is the error for a value that this version of distmutex can't read. Either a later
+// version wrote it, or another program uses the prefix.
 var ErrFormat = errors.New("unknown format")
 
 // keyLayout names the keys below a prefix.
@@ -52,11 +52,12 @@ type lockKeys string
 func (k lockKeys) queue() string       { return string(k) + "queue/" }
 func (k lockKeys) entry(s slot) string { return k.queue() + string(s) }
 
-// readerSlotPrefix begins the slots of readers, and includes the version of their rules. It is part
-// of the stored format, so all clients must agree on it.
+// readerSlotPrefix marks an entry's key as a reader's, and includes the version of the rules for
+// readers. It is part of the stored format, so all clients must agree on it.
 //
-// It sorts after all other slots, so a single range covers the entries that a reader has to wait
-// for. Unlike a field of the value, it survives a write by a client that does not support readers.
+// It sorts after all other entry keys, so a single range covers the entries that a reader has to
+// wait for. Unlike a field of the value, it survives a write by a client that does not support
+// readers.
 const readerSlotPrefix = "~read1/"
 
 // keyRange is the half-open range of keys [from, to).
@@ -78,8 +79,9 @@ func (k lockKeys) spent(owner ownerDigest) string { return string(k) + "spent/" 
 // maxSharedOffset.
 func (k lockKeys) offset() string { return string(k) + "offset" }
 
-// maxSharedOffset is the largest offset that all locks share. It keeps one lock's floor near
-// MaxToken from using up the tokens of all other locks.
+// maxSharedOffset is the largest token offset that all locks share. A larger offset is stored per
+// lock, so that one caller that asks for a token near MaxToken can't use up the tokens of all other
+// locks.
 const maxSharedOffset = 3 << 51
 
 // ownerDigest is a hash that is stored in place of an owner, which is a secret.

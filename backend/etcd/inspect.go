@@ -98,8 +98,8 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	return b.wrapError(ctx, "describe", held.Key, b.lock(held.Key, digestOf(held)).describe(ctx, held, by))
 }
 
-// describe uses no attempt, since it may overlap the owner's other calls. So it does not know a
-// reader's slot, and sees only the oldest entry of all.
+// describe stores by in the holder's entry. It may overlap the owner's other calls, so it can't use
+// their attempt, which knows a reader's entry key. It therefore sees only the lock's oldest entry.
 func (l lock) describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	v, err := l.read(ctx)
 	if err != nil {
@@ -198,8 +198,8 @@ func (b *Backend) scan(ctx context.Context, prefix string) (scanResult, error) {
 	return all, nil
 }
 
-// readQueue returns the lock's entries, without those that were made while it read the pages. A
-// reader among those might seem to hold the lock, although it waits for a writer that was missed.
+// readQueue returns the lock's entries. It leaves out entries that were created during the scan,
+// since such a reader might seem to hold the lock while it waits for a writer that the scan missed.
 func (l lock) readQueue(ctx context.Context) (q queue, raftTerm uint64, _ error) {
 	read, err := l.b.scan(ctx, l.keys.queue())
 	for _, only := range read.queues {

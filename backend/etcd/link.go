@@ -61,7 +61,8 @@ func (s *linkSelector) redial(silent *link) {
 		return
 	}
 	next := s.shared
-	if conn, err := dial(s.client, endpoints[s.dials%len(endpoints)]); err == nil { // dial does not block
+	// The call of dial does not block.
+	if conn, err := dial(s.client, endpoints[s.dials%len(endpoints)]); err == nil {
 		stop := context.AfterFunc(s.client.Ctx(), func() { conn.Close() })
 		next = &link{conn: conn, close: func() {
 			stop()
@@ -91,7 +92,8 @@ func dial(client *clientv3.Client, endpoint string) (*grpc.ClientConn, error) {
 // logger.
 func shallowCopy[T any](p *T) *T { return new(*p) }
 
-// abandon goes back to the client's link, which knows all members and paces its reconnections.
+// abandon switches from a failed connection back to the client's own, which knows all members and
+// paces its reconnections.
 func (s *linkSelector) abandon(failed *link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 // a term.
 type loginCoordinator struct{ next atomic.Pointer[login] }
 
-// login is the replacement of one token.
+// login is one attempt to replace an expired auth token.
 type login struct {
 	begun atomic.Bool
 	done  chan struct{}

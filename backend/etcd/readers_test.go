@@ -134,7 +134,8 @@ func TestKeysAheadIsNilIfTheListMayBeIncomplete(t *testing.T) {
 	wantEqual(t, "a reader's list from a later entry", reader.keysAhead(listed(5, 3)), nil)
 }
 
-// A reader's watch does not report the end of its own entry, so an event alone must not let it in.
+// A reader's watch does not report that its own entry has expired. So after an event, the reader
+// must read the queue before it counts as a holder.
 func TestReaderReadsTheQueueAfterEachEvent(t *testing.T) {
 	p := queueView{view: &view{revision: 2, own: queueOf("wr")[1]}, ahead: []string{"w"}}
 	gone := &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte("w"), ModRevision: 3}, PrevKv: &mvccpb.KeyValue{CreateRevision: 1, Value: record{}.encode()}}

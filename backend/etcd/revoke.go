@@ -99,8 +99,8 @@ func (l lock) revokeReaders(ctx context.Context, token backend.Token) (time.Dura
 	return 0, errEntryKeepsChanging
 }
 
-// markReadersRevoked revokes each reader whose entry is unchanged, and reports whether it may have revoked
-// any.
+// markReadersRevoked revokes each reader whose entry is unchanged, and reports whether it may have
+// revoked any.
 func (l lock) markReadersRevoked(ctx context.Context, readers queue) (marked bool, _ error) {
 	longest := slices.MaxFunc(readers, func(a, b *entry) int { return cmp.Compare(a.TTL, b.TTL) })
 	spent, err := l.b.cluster.grantLease(ctx, longest.TTL+spentMarkMargin)
@@ -123,9 +123,10 @@ func (l lock) markReadersRevoked(ctx context.Context, readers queue) (marked boo
 	return marked, nil
 }
 
-// unrevokedSince returns the condition that no owner was marked as spent after the revision. Every
-// version of this package writes that mark together with a holder's entry. So while a reader holds
-// the lock, a new mark means that a reader of the same hold was revoked.
+// unrevokedSince returns the condition that no owner of the lock was revoked or has transferred it
+// after the revision. It checks the "spent" keys, which every version of this package writes
+// together with a holder's entry. So while a reader holds the lock, a new such key means that a
+// reader of the same hold was revoked.
 func (l lock) unrevokedSince(revision int64) *pb.Compare {
 	return unwrittenSince(prefixRange(l.keys.spent("")), revision)
 }
@@ -137,11 +138,11 @@ func (a *attempt) read(ctx context.Context) (*view, error) {
 	if a.readerGrant == nil {
 		return a.lock.read(ctx)
 	}
-	// etcd stops at the first false condition, so a revoked reader does not load the marks of all
-	// others.
+	// Check the reader's own "spent" key first. etcd stops at the first false condition, so a
+	// revoked reader does not load those keys of all other readers.
 	unrevoked := []*pb.Compare{keyAbsent(a.keys.spent(a.owner)), a.unrevokedSince(a.readerGrant.since)}
-	// No entry can come before an entry that was granted. So the reader skips reading its rivals,
-	// which after a Revoke include a barrier for each other reader.
+	// Skip reading the entries that could block this reader, since no entry can get ahead of one
+	// that was granted. After a Revoke there are many: one barrier entry for each other reader.
 	look := a.viewOpsWith(getOp(a.keys.queue()))
 	for range maxConflictRounds {
 		resp, _, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: unrevoked, Success: look, Failure: look})
@@ -152,7 +153,8 @@ func (a *attempt) read(ctx context.Context) (*view, error) {
 		switch {
 		case err != nil:
 			return nil, err
-		case v.first == nil || v.first.createRevision != a.readerGrant.created: // the granted entry is gone
+		// In this case the granted entry is gone.
+		case v.first == nil || v.first.createRevision != a.readerGrant.created:
 			return a.lock.read(ctx)
 		case resp.Succeeded || v.own == nil:
 			return v, nil
@@ -165,8 +167,9 @@ func (a *attempt) read(ctx context.Context) (*view, error) {
 }
 
 // revokeReadersTxn returns a transaction that revokes each reader whose entry is unchanged, and
-// marks its owner as spent on the given lease. A reader does not see the marks of other readers, so
-// each revoked reader also gets a barrier that expires with its entry.
+// bars its owner from acquiring again until the etcd lease spent expires. New readers don't see
+// that other readers were revoked, so it also adds a barrier entry for each revoked reader, which
+// keeps new readers out until that reader's entry expires.
 func (l lock) revokeReadersTxn(readers queue, spent leaseID) *pb.TxnRequest {
 	all := new(pb.TxnRequest)
 	for _, e := range readers {
@@ -181,8 +184,9 @@ func (l lock) revokeReadersTxn(readers queue, spent leaseID) *pb.TxnRequest {
 	return all
 }
 
-// spentMarkMargin is how long the mark of a spent owner outlasts its term. The owner may ask again
-// until it learns that it has lost the lock, and that request may arrive late.
+// spentMarkMargin is how long, beyond its TTL, an owner that was revoked or has transferred its
+// lease is barred from acquiring again. The owner may retry until it learns that it has lost the
+// lock, and that request may arrive late.
 const spentMarkMargin seconds = 60
 
 // markSpentOp returns the change that keeps e's owner from creating another entry.

@@ -17,8 +17,8 @@ type leaderStall struct {
 }
 
 // silenceLimit returns how long a keep-alive may go unanswered before the leader counts as stalled.
-// The limit leaves the caller time to write instead, unless all answers are slow: writes would then
-// only add to the load.
+// The limit leaves the caller time to renew with a new etcd lease instead. It is longer if all
+// answers are slow, since those writes would then only add to the load.
 func (s *leaderStall) silenceLimit(ctx context.Context, roundTrip time.Duration) time.Duration {
 	// Allow two tries of askMembers, since one frozen member is not a stall.
 	patience := s.timeout / 4

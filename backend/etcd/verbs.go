@@ -43,9 +43,10 @@ func (a *attempt) acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	return backend.Lease{}, errEntryKeepsChanging
 }
 
-// ensureEntry creates an entry for the owner, unless the owner has one or is spent. If join is
-// false, it does so only if the lock is free. renewed is a time before the entry's lease was made
-// or last kept alive, or zero if that is not known.
+// ensureEntry creates an entry for the owner, unless the owner has one, was revoked or has
+// transferred its lease. If join is true, the entry joins the queue; otherwise it is created only
+// if the lock is free. renewed is a time before the entry's etcd lease was made or last kept alive,
+// or zero if that is not known.
 func (a *attempt) ensureEntry(ctx context.Context, want backend.Lease, join bool) (qv queueView, renewed time.Time, err error) {
 	if err := a.settleRevocation(ctx); err != nil {
 		return qv, time.Time{}, err
@@ -162,8 +163,8 @@ func (a *attempt) create(ctx context.Context, join bool) (queueView, error) {
 	if resp.Succeeded && qv.own != nil && qv.own.key != key { // the holder has joined its own queue
 		a.markLeaseForRevocation()
 	}
-	// The token was not shared although no writer is in the way, so the older reader is gone or
-	// revoked.
+	// The new reader holds the lock, but did not get the older reader's token. So the older reader
+	// is gone or revoked: forget it.
 	if resp.Succeeded && qv.holds() && qv.own.Token == 0 {
 		a.b.readers.remove(a.keys, older)
 	}
@@ -185,27 +186,31 @@ func (l lock) entryKeyAndConditions(join bool) (key string, conditions []*pb.Com
 	return l.keys.entry(firstSlot), []*pb.Compare{rangeEmpty(l.blockingRange()), unspent}
 }
 
-// sharedTokenConditions returns the conditions on which a new reader gets the token of older: the
-// new reader holds the lock at once, and older still holds it. So no writer comes between two
-// grants with the same token.
+// sharedTokenConditions returns the conditions under which a new reader may reuse an older reader's
+// token: no writer holds or waits, and the older reader still holds the lock. So no writer comes
+// between two grants with the same token.
 func (l lock) sharedTokenConditions(older *readerGrant) []*pb.Compare {
 	return []*pb.Compare{rangeEmpty(l.blockingRange()), createdAt(older.key, older.created), l.unrevokedSince(older.since)}
 }
 
-// refuse ends the attempt of an owner that is not the holder.
+// refuse cleans up after an owner that did not get the lock, and returns ErrHeld, with the holder's
+// token if that is known.
 func (a *attempt) refuse(ctx context.Context, qv queueView, want backend.Lease) (backend.Lease, error) {
 	if _, err := a.leave(ctx, qv.own, qv.first); err != nil {
 		return backend.Lease{}, err
 	}
-	// The owner is spent, or it is a reader, whose first rival may be only a waiter.
+	// There is no holder to report. Either the lock is free and the owner was revoked or has
+	// transferred its lease, or the owner is a reader, and the writer that it sees may only be
+	// waiting.
 	if qv.first == nil || a.reader {
 		return backend.Lease{}, backend.ErrHeld
 	}
 	return backend.Lease{Key: want.Key, Token: qv.first.token(), Shared: qv.first.isReader() && !qv.first.Revoked}, backend.ErrHeld
 }
 
-// grant returns the lease of the holder in v, with the part of its term that is left at start.
-// renewed is as in ensureEntry; if it is zero, grant starts the term anew.
+// grant returns the Lease for an owner that holds the lock in v, with the TTL that remains at
+// start. renewed is a time before the etcd lease was last kept alive; if it is zero, grant renews
+// that lease.
 func (a *attempt) grant(ctx context.Context, v *view, want backend.Lease, start, renewed time.Time) (backend.Lease, error) {
 	e := v.own
 	told := e.ownerMayKnowToken(a.grantedRevision)
@@ -267,8 +272,8 @@ func (a *attempt) extend(ctx context.Context, v *view, l backend.Lease, renewed 
 	})
 }
 
-// restartTerm makes e's term last at least ttl from now, and shortens neither it nor a park. The
-// length of an etcd lease is fixed, so e may get a new one.
+// restartTerm renews e for at least ttl from now, and never makes it expire earlier, even if it is
+// parked. The length of an etcd lease is fixed, so e may get a new etcd lease.
 func (a *attempt) restartTerm(ctx context.Context, e *entry, ttl seconds, raftTerm uint64) (err error) {
 	var parkLeft seconds
 	if e.isBoundToParkLease() {
@@ -309,8 +314,9 @@ func (a *attempt) prolong(ctx context.Context, e *entry, ttl seconds, raftTerm u
 	return err == nil, err
 }
 
-// update lets edit change a copy of the holder's entry, and stores the result if that is needed.
-// v was read during this verb. The error is ErrLost if the owner is not the holder.
+// update lets edit change a copy of the holder's entry, and stores the result if that is needed. v
+// must have been read during the current Backend call. The error is ErrLost if the owner is not the
+// holder.
 func (a *attempt) update(ctx context.Context, v *view, edit func(e *entry, raftTerm uint64) error) (*entry, error) {
 	for range maxConflictRounds {
 		a.entry = v.own
@@ -375,7 +381,8 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	if err != nil || d.deleted {
 		return err
 	}
-	// The entry that the reader saw may be a writer that only waits for other readers.
+	// A reader does not see other readers, so the writer that it saw may only be waiting for them.
+	// Read the whole lock to find the real holder.
 	if a.reader && d.taken && held.Token != 0 {
 		v, err := a.b.lock(held.Key, "").read(ctx)
 		if err != nil {
@@ -388,15 +395,16 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	}
 	err = backend.ReleaseAnswer(held, d.taken)
 	if err != nil && d.perhapsDeleted {
-		return backend.Repeated(err) // package mutex knows until when the lease was valid, and so whether it was lost
+		// Package mutex knows until when the lease was valid, and so whether it was lost.
+		return backend.Repeated(err)
 	}
 	return err
 }
 
 // leaveResult is the result of leave.
 type leaveResult struct {
-	deleted        bool // the copy of the request that was answered has deleted the entry
-	perhapsDeleted bool // the entry is gone, and a copy got no answer
+	deleted        bool // the answered request has deleted the entry
+	perhapsDeleted bool // the entry is gone after a delete that got no reply
 	taken          bool // another owner has the lock, or it is revoked; false if deleted
 }
 
@@ -409,7 +417,7 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d leaveResult, 
 		if round == maxConflictRounds {
 			return d, errEntryKeepsChanging
 		}
-		a.entry = own // so that the attempt is remembered after an error
+		a.entry = own // remember the attempt even after an error
 		park = own.Park
 		resp, inFlight, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: entryUnchanged(own), Success: ops(deleteKey(own.key)), Failure: a.viewOps()})
 		if err != nil {
@@ -436,6 +444,7 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d leaveResult, 
 	}
 	a.b.discardLease(ctx, park)
 	d.taken = first != nil
-	d.perhapsDeleted = unanswered != 0 && (first == nil || first.createRevision != unanswered) // Revoke and Transfer keep the entry
+	// Compare the revisions, since Revoke and Transfer keep the entry.
+	d.perhapsDeleted = unanswered != 0 && (first == nil || first.createRevision != unanswered)
 	return d, nil
 }

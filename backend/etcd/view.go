@@ -49,8 +49,9 @@ func (l lock) slotKey() string {
 	return l.keys.entry(l.slot)
 }
 
-// lastOffset is the shared offset as it was last read. A new entry stores it, and has to be
-// written again before its grant if it was out of date.
+// lastOffset caches the shared token offset, which is added to revisions to make tokens. A new
+// entry is written with the cached value. If that was stale, the entry has to be rewritten before
+// its grant.
 type lastOffset struct{ atomic.Int64 }
 
 // view is the state of a lock at one revision.
@@ -116,8 +117,8 @@ func (l lock) read(ctx context.Context) (*view, error) {
 // writeResult is the result of a conditional write.
 type writeResult struct {
 	*view         // the state afterwards
-	done     bool // the answered copy of the request has made the change
-	inFlight bool // as in cluster.txn; set even after an error
+	done     bool // etcd has confirmed the change
+	inFlight bool // see cluster.txn; set even after an error
 }
 
 // write makes changes if e is unchanged.
@@ -145,6 +146,6 @@ func (l lock) storeOps(e *entry, v *view) []*pb.RequestOp {
 	}
 }
 
-// maxConflictRounds bounds the loops that write again after a conflict. Only the owner's own Describe and
-// an operator write an entry, so a second round is rare.
+// maxConflictRounds bounds the loops that write again after a conflict. Only the owner's own
+// Describe and an operator write an entry, so a second round is rare.
 const maxConflictRounds = 8

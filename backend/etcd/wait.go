@@ -11,9 +11,10 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// queueFrontSize is how many waiters at the front of a queue watch the whole queue. They learn of their
-// turn from its events, so a hand-over needs no request. Each other waiter watches a single entry,
-// and reads the queue when that entry is deleted. That bounds the events that a release causes.
+// queueFrontSize is how many waiters at the front of a queue watch the whole queue. They learn of
+// their turn from its events, so a hand-over needs no request. Each other waiter watches a single
+// entry, and reads the queue when that entry is deleted. That bounds the events that a release
+// causes.
 //
 // A reader never counts as being at the front, since any number of readers may wait for the same
 // entry.
@@ -23,8 +24,8 @@ const queueFrontSize = 8
 type queueView struct {
 	*view
 
-	// ahead has the keys of at most queueFrontSize+2 of those entries, the nearest first. It is nil if
-	// they were not read.
+	// ahead has the keys of at most queueFrontSize+2 of those entries, the nearest first. It is nil
+	// if they were not read.
 	ahead []string
 
 	offsetIsStale bool // an entry that was ahead has raised the offset since the view was read
@@ -82,8 +83,8 @@ func (a *attempt) wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		}
 	}
 
-	// The term began at the last renewal. But the limits of a hold count from Start, so set Start
-	// to now, and grant a shorter term.
+	// The etcd lease has been running since the waiter's last renewal. But a hold's time limits
+	// count from Start, so set Start to now, and shorten the granted TTL instead.
 	want.Start = time.Now()
 	v := w.position.view
 	if want.Start.Sub(w.renewed) >= want.TTL/8 || v.own.TTL != roundUpToSeconds(want.TTL) {
@@ -173,7 +174,8 @@ func (w *waiter) step(ctx context.Context) error {
 		switch {
 		case !ok:
 			w.stopWatch()
-		case resp.Created && resp.GetHeader().GetRevision() > w.position.revision: // the new watch may have missed an event
+		// A watch that was created at a later revision may have missed an event.
+		case resp.Created && resp.GetHeader().GetRevision() > w.position.revision:
 			return w.refresh(ctx)
 		case !w.position.apply(resp.Events):
 			return w.refresh(ctx)
@@ -182,9 +184,10 @@ func (w *waiter) step(ctx context.Context) error {
 	}
 }
 
-// renewInterval returns the interval between renewals of the waiter's entry. It is short at the front
-// of the queue, so that little of the term is used up when the turn comes, unless a renewal needs
-// writes. It also bounds the delay that a silent watch causes.
+// renewInterval returns the time between renewals of the waiter's entry. It is shorter at the front
+// of the queue, so that most of the TTL is left when the waiter gets the lock, but only if
+// keep-alives work, since renewals otherwise need writes. It also bounds the delay that an
+// unresponsive watch causes.
 func (w *waiter) renewInterval() time.Duration {
 	every := min(w.ttl/3, 5*time.Second)
 	if w.position.atFront() && w.b.cluster.canKeepAlive() {
@@ -193,15 +196,16 @@ func (w *waiter) renewInterval() time.Duration {
 	return max(every, 500*time.Millisecond) // no lease is shorter than a second
 }
 
-// watchTarget returns the key or the prefix to watch. Any entry ahead will do, since all of them
-// have to go.
+// watchTarget returns the key or the prefix to watch. It is enough to watch any one entry ahead,
+// since all of them must be deleted before the waiter gets the lock.
 func (w *waiter) watchTarget() (key string, isPrefix bool) {
 	switch {
 	case w.position.atFront():
 		return w.keys.queue(), true
 	case w.position.own.isReader():
 		return w.position.ahead[0], false
-	// When this entry is released, the waiter moves to the front while others have their turns.
+	// Watch an entry several places ahead. When it is deleted, the waiter has time to start
+	// watching the whole queue before its own turn.
 	default:
 		return w.position.ahead[queueFrontSize-1], false
 	}
@@ -223,10 +227,10 @@ func (w *waiter) refresh(ctx context.Context) error {
 	return w.updatePosition(resp)
 }
 
-// refreshOps returns the operations that read the waiter's position. For a writer they leave out
-// the holder's entry, for which etcd would load the whole queue, so the view has a first entry only
-// if it is the owner's. A reader can't leave it out, since a reader that sees no rival counts as a
-// holder.
+// refreshOps returns the operations that read the waiter's position. For a writer they skip the
+// holder's entry, since etcd would load the whole queue to find it; the view then has a first entry
+// only if it is the owner's. A reader can't skip that entry, since a reader that sees no writer
+// counts as a holder.
 func (w *waiter) refreshOps() []*pb.RequestOp {
 	look := w.viewOps()
 	if !w.reader {
@@ -263,8 +267,8 @@ func (w *waiter) renew(ctx context.Context) error {
 		// silent.
 		w.stopWatch()
 	}
-	// Send no keep-alive while an earlier rebind may still arrive, since that would undo the
-	// keep-alive.
+	// Send no keep-alive while an earlier rebind may be in flight, since that write would move the
+	// entry off the lease that was kept alive.
 	err := errNoKeepAlive
 	if !w.writeInDoubt {
 		_, err = w.b.cluster.keepAlive(ctx, w.position.own.lease, w.position.raftTerm)

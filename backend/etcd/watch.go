@@ -34,7 +34,7 @@ type watcher struct {
 	parent  context.Context
 	open    func(context.Context) (_ pb.Watch_WatchClient, done func(), _ error)
 	timeout time.Duration
-	wake    chan struct{} // has a value if a watch was added or removed
+	wake    chan struct{} // signals that a watch was added or removed
 	wg      sync.WaitGroup
 
 	mu      sync.Mutex
@@ -198,7 +198,7 @@ type watchStream struct {
 	stream   pb.Watch_WatchClient
 	watches  map[int64]*watch
 	creating *watch // the watch that was sent, and is not confirmed yet
-	unwanted bool   // that watch was removed meanwhile
+	unwanted bool   // the watch being created was removed meanwhile
 }
 
 // create watches from the current revision. A watch from an earlier one would get its events up to

@@ -146,7 +146,8 @@ func TestStreamThatDoesNotOpenIsReplaced(t *testing.T) {
 	})
 }
 
-// Each new stream costs the server a login.
+// Each new stream costs the server a login, so the watcher must back off while streams keep
+// failing.
 func TestFailingWatchStreamsAreRetriedWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := fakeWatcher(t)

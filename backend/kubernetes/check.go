@@ -43,8 +43,8 @@ func (s *store) mayLockNamedLease(ctx context.Context) bool {
 	return err == nil && rulesAllowNamedLease(review.Status.ResourceRules)
 }
 
-// rulesAllowNamedLease reports whether rules name a Lease that the user may get and change. The user
-// need not be allowed to create the Lease, since a chart may have done that.
+// rulesAllowNamedLease reports whether rules name a Lease that the user may get and change. The
+// user need not be allowed to create the Lease, since a chart may have done that.
 func rulesAllowNamedLease(rules []authorizationv1.ResourceRule) bool {
 	has := func(list []string, item string) bool {
 		return slices.Contains(list, item) || slices.Contains(list, "*")

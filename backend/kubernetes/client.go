@@ -37,8 +37,11 @@ type client struct {
 	endLifetime context.CancelFunc
 	running     inflight.Counter
 
-	mu          sync.Mutex
-	silentSince time.Time // when the first request after the last reply was sent; zero if there is none
+	mu sync.Mutex
+
+	// silentSince is when the first request after the last reply was sent, or zero if there is no
+	// such request.
+	silentSince time.Time
 
 	// lastReply is when the last reply arrived, or when the connections were last replaced.
 	lastReply time.Time
@@ -48,9 +51,9 @@ type client struct {
 // net/http dials for each request that finds no free stream, so a burst would open hundreds.
 const maxInFlight = 64
 
-// abandonedRequestTimeout is how long a request may run, counted from its start, if its caller has cancelled
-// the call. Cancelling the request itself would cost an HTTP/1 connection, and the API server would
-// log an error.
+// abandonedRequestTimeout is how long a request may run, counted from its start, if its caller has
+// cancelled the call. Cancelling the request itself would cost an HTTP/1 connection, and the API
+// server would log an error.
 //
 // A deadline ends the request at once. Deadlines pass when the server is overloaded, and the
 // requests that nobody awaits would then make the next callers miss their deadlines too.
@@ -84,7 +87,8 @@ func newClient(config *rest.Config, namespace string, timeout time.Duration) (*c
 		dial = (&net.Dialer{Timeout: 30 * time.Second}).DialContext
 	}
 	own.Dial = connrotation.NewDialerWithTracker(func(ctx context.Context, network, address string) (net.Conn, error) {
-		ctx, cancel := context.WithCancel(ctx) // net/http goes on dialling after its request has ended
+		// Package net/http goes on dialling after its request has ended.
+		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(c.lifetime, cancel)()
 		return dial(ctx, network, address)
@@ -107,8 +111,8 @@ func (c *client) leaseRequest(method string) *rest.Request {
 	return c.rest.Verb(method).Namespace(c.namespace).Resource("leases").MaxRetries(0)
 }
 
-// headerCaptureTransport is a transport that stores the header of each reply in the variable that was passed
-// to withHeaderCapture. The REST client does not return that header.
+// headerCaptureTransport is a transport that stores the header of each reply in the variable that
+// was passed to withHeaderCapture. The REST client does not return that header.
 type headerCaptureTransport struct{ next http.RoundTripper }
 
 type headerKey struct{}
@@ -146,8 +150,9 @@ func sendRequest[T any, P interface {
 	}
 }
 
-// sendOnce sends a request once. It uses a goroutine, since the request may outlast its caller, and
-// a credential plugin ignores ctx. That goroutine keeps the slot, so requests don't pile up.
+// sendOnce sends a request without retries. It uses a goroutine, since the request may outlast its
+// caller, and a credential plugin ignores ctx. The request counts towards maxInFlight until that
+// goroutine ends, so abandoned requests don't pile up.
 func (c *client) sendOnce(ctx context.Context, r *rest.Request, reply runtime.Object) (http.Header, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -210,9 +215,9 @@ func (c *client) noteReply() {
 	c.lastReply = time.Now()
 }
 
-// closeConnsIfSilent closes the connections if no request has had a reply for deadAfter. HTTP/2 sends all
-// requests on one connection, and client-go needs 45 s to notice that its server has vanished. By
-// then every lock would be lost, although another API server could have renewed it.
+// closeConnsIfSilent closes the connections if no request has had a reply for deadAfter. HTTP/2
+// sends all requests on one connection, and client-go needs 45 s to notice that its server has
+// vanished. By then every lock would be lost, although another API server could have renewed it.
 func (c *client) closeConnsIfSilent(sent time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

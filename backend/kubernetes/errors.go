@@ -43,7 +43,8 @@ func isMissing(err error) bool { return apierrors.IsNotFound(err) && isAboutLeas
 // isConflict reports whether a write was refused because the Lease is not in the expected state.
 func isConflict(err error) bool {
 	status := statusOf(err)
-	if status.Reason == metav1.StatusReasonInvalid && status.Details != nil { // a patch can't change the UID
+	// The server refuses a patch that would change the UID as invalid.
+	if status.Reason == metav1.StatusReasonInvalid && status.Details != nil {
 		return slices.ContainsFunc(status.Details.Causes, func(c metav1.StatusCause) bool { return c.Field == "metadata.uid" })
 	}
 	return status.Code == http.StatusConflict && isAboutLease(err)
@@ -65,8 +66,8 @@ func wantsTLS(status metav1.Status) bool {
 
 const notAPIServerFormat = "the reply does not come from a Kubernetes API server: check the server's address: %w"
 
-// classifyError marks err as ErrFull or ErrUnavailable where that applies, or adds advice on how to fix
-// its cause.
+// classifyError marks err as ErrFull or ErrUnavailable where that applies, or adds advice on how to
+// fix its cause.
 func classifyError(err error) error {
 	if err == nil {
 		return nil
@@ -83,7 +84,8 @@ func classifyError(err error) error {
 		if isBrokenConnection(err) {
 			return backend.Unavailable(err)
 		}
-		if strings.HasPrefix(err.Error(), "serializer for text/") { // client-go has no type for a reply that is a web page
+		// Match the text, since client-go has no error type for a reply that is a web page.
+		if strings.HasPrefix(err.Error(), "serializer for text/") {
 			return fmt.Errorf(notAPIServerFormat, err)
 		}
 	case http.StatusBadRequest:
@@ -122,8 +124,9 @@ type denialTracker struct {
 	lastReadNotDenied bool // if set, the next denial begins a grace period
 }
 
-// classifyError is like the function classifyError, but also reports an outage if credentials that worked
-// before are refused. The server's reply is the same for an expired token as for a wrong token.
+// classifyError marks err as ErrUnavailable if credentials that worked before are rejected, since
+// they have probably just expired. The server's reply is the same for an expired token as for a
+// wrong token. Other errors are left to the function classifyError.
 func (d *denialTracker) classifyError(err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -140,7 +143,8 @@ func (d *denialTracker) classifyError(err error) error {
 func (d *denialTracker) mayBeTemporary(key string, err error) bool {
 	denied := apierrors.IsUnauthorized(err) || apierrors.IsForbidden(err)
 	if denied && strings.HasPrefix(key, "distmutex-") {
-		// A Role that lists its Leases by name always forbids the backend's own records.
+		// A Role that lists its Leases by name always forbids the backend's internal records, such
+		// as queues. So this denial is not temporary.
 		return false
 	}
 	d.mu.Lock()

@@ -318,7 +318,8 @@ func TestErrorsAreClassified(t *testing.T) {
 	}
 }
 
-// The error says so if the address leads to something other than an API server, or lacks https://.
+// If the address leads to something other than an API server, or lacks https://, the error must
+// explain that.
 func TestErrorExplainsAWrongServerAddress(t *testing.T) {
 	for want, answer := range map[string]func() *http.Response{
 		"check the server's address: the server could not find": func() *http.Response { return newResponse(404, "text/plain", []byte("404 page not found")) },
@@ -680,7 +681,8 @@ func TestSilentConnectionIsReplaced(t *testing.T) {
 	}
 }
 
-// The connection goes silent between two requests, and the reply to the first arrives last.
+// The last reply arrives just after a second request was sent, which is never answered. The client
+// must count the silence from that reply, and close the connection.
 func TestSilenceCountsFromTheLastReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, err := newClient(newFakeAPIServer().config(), "locks", 5*time.Second)

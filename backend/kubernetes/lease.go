@@ -142,8 +142,8 @@ func fieldsToWrite(key string, old leaseVersion, record []byte, term cas.Term, o
 	case term.Owner == "":
 		l.Spec.HolderIdentity = new("")
 	case term.Foreign, term.Stamp == old.Stamp:
-		// The write comes from a waiter or from Describe. Leave the spec alone, since leader
-		// election would take a new spec for a renewal.
+		// The write comes from a waiter or from Describe. Leave the spec alone, since client-go's
+		// leader election would mistake a changed spec for a renewal.
 	default:
 		now := metav1.NowMicro()
 		l.Spec.RenewTime = &now
@@ -160,9 +160,9 @@ func fieldsToWrite(key string, old leaseVersion, record []byte, term cas.Term, o
 	return l
 }
 
-// leaseSeconds returns how long leader election has to wait after it has seen a term begin. It adds
-// a second, because leader election compares renewTime in whole seconds, and so can miss a renewal
-// that came up to a second later.
+// leaseSeconds returns the Lease's leaseDurationSeconds: how long client-go's leader election waits
+// after it has seen a renewal. It adds a second, because leader election compares renewTime in
+// whole seconds, and so can miss a renewal that came up to a second later.
 func leaseSeconds(term cas.Term, skew time.Duration) int32 {
 	d := term.Length
 	if term.Park > 0 {

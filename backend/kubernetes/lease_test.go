@@ -78,7 +78,8 @@ func TestLeaseOfFormat1IsRead(t *testing.T) {
 	})
 }
 
-// Leader election counts leaseDurationSeconds from each change of the spec.
+// client-go's leader election counts leaseDurationSeconds from each change of the spec. So each
+// change must set a duration that lasts as long as the lock does.
 func TestLeaseDurationCoversTheTTLAndTheParkTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeAPIServer()

@@ -50,7 +50,8 @@ func (s *store) withServerClock(e cas.Entry, date time.Time) cas.Entry {
 	return e
 }
 
-// Get names no resourceVersion, so the server reads from etcd and not from its cache.
+// Get reads the Lease of key. It sets no resourceVersion, so the server reads from etcd and not
+// from its cache.
 func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
 	l, date, err := sendRequest[coordinationv1.Lease](ctx, s.client, key, s.leaseRequest("GET").Name(LeaseName(key)))
 	if s.denials.mayBeTemporary(key, err) {
@@ -78,8 +79,9 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 		return "", cas.Conflict(false) // only a request that the server has refused is sent again
 	}
 	if err = s.denials.classifyError(err); err != nil {
-		// The server checks a quota before it notices that the Lease exists. Without this, a full
-		// quota would fail Check, and a call that has lost the race for a new Lease.
+		// Report a conflict if the Lease exists already: the server checks the quota before it
+		// notices that. Otherwise a full quota would fail Check, and any call that has lost the
+		// race to create a Lease.
 		if version == "" && errors.Is(err, backend.ErrFull) {
 			if e, _ := s.Get(ctx, key); e.Version != "" {
 				return "", cas.ErrConflict

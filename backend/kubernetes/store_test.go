@@ -85,7 +85,8 @@ func serverWithLeases(t *testing.T) *fakeAPIServer {
 	return f
 }
 
-// No job lives long enough to read past the busy Leases.
+// No job lives long enough to scan past the held Leases. Each must continue the previous job's
+// scan, so that the unused Leases are deleted.
 func TestShortLivedProcessesCompleteASweepTogether(t *testing.T) {
 	for _, every := range []time.Duration{time.Second, 6 * time.Minute} {
 		runInBubble(t, fmt.Sprint("every ", every), func(t *testing.T) {
@@ -104,8 +105,8 @@ func TestShortLivedProcessesCompleteASweepTogether(t *testing.T) {
 	}
 }
 
-// If a page had a later clock than its snapshot, a term that was renewed since the first page would
-// seem to have ended.
+// All pages show the data as of the first page, so they must carry its clock reading too. With a
+// later reading, a lease that was renewed since then would seem to have expired.
 func TestPagesHaveTheClockOfTheirSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pager := mustOpen(t, serverWithLeases(t).config(), nil).Store().(cas.Pager)

@@ -43,7 +43,8 @@ type heldKey struct {
 	pause
 }
 
-// noteTerm notes that this client has begun a term of key. A zero term means that the key is free.
+// noteTerm records that this client holds key for term from now, which exempts the key from the
+// general pause. A zero term means that the key is free.
 func (t *throttle) noteTerm(key string, term time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

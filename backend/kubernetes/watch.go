@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// watchLinger is how long a watch outlasts its last waiter, since a waiter leaves it for each
-	// read. It is also how long waiters poll after a watch has failed.
+	// watchLinger is how long a watch stays open without waiters, since a waiter leaves the watch
+	// whenever it rereads the Lease. It is also how long waiters poll after a watch has failed.
 	watchLinger = 5 * time.Second
 
 	// maxWatches limits the watches of single Leases. Waiters for further keys share one watch of
@@ -55,7 +55,8 @@ type leaseEvent struct {
 	version string
 	turn    string // the waiter for which the key is reserved
 
-	// vacated is set if another program has freed the key, which gives no waiter a turn.
+	// vacated is set if another program has freed the key. The key is then reserved for nobody, so
+	// all waiters wake.
 	vacated bool
 }
 

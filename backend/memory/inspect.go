@@ -15,8 +15,9 @@ var (
 	_ backend.Lister    = (*Backend)(nil)
 )
 
-// description is what a holder has stored about itself. It includes the token, since the holds that
-// share a lease have different tokens.
+// description is what a holder has stored about itself with Describe or Park. It includes the
+// holder's token, since a session can pass one lease among its goroutines, each with a different
+// token.
 type description struct {
 	token backend.Token
 	backend.Holder

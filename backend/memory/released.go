@@ -18,9 +18,9 @@ type attemptID struct{ key, owner string }
 // measured by Backend.now.
 type releaseRecord struct{ releasedAt, keepUntil time.Duration }
 
-// firstRequestMaxAge is shorter than the time after which any caller gives up on a request. So a
-// request that arrives within this time of its Start is the owner's first request. Thus the backend
-// need not remember the releases of callers that use no network.
+// firstRequestMaxAge is the age, counted from Lease.Start, below which a request can't be a retry:
+// no caller times out that fast. In-process calls arrive within this time, so the backend need not
+// remember their releases to reject late duplicates.
 const firstRequestMaxAge = time.Millisecond
 
 // mayBeRepeat reports whether the owner may have sent another request before this one.
@@ -28,11 +28,12 @@ func mayBeRepeat(want backend.Lease) bool {
 	return !want.Start.IsZero() && time.Since(want.Start) >= firstRequestMaxAge
 }
 
-// isAbandonedAttempt reports whether a Release ends an attempt whose last request may still be on
-// its way: the caller knows of no grant.
+// isAbandonedAttempt reports whether held is released by a caller that gave up without receiving a
+// grant, and whose last Acquire may still be in flight.
 func isAbandonedAttempt(held backend.Lease) bool { return held.Token == 0 && mayBeRepeat(held) }
 
-// rememberRelease refuses from now on every Acquire that began before the Release of l.
+// rememberRelease records the Release of l, so that the backend rejects a delayed Acquire that the
+// same owner sent before it.
 func (b *Backend) rememberRelease(s *shard, l backend.Lease, now time.Duration) {
 	until := now + l.TTL
 	if !l.Start.IsZero() {
@@ -44,8 +45,8 @@ func (b *Backend) rememberRelease(s *shard, l backend.Lease, now time.Duration) 
 	b.refuseAttempt(s, attemptID{l.Key, l.Owner}, releaseRecord{now, until}, now)
 }
 
-// refuseAttempt merges r into the release record of an attempt. Merging keeps the Release of an
-// owner from lifting a refusal that a Revoke or a Transfer has recorded.
+// refuseAttempt records that delayed requests of attempt a must be rejected. It merges r with any
+// existing record, so that a later Release can't weaken a record from Revoke or Transfer.
 func (b *Backend) refuseAttempt(s *shard, a attemptID, r releaseRecord, now time.Duration) {
 	if s.releasedAttempts == nil {
 		s.releasedAttempts = make(map[attemptID]releaseRecord)
@@ -90,7 +91,7 @@ func (b *Backend) sweep(s *shard) {
 		}
 	}
 	if len(s.releasedAttempts) == 0 {
-		s.releasedAttempts = nil // a map never shrinks
+		s.releasedAttempts = nil // free the memory, since a map never shrinks
 		return
 	}
 	b.scheduleSweep(s, first, now)

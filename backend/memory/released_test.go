@@ -41,8 +41,8 @@ func TestAnAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 	}
 }
 
-// The first request is granted at once. The caller gives up during a second one, such as a quorum's
-// raise.
+// The first Acquire succeeds at once. A second Acquire, such as a quorum sends to raise the token,
+// is delayed, and the caller gives up and releases. The delayed Acquire must be rejected.
 func TestASecondAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 	for name, reader := range map[string]bool{"writer": false, "reader": true} {
 		t.Run(name, func(t *testing.T) {
@@ -63,7 +63,8 @@ func TestASecondAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 	}
 }
 
-// A node of a quorum misses a request, and the other nodes decide the token.
+// This backend acts as a quorum node whose Acquire is delayed, while the other nodes grant the
+// lease and decide its token. If the Acquire arrives after the Release, it must be rejected.
 func TestQuorumNodeRejectsADelayedAcquireAfterRelease(t *testing.T) {
 	for name, before := range map[string]func(t *testing.T, b *memory.Backend, held backend.Lease){
 		"the first request": func(*testing.T, *memory.Backend, backend.Lease) {},

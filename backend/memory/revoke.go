@@ -40,7 +40,7 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		h.revoked = true
 		h.parkEnd = 0
 		if left == 0 {
-			b.handOverOrFree(s, h) // only the park had kept the key
+			b.handOverOrFree(s, h) // the TTL is over; only Park kept the key locked
 		} else {
 			b.scheduleExpiry(s, h)
 		}

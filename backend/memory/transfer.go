@@ -38,7 +38,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 			return backend.Lease{}, callError("transfer", to.Key, errNoTokenLeft)
 		}
 		to.Token = token
-		to = b.grant(s, h, to, true) // the request may be sent again
+		to = b.grant(s, h, to, true) // true: a retry of this request may follow
 	}
 	to.First = to.Token
 	return to, nil

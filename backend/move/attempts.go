@@ -7,7 +7,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// attemptNotes keeps a note about an attempt for the calls that repeat it. The zero value is empty.
+// attemptNotes stores a value for each attempt (a key and an owner), so that a retry can see what
+// the earlier call did. The zero value is ready to use.
 type attemptNotes[T any] struct {
 	mu    sync.Mutex
 	notes map[attemptID]*T

@@ -29,12 +29,14 @@ import (
 // issue them. Batches are not supported.
 type Backend struct {
 	stores  [2]memberStore
-	wasDown [2]atomic.Bool // whether each store was down in the last survey
+	wasDown [2]atomic.Bool // whether each store was down when last inspected
 
-	// pendingUndos has the attempts for which the Release in undo got no answer.
+	// pendingUndos records the attempts whose rollback is unconfirmed: the Release that undo sent
+	// got no answer.
 	pendingUndos *attemptNotes[partialFailure]
 
-	// acquiredStoreByTransfer has the store in which a Transfer may have acquired the key.
+	// acquiredStoreByTransfer records, for each Transfer, the index of the store in which it may
+	// have acquired the key instead of transferring it.
 	acquiredStoreByTransfer *attemptNotes[int]
 }
 
@@ -96,8 +98,8 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		if i == first && !backend.IsDefinite(err) {
 			return got[i], err // this call has not touched the other store
 		}
-		// The other store may also have granted the key to a Wait, or to a call that this one
-		// repeats.
+		// Even if this call has not asked the other store yet, that store may have granted the key
+		// to an earlier Wait, or to an earlier try of this Acquire.
 		otherGranted := i != first || b.lastGrantingStore(want.Ticket) == 1-i
 		return b.undo(ctx, want, partialFailure{seen: got[i], err: err, other: other, otherGranted: otherGranted})
 	}
@@ -120,9 +122,9 @@ func (b *Backend) validate(l backend.Lease) error {
 // unless a store grants a larger token than it was asked for.
 const maxTokenRaises = 4
 
-// agreeOnToken raises the smaller token of two grants to the larger, so that each store knows it
-// when it is used alone. The token of a shared lease stays as it is. It returns the lease that both
-// have granted.
+// agreeOnToken combines the grants of the two stores into one lease, and returns it. It raises the
+// smaller token to the larger, so that tokens keep rising when either store is later used alone.
+// The token of a shared lease is not raised.
 func (b *Backend) agreeOnToken(ctx context.Context, want backend.Lease, got [2]backend.Lease) (backend.Lease, error) {
 	want.Shared = got[0].Shared && got[1].Shared
 	fences := !got[0].Shared && !got[1].Shared
@@ -169,7 +171,8 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		}
 		return err
 	})
-	for i, err := range errs { // the caller has to repeat the call for a store that has not answered
+	// If one store has not answered, the caller has to repeat the call.
+	for i, err := range errs {
 		if err != nil && !backend.IsDefinite(err) && backend.IsDefinite(errs[1-i]) {
 			return backend.Repeated(err)
 		}

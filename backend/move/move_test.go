@@ -76,7 +76,8 @@ func beforeEachCall(b backend.Backend, f func(backend.Op) error) backend.Backend
 	}})(b)
 }
 
-// inBothMigrationPhases runs test twice: first with the old store as soloStore, then with the new store.
+// inBothMigrationPhases runs test twice: first with the old store as soloStore, then with the new
+// store.
 func inBothMigrationPhases(t *testing.T, test func(*testing.T, testFleet)) {
 	for i, name := range []string{"beside the old store", "beside the new store"} {
 		t.Run(name, func(t *testing.T) {
@@ -309,7 +310,8 @@ func TestFailingAttemptAcquiresNothingInTheOtherStore(t *testing.T) {
 	}
 }
 
-// A call that is repeated may ask the stores in another order than the first time.
+// One store has granted an earlier try of the Acquire. The retry asks the other store first, and is
+// refused. It must then release the earlier grant.
 func TestRefusalUndoesTheGrantOfAnEarlierCall(t *testing.T) {
 	inBothMigrationPhases(t, func(t *testing.T, f testFleet) {
 		want := backend.Lease{Key: "k", Owner: "o", TTL: time.Minute, Start: time.Now()}
@@ -341,8 +343,8 @@ func TestImportIntoAQuorumThatLacksTheLease(t *testing.T) {
 	})
 }
 
-// A process that uses both stores may hold the key in the old store until the new store has refused
-// it.
+// A rival that uses both stores briefly holds the key in the old store, until the new store refuses
+// it. An Import during that time must still succeed.
 func TestImportWhileAnotherProcessTriesTheLock(t *testing.T) {
 	for name, old := range map[string]func() (backend.Backend, error){
 		"one server": func() (backend.Backend, error) { return memory.New(nil), nil },

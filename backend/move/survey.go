@@ -76,10 +76,10 @@ func (s keySurvey) storeToAskFirst() int {
 	}
 }
 
-// storeToWaitIn returns the store in which the caller should queue. If the caller's last Wait was
-// granted and it has to wait again, then the other store has refused it, so it queues there.
-// Otherwise the waiters could pass the key around in one store for ever, since each would choose
-// the store in which the others queue.
+// storeToWaitIn returns the store in which the caller should queue. If one store granted the
+// caller's last Wait and the caller has to wait again, the other store must have refused it, so it
+// queues in that other store. Without this rule, all waiters could keep joining the longer queue,
+// and pass the key around in that store forever.
 func (s keySurvey) storeToWaitIn(lastGranter int) int {
 	if lastGranter != noStore && s[1-lastGranter].busy() && !s[lastGranter].down {
 		return 1 - lastGranter

@@ -31,7 +31,8 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	from.Ticket = ""
 	to.Ticket = ""
 	got, err := b.transfer(ctx, from, to)
-	if errors.Is(err, backend.ErrHeld) { // one store has lost the new lease, and it was undone in the other
+	// ErrHeld means that one store has lost the new lease, and that it was undone in the other.
+	if errors.Is(err, backend.ErrHeld) {
 		err = &backend.Error{Op: "transfer", Key: to.Key, Err: backend.ErrLost}
 	}
 	if err != nil {
@@ -56,7 +57,8 @@ func (b *Backend) transfer(ctx context.Context, from, to backend.Lease) (backend
 			return backend.Lease{}, err
 		}
 	}
-	for i, s := range b.stores { // the first store that is asked decides between two importers
+	// Ask in a fixed order, so that the first store picks the winner of two concurrent imports.
+	for i, s := range b.stores {
 		if i == lacking {
 			continue
 		}
@@ -76,9 +78,9 @@ func (b *Backend) transfer(ctx context.Context, from, to backend.Lease) (backend
 // have it. It can't find out by trying a Transfer, since a failed Transfer makes the new owner
 // unusable.
 func (b *Backend) storeWithoutLease(ctx context.Context, from, to backend.Lease) (int, error) {
-	// A store treats a Transfer to the current holder as a repeat, and accepts it. So a repeated
-	// call must not send a Transfer to the store in which it has acquired the key. Otherwise a
-	// lease that has ended could be imported.
+	// On a retry, return the store in which the first call acquired the key. That store must not
+	// get a Transfer: to.Owner already holds the key there, so the Transfer would succeed as a
+	// duplicate, even if the exported lease has expired.
 	if store := b.acquiredStoreByTransfer.find(to); store != nil {
 		return *store, nil
 	}
@@ -125,7 +127,8 @@ func (b *Backend) acquireForTransfer(ctx context.Context, store int, to backend.
 	got, err := b.stores[store].Acquire(ctx, to)
 	switch {
 	case errors.Is(err, backend.ErrHeld):
-		b.acquiredStoreByTransfer.remove(to) // the holder may be another importer, so the next call looks again
+		// The holder may be another importer, so make the next call look again.
+		b.acquiredStoreByTransfer.remove(to)
 		return backend.Lease{}, backend.WrapError(ctx, "transfer", to.Key, "", errHeldInOtherStore)
 	case err != nil:
 		return backend.Lease{}, backend.Repeated(err)

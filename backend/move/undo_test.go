@@ -28,8 +28,8 @@ func (s *lateReleaseStore) Release(ctx context.Context, l backend.Lease) error {
 	return s.firstReleaseErr()
 }
 
-// delayedUndoBackend is a move.Backend whose new store refuses one call, and whose undo reaches the old
-// store late.
+// delayedUndoBackend is a move.Backend for testing a delayed rollback: its new store refuses one
+// call, and the Release that undoes the old store's grant arrives late.
 type delayedUndoBackend struct {
 	*move.Backend
 	oldStore *lateReleaseStore
@@ -57,7 +57,8 @@ func newDelayedUndoBackend(t *testing.T, op backend.Op, nth int, refusal error) 
 	return delayedUndoBackend{mustNewMove(t, old, refusing), old, next}
 }
 
-// cancelDuringUndo returns a context that is cancelled while the undo has no answer.
+// cancelDuringUndo returns a context that is cancelled while the rollback's Release is in flight to
+// the old store.
 func (r delayedUndoBackend) cancelDuringUndo(t *testing.T) context.Context {
 	ctx, cancel := context.WithCancel(t.Context())
 	r.oldStore.firstReleaseErr = func() error {
@@ -71,8 +72,9 @@ func newLease(owner string) backend.Lease {
 	return backend.Lease{Key: "k", Owner: owner, TTL: time.Minute, Start: time.Now()}
 }
 
-// The late undo would free a grant to the same owner, and let in a process that uses only the old
-// store.
+// The Release that rolls back a refused Acquire gets no answer. It could still arrive, free a new
+// grant to the same owner, and let in a process that uses only the old store. So each retry by that
+// owner must be refused.
 func TestAcquireIsRefusedAgainAfterAnUnansweredUndo(t *testing.T) {
 	for name, nth := range map[string]int{"the request is refused": 1, "the raise is refused": 2} {
 		t.Run(name, func(t *testing.T) {
@@ -82,7 +84,8 @@ func TestAcquireIsRefusedAgainAfterAnUnansweredUndo(t *testing.T) {
 				_, err := r.Acquire(r.cancelDuringUndo(t), want)
 				wantErr(t, err, context.Canceled)
 
-				for range 2 { // the refusal may get lost too
+				// Retry twice, since the reply with the refusal may get lost too.
+				for range 2 {
 					_, err = r.Acquire(t.Context(), want)
 					wantErr(t, err, backend.ErrHeld)
 					testFleet{t: t}.wantKeyFree(r.oldStore)
@@ -99,8 +102,8 @@ func TestTransferIsRefusedAgainAfterAnUnansweredUndo(t *testing.T) {
 				r := newDelayedUndoBackend(t, op, 1, refusal)
 				from, err := mustNewMove(t, r.oldStore, r.newStore).Acquire(t.Context(), newLease("exporter"))
 				wantErr(t, err, nil)
-				// Another key takes a token, so the stores differ again, and the transfer needs a
-				// raise.
+				// Lock another key to advance the old store's counter. The stores' tokens then
+				// differ again, so Transfer has to raise one of them.
 				_, err = r.oldStore.Acquire(t.Context(), backend.Lease{Key: "other", Owner: "o", TTL: time.Minute})
 				wantErr(t, err, nil)
 

@@ -25,8 +25,8 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		sleep.For(ctx, pollInterval)
 		return backend.Lease{Shared: true}, backend.WrapError(ctx, "wait", want.Key, "", ctx.Err())
 	}
-	// A rank has a meaning only in the store that issued it, so its lowest bit identifies that
-	// store.
+	// A rank (a saved queue position) is valid only in the store that issued it, so we keep that
+	// store's index in the rank's lowest bit.
 	rank := backend.RankOf(want.Ticket)
 	want = s.withOwnTicket(want)
 	if rank > 0 && rank&1 == int64(store) {
@@ -37,7 +37,8 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		if err != nil {
 			return backend.Lease{Key: got.Key, Ticket: backend.RankTicket(rank<<1 | int64(store))}, err
 		}
-		// A grant echoes the ticket of its request, but a rank ticket may be passed only to Wait.
+		// Drop the rank ticket that a grant has copied from its request. The caller would pass it
+		// to Acquire, and only Wait may get a rank ticket.
 		got.Ticket = ""
 	}
 	return backend.Lease{Key: got.Key, Ticket: s.encodeTicket(got), Shared: got.Shared && got.TTL == 0}, err
@@ -57,7 +58,8 @@ func (s memberStore) encodeTicket(got backend.Lease) string {
 	return string([]byte{s.ticketPrefix, ticketHinted}) + got.Ticket
 }
 
-// lastGrantingStore returns the store that has granted the key in the caller's last Wait, or noStore.
+// lastGrantingStore returns the store that has granted the key in the caller's last Wait, or
+// noStore.
 func (b *Backend) lastGrantingStore(ticket string) int {
 	for i, s := range b.stores {
 		if s.hasIssued(ticket) && ticket[1] == ticketGranted {

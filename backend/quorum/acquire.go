@@ -71,8 +71,8 @@ func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *
 		// refusal.
 		c.takeTicket()
 	}
-	// Decide whether this can be the owner's first call. A term that has ended, a ticket and a
-	// floor are all signs of an earlier call.
+	// Decide whether this can be the owner's first call. An expired lease, a ticket and a nonzero
+	// token are all signs of an earlier call.
 	isNew := !want.Ended(time.Now()) && !waited && want.Token == 0
 	before, again := c.noteAcquire(want, isNew)
 
@@ -101,8 +101,8 @@ func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *
 		b.token = max(before.token, want.Token)
 	}
 	if want.Reader {
-		// Don't send a reader's floor to the nodes. A node would mistake such a request for a
-		// repair, and let the reader pass the waiters.
+		// Don't send a reader's token floor to the nodes. A node would mistake a request with a
+		// token for the repair of a lease that is already held, and let the reader jump the queue.
 		b.floor = want.Token
 		b.want.Token = 0
 	}
@@ -115,10 +115,10 @@ func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *
 	return b
 }
 
-// askNode asks one node and always casts its vote: an error if the node is set aside, a refusal if
-// the owner was released meanwhile. If isHolder is set, the owner already has the lock, and its
-// request does not wait for other owners' requests. If inBatch is not nil, the request joins that
-// batch, unless it has to wait for earlier requests.
+// askNode sends the Acquire to node i, and always records a vote for it: an error if the node is
+// set aside as unresponsive, a refusal if the owner was released meanwhile. If isHolder is set, the
+// owner already has the lock, and its request does not wait for other owners' requests. If inBatch
+// is not nil, the request joins that batch, unless it has to wait for earlier requests.
 func (b *ballot) askNode(i int, l backend.Lease, isHolder bool, inBatch *batch) {
 	nr, err := b.q.nodes[i].admit("acquire", l.Key, &b.votes.round)
 	if err != nil {
@@ -131,9 +131,9 @@ func (b *ballot) askNode(i int, l backend.Lease, isHolder bool, inBatch *batch) 
 		inBatch.parts[i] = append(inBatch.parts[i], batchPart{b, nr, request})
 		return
 	}
-	// If no request is ahead of this one, commit to sending it now. Only a request that has to wait
-	// may be dropped by a later release. Otherwise the scheduler would decide which nodes see a
-	// short hold, and their token counters would drift apart.
+	// If no request is ahead of this one, commit to sending it now, so that a later release can't
+	// drop it. Otherwise goroutine scheduling would decide which nodes see a short hold, and their
+	// token counters would drift apart. A release may drop only requests that have to wait.
 	sent := request.isFirst() && b.call.trySend(i)
 	b.q.sendInOrder(request, func() {
 		if sent || b.trySend(nr) {
@@ -192,7 +192,7 @@ func (nr nodeRequest) acquire(ctx context.Context, want backend.Lease, c *call) 
 }
 
 // checkGrant returns nil if the node's reply to an Acquire counts as a grant, and otherwise why
-// not. For a grant that counts, judge records the node's promise.
+// not. For a grant that counts, it records the granted term as the node's promise.
 func (nr nodeRequest) checkGrant(c *call, want, got backend.Lease, err error) error {
 	if !isAnswer(err) {
 		return err

@@ -58,7 +58,8 @@ func TestEvenBriefHoldsReachEveryIdleNode(t *testing.T) {
 	})
 }
 
-// Requests for one key reach a node one at a time, so a far node has to miss most short holds.
+// Requests for one key reach a node one at a time, so a distant node can't keep up with short
+// holds. It must skip most of them instead of building up a backlog.
 func TestFarNodeDoesNotFallBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		roundTrips := []time.Duration{3 * ms, 3 * ms, 70 * ms}

@@ -128,8 +128,9 @@ func (b *ballot) fail(v verdict) error {
 	return failure
 }
 
-// needsNoRelease reports whether a node's answer to an Acquire needs no release. That is true of a
-// refusal, unless the request was sent twice: the node may then still grant the other copy.
+// needsNoRelease reports whether a node's answer to an Acquire proves that there is nothing to
+// release. A refusal proves it, unless the request was sent twice: the node may then still grant
+// the other copy.
 func needsNoRelease(err error) bool {
 	return errors.Is(err, backend.ErrHeld) && !backend.SentAgain(err)
 }

@@ -69,7 +69,7 @@ type batch struct {
 
 	parts [][]batchPart // the first requests of the ballots, by node
 
-	// The votes of all ballots wake this one round.
+	// round wakes the collecting goroutine whenever a vote arrives for any of the ballots.
 	round
 }
 

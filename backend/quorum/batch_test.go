@@ -372,7 +372,8 @@ func TestProbeCountsAMajority(t *testing.T) {
 	}
 }
 
-// Nodes outside the holder's majority may have granted it another token.
+// A node outside the holder's majority may have granted the holder a different token. Probe must
+// return the majority's token, whichever node answers first.
 func TestProbeDoesNotDependOnTheOrderOfReplies(t *testing.T) {
 	for odd := range 3 {
 		for slow := range 3 {

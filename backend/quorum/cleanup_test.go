@@ -54,8 +54,8 @@ func TestGrantWithLostReplyIsEventuallyReleased(t *testing.T) {
 
 // silenceableNode is a node that can be made to answer nothing but Wait.
 type silenceableNode struct {
-	// The Double comes first in the chain, so the node records only the tickets of requests that
-	// got through.
+	// Double receives each request first, so queueNode records only the tickets of requests that
+	// were not blocked.
 	*backendtest.Double
 
 	*queueNode
@@ -109,9 +109,9 @@ func TestWaiterLeavesQueueOfSilentNodeWhenItAnswers(t *testing.T) {
 	})
 }
 
-// A waiter that gives up leaves a silent node's queue even while the release of a failed attempt is
-// being sent there. That earlier release keeps the waiter's place, and must not replace the release
-// that gives the place up.
+// A waiter gives up while the release of its earlier failed attempt is still being retried on a
+// silent node. That release keeps the waiter's place in the queue. It must not replace the final
+// release, which removes the waiter from the queue.
 func TestWaiterLeavesQueueDespitePendingRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sick := newSilenceableNode(&queueNode{hintAfter: ms})
@@ -243,8 +243,9 @@ func (r *seededRun) withShortDeadline(f func(ctx context.Context)) {
 	f(ctx)
 }
 
-// A node with readers takes a writer's release for the end of its wait, and wakes the other
-// waiters. If each refused attempt sent one, waiting writers would wake each other without end.
+// A node that refuses an Acquire after the vote is decided must get no release. A node with readers
+// treats a writer's release as leaving the queue, and wakes the other waiters, so waiting writers
+// would wake each other forever.
 func TestNodeThatRefusesLateGetsNoRelease(t *testing.T) {
 	for _, lastIsHeld := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

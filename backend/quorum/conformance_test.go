@@ -21,7 +21,8 @@ func TestConformance(t *testing.T) {
 		"bubble": synctest.Test, "real time": nil,
 	} {
 		t.Run(name, func(t *testing.T) {
-			effort.Long(t, "the suite on a quorum of memory backends") // test/stores/endtoend and backend/redis run it on other quorums
+			// The tests in test/stores/endtoend and backend/redis run the suite on other quorums.
+			effort.Long(t, "the suite on a quorum of memory backends")
 			conformance.Run(t, conformance.Harness{New: newMemoryQuorum, Peer: newPeerQuorum, Around: around, Wakes: true, Faults: conformance.Faults{
 				LoseReply: func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool {
 					var lost []func() bool
@@ -65,7 +66,8 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// onEachLink causes a fault on each link of a client, and returns the functions that end them.
+// onEachLink injects a fault into each of a client's links to the nodes, and returns the functions
+// that end the faults.
 func onEachLink[F any](b backend.Backend, fault func(faultlink.Waiting) F) (all []F) {
 	for _, link := range b.(*linkedQuorum).links {
 		all = append(all, fault(link))
@@ -170,7 +172,8 @@ func holdBackMessages(links []faultlink.Waiting) (deliver func()) {
 	return combineFuncs(all)
 }
 
-// The links of TestConformance carry only the required verbs, so the optional ones run here.
+// This runs the suite directly on memory nodes to cover the optional methods, which the
+// fault-injecting links of TestConformance don't forward.
 func TestConformanceOfTheOptionalVerbs(t *testing.T) {
 	effort.Full(t, "the suite on a quorum's optional verbs")
 	type client struct {

@@ -12,8 +12,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// freezer is a route on which some nodes are frozen: requests reach them when
-// they thaw.
+// freezer simulates frozen nodes. It queues their requests, and delivers them on thaw.
 type freezer struct {
 	mu          sync.Mutex
 	nodes       map[int]bool

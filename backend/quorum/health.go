@@ -38,8 +38,12 @@ type health struct {
 	inFlight     int
 	failures     int       // the number of failures since the last answer
 	failingSince time.Time // when the first of those failures came
-	silentSince  time.Time // the start of the current wait for any answer; zero if no request waits
-	answeredAt   time.Time // when the last answer came
+
+	// silentSince is when the quorum began to wait for the node's next answer. It is zero if no
+	// request is waiting.
+	silentSince time.Time
+
+	answeredAt time.Time // when the last answer came
 
 	// latency is the duration of the last answered request, or half of the previous latency if that
 	// is more.
@@ -54,8 +58,12 @@ type health struct {
 
 	quarantine     error     // why the node is quarantined; nil if it is not
 	quarantineEnds time.Time // the end of that quarantine; in the past if it is unknown
-	needsRecheck   bool      // the node is a Guard and has failed since setQuarantine, so it may have restarted
-	checkedAt      time.Time // when the last recheck began
+
+	// needsRecheck is set if the node is a Guard and has failed since setQuarantine, so that it may
+	// have restarted.
+	needsRecheck bool
+
+	checkedAt time.Time // when the last recheck began
 
 	identityFailures int   // failures of Identity in a row
 	identityErr      error // the last such failure
@@ -132,8 +140,8 @@ func (h *health) unlockAndReport(out bool) {
 	if h.onNode == nil {
 		return
 	}
-	// To report a new reason, first report Aside as false. Observers add up the changes, so Aside
-	// has to alternate.
+	// Report the node as back before reporting its new reason for being out of use. Observers count
+	// the transitions, so Aside has to alternate between true and false.
 	if newReason {
 		h.onNode(backend.NodeState{Name: h.name, Err: state.Err})
 	}
@@ -151,8 +159,8 @@ func (h *health) mayAsk(now time.Time) bool {
 	return !aside
 }
 
-// startPing reports whether a request may be the ping of a node that is set aside. If so, the
-// caller must call endPing.
+// startPing reports whether it is time to ping a node that is set aside, that is, to let one
+// request through as a health check. If so, the caller must call endPing.
 func (h *health) startPing(now time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -229,13 +237,14 @@ func (h *health) noteAnswer(begun time.Time) {
 	h.answeredAt = now
 
 	took := now.Sub(begun)
-	h.latency = max(took, h.latency/2) // decay slowly, so that one quick answer does not make a far node look near
+	// Decay slowly, so that one quick answer does not make a far node look near.
+	h.latency = max(took, h.latency/2)
 	h.endSilenceLocked(now)
 	h.unlockAndReport(h.reportedAside && !h.votesCountLocked())
 }
 
-// noteFailure records that a request failed. After a time-out the node is still silent, so the next
-// request is a ping.
+// noteFailure records that a request failed. A timeout does not end the node's silence, so the node
+// stays set aside and gets only pings.
 func (h *health) noteFailure(err error, timedOut bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -251,7 +260,8 @@ func (h *health) noteFailure(err error, timedOut bool) {
 	}
 }
 
-// endSilenceLocked records a sign of life. For the requests that still wait, a new silence begins.
+// endSilenceLocked resets the silence timer after the node has responded. The timer restarts at
+// once if other requests are still in flight.
 func (h *health) endSilenceLocked(now time.Time) {
 	h.silentSince = time.Time{}
 	if h.inFlight > 0 {

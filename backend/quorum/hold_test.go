@@ -36,7 +36,9 @@ func TestRenewalsSpreadHoldToAllNodes(t *testing.T) {
 				t.Fatalf("%d nodes hold the key, want 3", n)
 			}
 			back.Store(true)
-			for range 2 { // the first renewal may be only the ping of a node that was set aside
+			// Renew twice, since the first renewal may only reveal that an unresponsive node is
+			// back.
+			for range 2 {
 				held.Start = time.Now()
 				if err := q.Renew(t.Context(), held); err != nil {
 					t.Fatal(err)
@@ -96,7 +98,7 @@ func TestEachNodeIsAskedOnce(t *testing.T) {
 			nodes = append(nodes, newLink(t, memory.New(nil), func(op string, l backend.Lease) messageFate {
 				mu.Lock()
 				defer mu.Unlock()
-				if op == "acquire" && l.Token == 0 { // an Acquire with a token only raises the token
+				if op == "acquire" && l.Token == 0 { // an Acquire with a token only raises it
 					asked[fmt.Sprint(l.Owner, " of node ", i)]++
 				}
 				return messageFate{requestDelay: time.Duration(rand.N(5)) * ms}
@@ -193,8 +195,9 @@ func TestMissedReleaseIsResent(t *testing.T) {
 	})
 }
 
-// Two renewals of a key are each first on one node and need the other node. They must not deadlock.
-// The test arranges this with OnNode, which delays the call that it runs in.
+// Two owners renew one key. Each renewal is first in line on one node and queued on the other, and
+// they must not deadlock. The test arranges this order by sleeping in OnNode, which delays the
+// first renewal.
 func TestTwoRenewalsDoNotWaitForEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

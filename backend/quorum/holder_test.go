@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// acquireOnFirstThreeNodes acquires a lease for the owner "a" on nodes 0 to 2 of five, and returns the
-// client and the lease. route decides the fate of the client's later messages.
+// acquireOnFirstThreeNodes acquires a lease for the owner "a" on nodes 0 to 2 of five, and returns
+// the client and the lease. route decides the fate of the client's later messages.
 func acquireOnFirstThreeNodes(t *testing.T, c cluster, route func(node int) messageFate) (q backend.Backend, got backend.Lease) {
 	t.Helper()
 	var told atomic.Bool

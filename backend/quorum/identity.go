@@ -12,9 +12,11 @@ import (
 type serverIdentity struct {
 	identifier Identifier // nil if the node can't say
 
-	mu       sync.Mutex
-	server   string
-	verified bool // the node has reported the server since the node last failed
+	mu     sync.Mutex
+	server string
+
+	// verified is set when the node reports its server, and cleared when the node fails.
+	verified bool
 }
 
 // last returns the server that the node last reported, and whether that is still trusted.
@@ -62,8 +64,9 @@ func (nr nodeRequest) verifyIdentity(ctx context.Context) error {
 	return nr.wrap(nr.q.identify(nr.node, server))
 }
 
-// identify records which server the node reaches. If two nodes reach the same one, the node with
-// the larger index does not count. If that node was verified first, it is asked again.
+// identify records which server the node reaches, and returns an error if a node with a smaller
+// index reaches the same server. Duplicates with a larger index are marked unverified, so that they
+// are checked again.
 func (q *Backend) identify(n *node, server string) error {
 	q.identityMu.Lock()
 	defer q.identityMu.Unlock()
@@ -95,8 +98,8 @@ func duplicateError(a, b *node) error {
 	return &backend.InvalidError{Field: "nodes", Reason: fmt.Sprintf("has one server twice: %s and %s", a.name, b.name)}
 }
 
-// dropSelfCausedRefusals discards refusals that this attempt caused itself, through another node that
-// reaches the same server. They say nothing about other clients.
+// dropSelfCausedRefusals discards a node's refusal if another node that reaches the same server has
+// granted this attempt. Such a refusal says nothing about other clients.
 func (b *ballot) dropSelfCausedRefusals() {
 	for i, n := range b.q.nodes {
 		server, _ := n.server.last()
@@ -135,7 +138,8 @@ func (q *Backend) verifyAll(ctx context.Context) error {
 	var all sync.WaitGroup
 	for _, n := range q.nodes {
 		all.Go(func() {
-			_ = n.forceAdmit("check", "").verifyIdentity(ctx) // a node that does not answer now is verified later
+			// A node that does not answer now is verified later.
+			_ = n.forceAdmit("check", "").verifyIdentity(ctx)
 		})
 	}
 	all.Wait()

@@ -107,7 +107,7 @@ func TestOnNodeReportsIdentityFailure(t *testing.T) {
 		cycles := func() {
 			for i := range 10 {
 				got := mustAcquire(t, q, fmt.Sprint(i))
-				time.Sleep(5 * ms) // so all nodes are asked
+				time.Sleep(5 * ms) // give the quorum time to ask all nodes
 				if err := q.Release(t.Context(), got); err != nil {
 					t.Fatal(err)
 				}

@@ -30,8 +30,8 @@ func (q *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 		return seen, nil
 	}
 
-	// Report each park as a LeftoverError, which says how to remove it. A leftover may be the
-	// reason why the state is unknown.
+	// Report each node that has the key parked with a LeftoverError, which says how to remove the
+	// park. A stale park on a minority may be why the state is unknown.
 	failure := s.failure()
 	for i, r := range s.replies {
 		if r.has(isOK) && r.value.Parked {

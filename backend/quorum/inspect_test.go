@@ -151,7 +151,8 @@ func TestInspectAndDescribeNeedNodeSupport(t *testing.T) {
 	}
 }
 
-// This runs on memory nodes in place of stubs.
+// With real memory nodes instead of stubs, Inspect must report the holder and its token, and a free
+// key after the release.
 func TestInspectReportsTheHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := quorumOf(t, memory.New(nil), memory.New(&memory.Options{After: 4}), memory.New(nil))

@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// keyPrefixNode changes the keys of the required verbs. The Park that it inherits gets the wrong
-// key.
+// keyPrefixNode prefixes the key in Acquire, Renew and Release. Its promoted Park method lacks the
+// prefix, and so uses the wrong key.
 type keyPrefixNode struct{ *memory.Backend }
 
 func withKeyPrefix(l backend.Lease) backend.Lease {

@@ -26,16 +26,18 @@ func (e *LeftoverError) Error() string {
 // Is reports that the error is backend.ErrUnavailable, since a park ends by itself.
 func (e *LeftoverError) Is(target error) bool { return target == backend.ErrUnavailable }
 
-// explainSplit sets the verdict of a split vote. If fewer than a majority have answered, not
-// counting the nodes that refused because of a leftover, it reports those nodes as unavailable and
-// sets no verdict. A split vote resolves itself, but a leftover can last for days, and a job would
-// be skipped without an error.
+// explainSplit sets failure.Verdict after a split vote, normally to ErrSplit. A node that refused
+// because of a leftover (a stale park on a minority) is not counted as an answer. If that leaves
+// fewer than a majority of answers, explainSplit reports such nodes as unavailable and sets no
+// verdict. A split vote resolves itself, but a leftover can last for days, and a job would be
+// skipped without an error.
 //
 // It sends requests only if a node's refusal says that the key stays locked for longer than the
 // caller's term, which is rare in ordinary contention.
 func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	failure.Verdict = backend.ErrSplit
-	answers := b.count(isOK|isHeld) - b.countFunc(b.isLongRefusal) // the answers of nodes that have no leftover
+	// Count the answers of the nodes that have no leftover.
+	answers := b.count(isOK|isHeld) - b.countFunc(b.isLongRefusal)
 	if answers >= b.need {
 		return nil
 	}
@@ -43,7 +45,8 @@ func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	s := b.inspectForLeftovers()
 	hasNoPark := func(r *reply[backend.Inspection]) bool { return r.has(isOK) && !r.value.Parked }
 	isSplit := func() bool { return answers+s.countFunc(hasNoPark) >= b.need }
-	hasHolder := func() bool { return keyViewOf(s).isUnanimous() } // a holder can exist although the refusals had different tokens
+	// A holder can exist although the refusals had different tokens.
+	hasHolder := func() bool { return keyViewOf(s).isUnanimous() }
 	err := s.collect(b.ctx, func() bool { return hasHolder() || isSplit() })
 	switch {
 	case err != nil:
@@ -63,7 +66,7 @@ func (b *ballot) isLongRefusal(r *acquireReply) bool {
 	return r.has(isHeld) && r.value.TTL > b.want.TTL
 }
 
-// mayHaveLeftover reports whether the node may have a leftover, as far as its vote shows.
+// mayHaveLeftover reports whether, judging by its vote, the node may have a stale park of the key.
 func (b *ballot) mayHaveLeftover(r *acquireReply) bool { return b.isLongRefusal(r) || mayYetGrant(r) }
 
 // inspectForLeftovers inspects the key on each node that may have a leftover.

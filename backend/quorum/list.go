@@ -72,7 +72,8 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyV
 		if err != nil {
 			return nil, err
 		}
-		return all, n.checkNoLeaseLost(ctx) // a quarantined node may have lost keys that belong in the list
+		// A quarantined node may have lost keys that belong in the list.
+		return all, n.checkNoLeaseLost(ctx)
 	})
 	if err := s.collect(ctx, s.agreed); err != nil {
 		return nil, err
@@ -80,7 +81,8 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyV
 	if !s.agreed() {
 		return nil, s.failure()
 	}
-	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), waitForAllVotes) // the remaining nodes may have leftovers
+	// Wait for the remaining nodes, which may have leftovers.
+	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), waitForAllVotes)
 	views := make(map[string]keyView)
 	for _, r := range s.replies {
 		for _, l := range r.value {

@@ -66,7 +66,8 @@ func TestListMergesTheNodes(t *testing.T) {
 		check("two nodes list nothing", quorumOf[backend.Backend](t, emptyListNode{nodes[0]}, emptyListNode{nodes[1]}, nodes[2]), all...)
 
 		nodes[2].freeze()
-		check("one node is frozen", q, append(all[:3:3], "job/minority: held")...) // the frozen node may have it too
+		// The key job/minority counts as held, since the frozen node may have it too.
+		check("one node is frozen", q, append(all[:3:3], "job/minority: held")...)
 
 		nodes[1].setDown(true)
 		if _, err := q.List(t.Context(), ""); !errors.Is(err, backend.ErrUnavailable) {

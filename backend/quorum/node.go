@@ -25,13 +25,13 @@ type node struct {
 	clock   Clock          // nil if the node does not report its clock
 	queuer  Queuer         // nil if the node wakes all waiters
 
-	slots   chan struct{} // has an element for each request in flight
+	slots   chan struct{} // one element for each request in flight
 	health  health
 	server  serverIdentity
 	pending pendingReleases
 
-	// isStraggler is set when collectRest times out on the node, and cleared when the node answers a
-	// survey promptly.
+	// isStraggler tells collectRest not to wait for this node. It is set when collectRest times out
+	// on the node, and cleared when the node answers promptly again.
 	isStraggler atomic.Bool
 }
 
@@ -88,13 +88,17 @@ func (n *node) withOwnerSuffixAt(l backend.Lease, index int) backend.Lease {
 type nodeRequest struct {
 	*node
 	op, key string
-	forced  bool   // the requests are sent even if the node is set aside
-	ping    bool   // the call is the node's ping
-	round   *round // the round of the call that counts the answer; nil if there is none
+	forced  bool // the requests are sent even if the node is set aside
+
+	// ping is set if this request is the health check of a node that is set aside.
+	ping bool
+
+	// round is the vote in which the node's answer is counted, or nil.
+	round *round
 }
 
-// admit decides whether the node is asked. A node that is set aside is asked only as a ping, or if
-// too few others are left.
+// admit returns a request for the node, or an error if the node is to be skipped. A node that is
+// set aside is skipped, unless its next ping is due or too few other nodes are usable.
 func (n *node) admit(op, key string, r *round) (nodeRequest, error) {
 	nr := nodeRequest{node: n, op: op, key: key, round: r}
 	now := time.Now()
@@ -124,8 +128,9 @@ func (nr nodeRequest) done() {
 	}
 }
 
-// run runs one verb on the node, and records the outcome in the node's health. Only NodeTimeout
-// cancels the verb, not the caller's context, so that a later release knows what it has to undo.
+// run calls verb, which is one operation on the node, and records the outcome in the node's health.
+// Only NodeTimeout cancels the operation, not the caller's context, so that a later release knows
+// what it has to undo.
 func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) error) error {
 	if !nr.takeSlot() {
 		return nr.wrap(errBusy)
@@ -193,13 +198,14 @@ func (nr nodeRequest) takeSlot() bool {
 	}
 }
 
-// runCounted calls run for a verb that can give the owner the key or extend its term. The caller
-// has counted the request in the owner's state, and runCounted records the outcome there.
+// runCounted runs an operation that can give the owner the key or extend its term, and records the
+// outcome in the owner's state. The caller must already have counted the request there.
 func (nr nodeRequest) runCounted(ctx context.Context, c *call, verb func(ctx context.Context) error) error {
 	sent := false
 	err := nr.run(ctx, func(ctx context.Context) error {
 		err := verb(ctx)
-		sent = isAnswer(err) || !backend.Unsent(err) // note it here, since run replaces the error of a time-out
+		// Set sent here, since run replaces the error of a time-out.
+		sent = isAnswer(err) || !backend.Unsent(err)
 		return err
 	})
 	nr.noteOutcome(c, sent, err)

@@ -19,18 +19,21 @@ type requestOrder struct {
 
 // keyOrder is the order of the requests for one key.
 type keyOrder struct {
-	key       string
-	attemptMu sync.Mutex // held while an attempt queues its requests, so that all nodes see one order
-	refs      int        // the number of unfinished calls, requests and pending releases
-	last      []lastRequests
+	key string
+
+	// attemptMu is held while an attempt queues its requests, so that all nodes see the same order.
+	attemptMu sync.Mutex
+
+	refs int // the number of unfinished calls, requests and pending releases
+	last []lastRequests
 }
 
 // lastRequests has the channels that are closed when the last requests to a node are done: one for
 // holders, and one for all other owners. A channel is nil if its request is done.
 type lastRequests struct{ other, holder chan struct{} }
 
-// call is one call of a verb, for one key and one owner. Its methods about the owner are in
-// owner.go.
+// call is one operation in progress, such as an Acquire, for one key and one owner. Its methods
+// about the owner are in owner.go.
 type call struct {
 	order *requestOrder
 	key   *keyOrder
@@ -79,9 +82,9 @@ type queuedRequest struct {
 	finished chan struct{}    // closed when this request is done
 }
 
-// queue puts a request behind all earlier ones to the node. If holds is set, the owner has the lock
-// and keeps it, and the request waits only for that owner's earlier requests. The caller must call
-// done on the result.
+// queue puts a request behind all earlier requests to the node. If isHolder is set, the owner has
+// the lock and keeps it, and the request waits only for that owner's earlier requests. The caller
+// must call done on the result.
 func (c *call) queue(node int, isHolder bool) *queuedRequest {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()

@@ -88,9 +88,8 @@ func checkAttempt(t *testing.T, outcomes []int) {
 	}
 }
 
-// Refusals that rule out a majority are enough, for every number of nodes. If they are not a
-// majority themselves, the attempt has to wait for the others to tell a held key from an
-// unreachable one.
+// Acquire must return ErrHeld as soon as a majority has refused. If exactly half of the nodes
+// refuse, it must wait for the others, to tell a held key from an outage.
 func TestRefusalsThatRuleOutAMajorityAreEnough(t *testing.T) {
 	for n := 1; n <= 9; n++ {
 		synctest.Test(t, func(t *testing.T) {

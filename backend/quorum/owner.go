@@ -8,9 +8,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// maxRequestDelay is the longest time that an unanswered request is expected to travel. A frozen
-// server runs the request when it wakes, and a term counts from then, so the end of the caller's
-// term proves nothing about that server.
+// maxRequestDelay is the longest time after which an unanswered request is still expected to run. A
+// frozen server runs the request when it wakes, and starts the TTL only then, so it may hold the
+// key long after the caller's lease has expired.
 const maxRequestDelay = 24 * time.Hour
 
 // ownerState is everything that is known about one owner. It exists while a call for the owner is
@@ -24,7 +24,7 @@ type ownerState struct {
 	askedAt time.Time     // when the lease was first requested; zero if it never was
 	granted bool          // the caller was told of a grant
 	token   backend.Token // the token of that grant
-	shared  bool          // that grant was shared
+	shared  bool          // whether that grant was shared
 	ends    time.Time     // the end of that grant, or of a grant whose reply may have been lost
 
 	askedUntil time.Time // the latest end of any term that an Acquire or a Renew has asked for
@@ -34,8 +34,10 @@ type ownerState struct {
 	parkEnds time.Time // when the last park that a node may have is over; zero if there was no Park
 	lostPark bool      // a park was lost, and the owner has not asked for the lease since
 
-	repair           *repair // nil if none is planned or running
-	repairsCancelled bool    // only the caller's renewals repair nodes from now on
+	repair *repair // nil if none is planned or running
+
+	// repairsCancelled disables background repairs. The caller's own renewals still repair nodes.
+	repairsCancelled bool
 
 	forgetAt time.Time // when the state can be dropped; if zero, as soon as refs is 0
 
@@ -53,15 +55,21 @@ type ownerOnNode struct {
 	unanswered int  // how many of those were sent since the node's last answer
 	holds      bool // the node's last answer was that the owner has the lease
 
-	// refusedCall is set if the last request was an Acquire that the node refused. It is the call
-	// that sent the request.
+	// refusedCall is the call whose Acquire the node refused, if that Acquire was the last request
+	// to the node. Otherwise it is nil.
 	refusedCall *call
 
-	released        bool          // the owner was released on this node, while the hold goes on elsewhere
-	promise         promise       // the node's promise that ends last
-	described       *description  // the last description that the node stored; nil after it lost the lease
-	repairTries     int           // early renewals for this node since its last promise
-	lastRequestDone chan struct{} // closed when the last request is done; nil if none is in progress
+	released bool // released on this node, while the hold goes on elsewhere
+
+	// promise is the latest-ending term that the node has granted and the quorum has counted.
+	promise promise
+
+	described *description // what the node last stored; nil after it lost the lease
+
+	// repairTries counts the attempts to repair this node since it last extended its promise.
+	repairTries int
+
+	lastRequestDone chan struct{} // closed when the last request ends; nil if none is in progress
 }
 
 // owner returns the state of an owner, and creates it if there is none.
@@ -191,7 +199,8 @@ func (c *call) noteGrant(l backend.Lease) {
 	s.extend(l.Start.Add(l.TTL))
 }
 
-// notePromise records the promise of a grant or renewal that counts toward a majority.
+// notePromise records the term that a node has granted or renewed, if it ends later than the
+// recorded term. Call it only for a vote that counts toward a majority.
 func (c *call) notePromise(node int, p promise) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -272,8 +281,9 @@ func (c *call) noteLostPark() {
 	c.owner.lostPark = true
 }
 
-// giveUpLostPark marks the owner as released, so that it is granted nothing until the release is
-// done. It does nothing and reports false if the owner has asked for the lease since the loss.
+// giveUpLostPark marks the owner of a lost parked lease as released, so that it is granted nothing
+// until the release is done. It does nothing and reports false if the owner has asked for the lease
+// again since the loss.
 func (c *call) giveUpLostPark() bool {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -477,7 +487,8 @@ func (c *call) noteTicket(ticket string) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.ticket = ticket
-	c.owner.keepUntil(time.Now().Add(time.Minute)) // a caller that makes no call for a minute is gone
+	// A caller that makes no call for a minute is taken to be gone.
+	c.owner.keepUntil(time.Now().Add(time.Minute))
 }
 
 // takeTicket returns the ticket, and forgets it.

@@ -34,8 +34,9 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	held.Ticket = ""
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
-	// Have the session repeat the Park, which repairs nodes that have lost it. If a majority needs
-	// every node, one such node ends the park, and no repair is possible.
+	// Ask the session to repeat the Park periodically, which restores it on nodes that have lost
+	// it. That is pointless if a majority needs every node, since losing one node then ends the
+	// park.
 	if len(q.nodes) > q.majority {
 		backend.RepeatPark(ctx, q.parkRepeatInterval())
 	}
@@ -45,7 +46,8 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	ask := func(nr nodeRequest) error { return nr.park(ctx, c, held, d, by) }
 	restore := func(nr nodeRequest) {
 		if nr.reacquire(ctx, held, parkEnds, c, nr.round) {
-			_ = nr.forceAdmit("park", held.Key).park(ctx, c, held, d, by) // the next Park tries again
+			// If this fails, the next Park tries again.
+			_ = nr.forceAdmit("park", held.Key).park(ctx, c, held, d, by)
 		}
 	}
 	err := q.extend(ctx, "park", c, ask, restore)
@@ -60,9 +62,9 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	return err
 }
 
-// releaseLater releases a lost park after a delay, since another process may be halfway through a
-// Transfer and need the remaining nodes. If the owner asks for the lease again meanwhile, those
-// nodes belong to its new attempt.
+// releaseLater releases a parked lease that has lost its majority. It waits first, since another
+// process may be halfway through a Transfer and need the remaining nodes. It releases nothing if
+// the owner asks for the lease again meanwhile.
 func (q *Backend) releaseLater(ctx context.Context, held backend.Lease) {
 	c := q.order.begin(held.Key, held.Owner)
 	c.noteLostPark()
@@ -74,9 +76,9 @@ func (q *Backend) releaseLater(ctx context.Context, held backend.Lease) {
 	})
 }
 
-// parkRepeatInterval is the time after which a session should repeat a Park. A node that has
-// restarted is quarantined for longer than the largest term, so it gets a few chances before it
-// counts again.
+// parkRepeatInterval returns how often a session should repeat a Park. A restarted node is
+// quarantined for longer than the largest TTL, so it gets several chances to receive the park
+// before its votes count again.
 func (q *Backend) parkRepeatInterval() time.Duration {
 	longest := q.MaxTTL()
 	return (longest - backend.Drift(longest)) / 3
@@ -117,7 +119,9 @@ func (q *Backend) awaitRequests(ctx context.Context, c *call) {
 			select {
 			case <-last:
 				last = nil
-			case <-time.After(state.silenceLeft): // look again: an answer to another request gives the node more time
+			// When the time is up, look again: an answer to another request gives the node more
+			// time.
+			case <-time.After(state.silenceLeft):
 			case <-ctx.Done():
 				return
 			}

@@ -43,7 +43,8 @@ func wantParked(t *testing.T, nodes []*remoteNode, held backend.Lease) {
 	}
 }
 
-// createLeftoverPark parks a key and releases it while one node is down. The process then exits.
+// createLeftoverPark leaves a stale parked lease on the node with index missed, and returns the
+// lease. It parks the key, releases it while that node is down, and closes the quorum.
 func createLeftoverPark(t *testing.T, nodes []*remoteNode, missed int, want backend.Lease) backend.Lease {
 	t.Helper()
 	q := quorumOf(t, nodes...)
@@ -71,8 +72,8 @@ func forceSetAside(t *testing.T, q *quorum.Backend, node *remoteNode, held backe
 	node.setDown(false)
 }
 
-// The lease is so young that only a majority was asked for it, and one node is slow. The process
-// may exit as soon as Park returns.
+// The process may exit as soon as Park returns. So Park must have reached all nodes by then, even
+// if the lease was only just granted and one node is slow.
 func TestParkHasReachedAllNodesWhenItReturns(t *testing.T) {
 	for slow := range 5 {
 		synctest.Test(t, func(t *testing.T) {
@@ -175,8 +176,8 @@ func TestLostParkLeavesNoLeftover(t *testing.T) {
 	}
 }
 
-// The quorum releases a lost park after a delay. That must not free a lease that its owner has got
-// meanwhile.
+// When a parked lease is lost, the quorum releases it after a delay. That release must not free a
+// new lease that the same owner has acquired meanwhile.
 func TestOwnerOfALostParkKeepsItsNextGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemoteNodes(3)
@@ -327,7 +328,8 @@ func TestLeftoverParkPlusFailedNodeReturnsErrUnavailable(t *testing.T) {
 				nodes[2].setDown(false)
 				nodes[2].thaw()
 				time.Sleep(2 * time.Second)
-				mustAcquireOnAllNodes(t, q, leaseOnKey("other")) // this call pings the node, and shows that it is back
+				// This call pings the node, and shows that it is back.
+				mustAcquireOnAllNodes(t, q, leaseOnKey("other"))
 				if _, err := q.Acquire(t.Context(), want); err != nil {
 					t.Errorf("the same call when the node is back: %v", err)
 				}
@@ -336,9 +338,9 @@ func TestLeftoverParkPlusFailedNodeReturnsErrUnavailable(t *testing.T) {
 	}
 }
 
-// If a leftover and an unavailable node block a key, the error says to revoke the token. Revoke
-// frees the leftover's node, but must not report success: the hold may still be on the unavailable
-// node, and on its way to the node that lacks it.
+// A key is blocked by a stale park on one node while another node is down. Revoke must remove the
+// stale park but not report success: the hold may still exist on the node that is down, and be on
+// its way to the third node.
 func TestLeftoverIsRevokedWhileANodeIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemoteNodes(3)
@@ -464,8 +466,8 @@ func TestParkReachesAQuarantinedNode(t *testing.T) {
 	})
 }
 
-// Node 0 has granted a larger token too late to count. It is the first to answer the second
-// Acquire.
+// Node 0 grants a larger token too late to count, and is then the first to answer the owner's
+// second Acquire. That Acquire must still return the parked lease's original token.
 func TestParkedLeaseKeepsItsToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemoteNodes(3)

@@ -51,7 +51,7 @@ type pendingRelease struct {
 	since time.Time // when the lease was first requested, or this release was last sent in vain
 	index int       // the position in the releaseQueue
 
-	// budget is the span budget of the call that asked for the release.
+	// budget limits the tracing spans of the call that asked for the release.
 	budget *spanbudget.Budget
 }
 
@@ -251,7 +251,7 @@ func (p *pendingReleases) deliver(r *pendingRelease) bool {
 		r.since = time.Now() // move to the back, so that the other releases get their turn
 		p.pushLocked(r)
 	}
-	// After close there is no further attempt, so go on despite a lost request if the node has
+	// After close there is no later retry, so keep sending despite this failure if the node has
 	// answered another request meanwhile.
 	return isAnswer(err) || p.closed && alive
 }

@@ -84,7 +84,8 @@ func TestCloseSendsPendingReleasesToANodeThatAnswers(t *testing.T) {
 	})
 }
 
-// The node does not answer one release, which is still running at Close. It answers other requests.
+// A node answers all requests except one pending release, which is still in flight at Close. Close
+// must still send the releases that are queued behind it.
 func TestCloseKeepsSendingReleasesAfterOneIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemoteNodes(3)
@@ -164,8 +165,8 @@ func TestBurstOfReleasesStaysWithinMaxInFlight(t *testing.T) {
 	}
 }
 
-// The first release waits behind a request that the node does not answer. The second release is
-// made after the node is set aside, so it becomes pending before the first.
+// The older release is stuck behind an unanswered request, so the newer release enters the retry
+// queue first. The node must still receive the older release first.
 func TestPendingReleasesAreSentOldestFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemoteNodes(3)

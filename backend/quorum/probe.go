@@ -82,9 +82,9 @@ func (n *node) probe(ctx context.Context, keys []string) ([]backend.Stamp, error
 	return stamps, nil
 }
 
-// stampOf returns the stamp of a key by the replies so far, and whether a majority agrees on it.
-// Without a majority the result could change with the order of the replies, since a node that an
-// Acquire reached late may have granted another token.
+// stampOf returns a key's stamp according to the replies so far, and whether a majority agrees on
+// it. Without a majority the result depends on the order of the replies, since a node that received
+// an Acquire late may have granted a different token.
 func stampOf(s *tally[[]backend.Stamp], key int) (stamp backend.Stamp, decided bool) {
 	nodesWith := func(stamp backend.Stamp) int {
 		return s.countFunc(func(r *reply[[]backend.Stamp]) bool {

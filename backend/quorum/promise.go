@@ -32,8 +32,9 @@ func (p promise) isValidAt(now time.Time) bool {
 	return now.Before(p.until) && clock.SuspendedBetween(p.start, now) < p.until.Sub(now)
 }
 
-// checkRenewal returns nil if the renewal that the node has just confirmed counts, and otherwise
-// why not. It counts if it continues a promise, or if the node is not quarantined.
+// checkRenewal returns nil if the node's successful renewal counts toward a majority, and otherwise
+// why not. The renewal counts if the node's previous counted term (its promise) has not expired, or
+// if the node is not quarantined.
 func (nr nodeRequest) checkRenewal(ctx context.Context, c *call, held backend.Lease) error {
 	if !c.ownerStateOn(nr.index).promise.isValidAt(time.Now()) {
 		if err := nr.checkQuarantine(ctx); err != nil {
@@ -52,7 +53,8 @@ func (nr nodeRequest) checkQuarantine(ctx context.Context) error {
 		return nr.wrap(why)
 	}
 	if nr.guard == nil {
-		return nr.wrap(nr.checkNoLeaseLost(ctx)) // without a Guard, checkNoLeaseLost only compares clocks
+		// Without a Guard, checkNoLeaseLost only compares clocks.
+		return nr.wrap(nr.checkNoLeaseLost(ctx))
 	}
 	err := nr.run(ctx, nr.checkNoLeaseLost)
 	if isQuarantined(err) {

@@ -13,7 +13,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// nodeConn is one client's connection to a node. It hides that the node is a Guard.
+// nodeConn is one client's connection to a node. It hides the node's Quarantined method, so it does
+// not implement Guard.
 type nodeConn struct {
 	to           *guardedNode
 	acquireDelay time.Duration
@@ -140,8 +141,8 @@ func TestRepairOfRestartedNodeCannotCreateTwoHolders(t *testing.T) {
 	}
 }
 
-// Each node in turn misses a renewal, and is back for the last renewal within its term. The
-// restarts don't wait for the previous node's quarantine to end.
+// Each node in turn misses a renewal and restarts before its lease expires, while the previous node
+// is still quarantined. The hold must survive.
 func TestHoldOutlivesQuickRestartsOfAllNodes(t *testing.T) {
 	withAndWithoutGuards(t, func(t *testing.T, guards bool) {
 		nodes := newGuardedNodes(3)
@@ -174,7 +175,9 @@ func TestHoldOutlivesSlowRestartsThatWaitForTheQuarantine(t *testing.T) {
 	})
 }
 
-// The node has run a repair whose reply was lost, so no Acquire has told of its quarantine.
+// A restarted node got the lease back from an Acquire whose reply was lost, so the quorum has not
+// heard of its quarantine. Renew must ask the node whether it is quarantined, and not count its
+// vote.
 func TestRenewalChecksQuarantineOfNodeWithNoCountedGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newGuardedNodes(3)
@@ -220,7 +223,8 @@ func TestRenewalIgnoresNodeWhoseClockIsAhead(t *testing.T) {
 	})
 }
 
-// The missed renewals set the node aside, and only one of the following renewals can be its ping.
+// A restarting node is set aside after it has missed several renewals, and would normally get only
+// a single request as a health check. All holds must still survive a rolling restart.
 func TestManyHoldsOutliveQuickRestartsOfAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newGuardedNodes(3)

@@ -183,8 +183,8 @@ func (b *ballot) dropSkewedGrants() {
 		if err == nil {
 			continue
 		}
-		// Drop the node's promise even if its vote is unread, or the promise is from an earlier
-		// call.
+		// Forget the term that this node has promised, even if its vote is not read yet or the term
+		// was granted in an earlier call.
 		b.call.dropPromise(i)
 		if b.replies[i].has(isOK) {
 			n.setQuarantine(err)

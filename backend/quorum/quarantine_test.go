@@ -117,7 +117,8 @@ func newQuarantineQuorum(t *testing.T, n int) (*quorum.Backend, []*quarantineDou
 
 var errRecovering = &quorum.UncountedError{Reason: quorum.Recovering, Left: 3 * time.Second}
 
-// One of three nodes is quarantined. Only OnNode notices, once.
+// With one of three nodes quarantined, all calls must succeed, and OnNode must report the node
+// once.
 func TestQuarantinedMinorityFailsNoCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes, told := newQuarantineQuorum(t, 3)
@@ -177,8 +178,8 @@ func TestQuarantinedMajorityIsUnavailable(t *testing.T) {
 	})
 }
 
-// A hold survives if its nodes forget it one after the other. A quarantined node gets the key
-// again, and its renewals count since they continue its term.
+// A hold survives if its nodes lose their data one after another. Each quarantined node is given
+// the key again, and its renewals count since they come before its earlier grant has expired.
 func TestHoldSurvivesRollingDataLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes, _ := newQuarantineQuorum(t, 3)

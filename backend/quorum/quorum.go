@@ -242,7 +242,7 @@ func (q *Backend) tooFewUsable() bool {
 // did not need.
 func (q *Backend) silenceLimit() time.Duration { return q.opts.NodeTimeout / 8 }
 
-// nodesWhere returns the indexes of the nodes for which is reports true.
+// nodesWhere returns the indexes of the nodes that satisfy the predicate.
 func (q *Backend) nodesWhere(is func(*node) bool) (found []int) {
 	for i, n := range q.nodes {
 		if is(n) {

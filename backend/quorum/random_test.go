@@ -74,7 +74,8 @@ func runSchedule(t *testing.T, seed int64) int {
 		s.clockAhead = r.randDuration(2 * ms)
 	}
 	sick := r.randInt(size/2 + 1)
-	far := []time.Duration{8 * ms, ms}[r.randInt(2)] // the longest one-way delay, for distant or for near nodes
+	// Choose the longest one-way delay: the nodes are either distant or near.
+	far := []time.Duration{8 * ms, ms}[r.randInt(2)]
 	var clients sync.WaitGroup
 	for c := range 3 {
 		loss := r.randInt(6)

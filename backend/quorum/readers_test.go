@@ -18,8 +18,8 @@ func readerLease(owner string) backend.Lease {
 	return l
 }
 
-// acquireReaderOnAllNodes acquires a reader's lease on three nodes, which grant the tokens base+30, base+20 and
-// base+10.
+// acquireReaderOnAllNodes acquires a reader's lease on three nodes, which grant the tokens base+30,
+// base+20 and base+10.
 func acquireReaderOnAllNodes(t *testing.T) (nodes []*remoteNode, q *quorum.Backend, held backend.Lease, base backend.Token) {
 	nodes, base = newRemoteNodes(3), 1<<52
 	for i, n := range nodes {
@@ -30,7 +30,7 @@ func acquireReaderOnAllNodes(t *testing.T) (nodes []*remoteNode, q *quorum.Backe
 			t.Fatal(err)
 		}
 	}
-	nodes[1].setDelay(5 * ms) // so that the largest and the smallest token decide
+	nodes[1].setDelay(5 * ms) // let the largest and the smallest token decide
 	defer nodes[1].setDelay(0)
 	q = quorumOf(t, nodes...)
 	if held = mustAcquireOnAllNodes(t, q, readerLease("a")); !held.Shared {
@@ -109,7 +109,7 @@ func TestRevokeOfTheLastWriterSparesLaterReaders(t *testing.T) {
 	for _, oneIsDown := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, last := nodesAfterMissedWriter(t)
-			nodes[2].setDelay(ms) // so that the first node is part of each majority
+			nodes[2].setDelay(ms) // make the first node part of each majority
 			nodes[2].setDown(oneIsDown)
 			q := quorumOf(t, nodes...)
 			held := mustAcquireOnAllNodes(t, q, readerLease("a"))
@@ -168,7 +168,7 @@ func TestFailedReaderReleasesOnlyItsOwnShare(t *testing.T) {
 			if _, err := nodes[i].Acquire(t.Context(), l); err != nil {
 				t.Fatal(err)
 			}
-			nodes[i].setDelay(time.Duration(2-i) * 5 * ms) // so that the last node grants it first
+			nodes[i].setDelay(time.Duration(2-i) * 5 * ms) // the last node grants it first
 		}
 		if _, err := quorumOf(t, nodes...).Acquire(t.Context(), readerLease("a")); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("got %v, want ErrHeld", err)

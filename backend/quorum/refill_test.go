@@ -15,8 +15,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// A repair that arrives too late is released. The quorum then sends that node no further Acquire
-// for the owner, since the release may still be on its way.
+// If the Acquire that restores a lease on a node (a repair) arrives too late, the quorum releases
+// the lease there. It must then send that node no further Acquire for the owner, since the release
+// may still be in flight.
 func TestNodeIsNotRepairedAfterItsRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
@@ -62,7 +63,7 @@ func TestNodeIsNotRepairedAfterItsRelease(t *testing.T) {
 // release frees the key when it arrives.
 func TestNodeDoesNotCountWhileItsReleaseMayComeLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const slow, often = 240 * ms, 120 * ms // so the calls to node 2 come ever later
+		const slow, often = 240 * ms, 120 * ms // the calls to node 2 fall ever further behind
 		var mu sync.Mutex
 		sent := make(map[string]int)
 		c := newCluster(0, 0, 0)

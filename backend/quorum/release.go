@@ -60,8 +60,8 @@ type releaseResult struct {
 	gone bool // the node had confirmed the lease, but no longer had it
 }
 
-// leaseWasGone reports whether so many nodes had lost the lease that the others are not a majority. It
-// waits only while the missing votes can make that true, so a failing minority never delays it.
+// leaseWasGone reports whether so many nodes had lost the lease that the others are not a majority.
+// It waits only while the missing votes can make that true, so a failing minority never delays it.
 func leaseWasGone(ctx context.Context, v *votes[releaseResult]) bool {
 	spare := len(v.replies) - v.need
 	gone := func() int { return v.countFunc(func(r *reply[releaseResult]) bool { return r.value.gone }) }
@@ -136,8 +136,8 @@ func (nr nodeRequest) release(ctx context.Context, l backend.Lease, c *call) err
 	return err
 }
 
-// handleMissedRelease returns the vote of a node that a release did not reach, and remembers the release
-// if the node needs it.
+// handleMissedRelease returns the vote of a node that a release did not reach, and remembers the
+// release if the node needs it.
 func (n *node) handleMissedRelease(ctx context.Context, l backend.Lease, c *call, err error) error {
 	state := c.ownerStateOn(n.index)
 	switch {

@@ -16,7 +16,8 @@ func TestReleaseCountsUnaskedNodeOnlyAfterItAnswers(t *testing.T) {
 		q := c.newClient(t, nil, func(node int, op string, l backend.Lease) messageFate {
 			switch {
 			case node == 2 && op == "release" && l.Owner == "one":
-				return messageFate{requestDelay: 30 * ms} // the next Acquire waits behind it, and is never sent
+				// The next Acquire waits behind this release, and is never sent.
+				return messageFate{requestDelay: 30 * ms}
 			case node == 2 && op == "acquire" && l.Owner == "two":
 				t.Error("the slow node was asked for the second lease")
 			}

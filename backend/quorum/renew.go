@@ -53,9 +53,9 @@ func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) 
 	if !nr.reacquire(ctx, held, held.Until(), c, nr.round) {
 		return
 	}
-	// If the node is quarantined but its promise still lasts, renew the lease there at once. A
-	// quarantined node's grant does not extend the promise, and the caller's next renewal may come
-	// after the promise has ended.
+	// If the node is quarantined but its last counted term (its promise) has not expired, renew the
+	// lease there at once. During a quarantine only a renewal extends that term, and the caller's
+	// next renewal may come too late.
 	_, quarantine := nr.health.lastQuarantine()
 	if quarantine != nil && c.ownerStateOn(nr.index).promise.isValidAt(time.Now()) {
 		_ = nr.renew(ctx, c, held) // the next renewal tries again
@@ -89,10 +89,10 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 	return v.settle(ctx)
 }
 
-// admitHolder is like admit, for a call that extends a lease. A node that may be restarting is
-// asked for as long as its promise lasts, even if it is set aside: once the promise has ended, the
-// node would not count for the whole quarantine. A silent node is left alone, since requests would
-// pile up.
+// admitHolder returns a request that extends a lease on the node, or an error if the node is to be
+// skipped. Unlike admit, it keeps asking a node that may be restarting until the node's last
+// counted term (its promise) expires. After that, the node's renewals would not count for the whole
+// quarantine. A silent node is still skipped, since requests would pile up.
 func (n *node) admitHolder(op string, c *call, r *round) (nodeRequest, error) {
 	nr, err := n.admit(op, c.key.key, r)
 	if err == nil || n.guard == nil {
@@ -126,7 +126,8 @@ func (n *node) reacquire(ctx context.Context, held backend.Lease, until time.Tim
 	if r.failed() || !time.Now().Before(until) || !c.trySend(n.index) {
 		return false
 	}
-	// A request with a token and no ticket goes ahead of the node's waiters.
+	// Drop the ticket, so that the request bypasses the node's queue of waiters. A node allows that
+	// for a request that has a token and no ticket.
 	held.Ticket = ""
 	held.Shared = false
 	_, err = nr.acquire(context.WithValue(ctx, repairKey{}, true), held, c)

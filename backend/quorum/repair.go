@@ -40,7 +40,7 @@ const (
 // repair is the task of giving one lease to the nodes that lack it. An owner has at most one.
 type repair struct {
 	// call is the call that planned the repair. It has ended, but still points to the owner's
-	// state, so the repair sees a release even after the order has forgotten the owner.
+	// state, so the repair sees a release even after requestOrder has dropped that state.
 	call *call
 	held backend.Lease
 
@@ -63,8 +63,8 @@ type repairScheduler struct {
 	checks  int         // the number of checks so far
 }
 
-// noteMissedGrant records that a node has not granted the lease. If the ballot was won already, it plans a
-// repair.
+// noteMissedGrant records that a node has not granted the lease. If the ballot was won already, it
+// plans a repair.
 func (b *ballot) noteMissedGrant(node int, err error) {
 	if needsNoRelease(err) {
 		b.call.noteRefusal(node)
@@ -266,9 +266,9 @@ func (q *Backend) renewEarly(r *repair, nodes []int) {
 	}
 }
 
-// renewEarly sends one node the renewal of a repair. It works out the term only when it is the
-// request's turn. The caller may have renewed meanwhile, and some nodes would let an older term cut
-// the renewed term short.
+// renewEarly sends one node the renewal of a repair. It computes the TTL just before sending: the
+// caller may have renewed while the request was queued, and on some nodes an outdated TTL would
+// shorten the renewed lease.
 func (nr nodeRequest) renewEarly(r *repair, c *call) error {
 	if err := r.ctx.Err(); err != nil {
 		return err
@@ -276,8 +276,8 @@ func (nr nodeRequest) renewEarly(r *repair, c *call) error {
 	return nr.renew(r.ctx, c, nr.q.restOfTerm(r))
 }
 
-// restOfTerm returns the lease with a term from now to the latest end that its caller has asked
-// for. So a repair keeps no key locked for longer, whatever limits the caller has set to its hold.
+// restOfTerm returns the lease with a TTL that runs from now to the latest expiry that the caller
+// has asked for. So a repair never keeps a key locked for longer than the caller wants.
 func (q *Backend) restOfTerm(r *repair) backend.Lease {
 	owner := r.call.ownerStateOn(0) // these fields are the same for all nodes
 	rest := r.held

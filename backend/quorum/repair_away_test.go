@@ -166,7 +166,8 @@ func TestNodeThatMissedRenewalsIsRepairedOnlyIfItsTermRunsOut(t *testing.T) {
 	}
 }
 
-// The holder loses one of its two nodes, and a rival has the lock for a moment.
+// The holder loses one of its two nodes, and a rival holds the lock for a moment. A repair must not
+// restore the holder's majority: its next Renew must return ErrLost.
 func TestRepairDoesNotHideALoss(t *testing.T) {
 	for _, why := range []string{"the third node was away", "a loser had the third node"} {
 		t.Run(why, func(t *testing.T) {
@@ -209,10 +210,12 @@ func TestEarlyRenewalDoesNotProlongTheTerm(t *testing.T) {
 	})
 }
 
-// Some nodes set the term to what a renewal asks for, even if that shortens it. Node 2 misses the
-// caller's renewal, and answers a ping while the slow node 0 has not yet confirmed that renewal.
+// The background renewal that repairs a node must not ask for an earlier expiry than the caller's
+// own renewal, since some nodes would shorten the lease. Here node 2 misses the caller's renewal,
+// and recovers while that renewal is still in flight to the slow node 0.
 func TestEarlyRenewalDoesNotCutTheCallersRenewalShort(t *testing.T) {
-	for phase := time.Duration(0); phase < 125*ms; phase += 25 * ms { // vary the timing relative to the pings
+	// Vary the timing relative to the pings.
+	for phase := time.Duration(0); phase < 125*ms; phase += 25 * ms {
 		synctest.Test(t, func(t *testing.T) {
 			var ends []time.Time // the term ends that the renewals on node 0 ask for
 			slow := newLink(t, memory.New(nil), func(op string, l backend.Lease) messageFate {
@@ -304,7 +307,8 @@ func TestPendingRepairsAreDroppedWhenLeasesEnd(t *testing.T) {
 	})
 }
 
-// Each request to a node that is down costs a dial, and a line in the log of go-redis.
+// Each request to a node that is down costs a dial and a line in the go-redis log, so the quorum
+// must send at most one a second.
 func TestNodeThatStaysDownIsAskedOnceASecond(t *testing.T) {
 	for _, busy := range []bool{false, true} {
 		t.Run(fmt.Sprint("busy ", busy), func(t *testing.T) {

@@ -124,7 +124,7 @@ func TestRepairTriesAreLimitedByCountAndTTL(t *testing.T) {
 func TestEndOfAHoldCancelsItsRepair(t *testing.T) {
 	for name, c := range map[string]struct {
 		end     func(*testing.T, *racedQuorum, backend.Lease) error
-		repairs int64 // the repairs that end itself causes
+		repairs int64 // how many repairs the end function causes
 	}{
 		"Release": {end: func(t *testing.T, q *racedQuorum, held backend.Lease) error { return q.Release(t.Context(), held) }},
 		"Close":   {end: func(t *testing.T, q *racedQuorum, _ backend.Lease) error { return q.Close(t.Context()) }},

@@ -96,8 +96,8 @@ func TestRepeatedAcquireDoesNotShortenRenewedHold(t *testing.T) {
 	})
 }
 
-// An Acquire that was to raise the token has an unknown outcome. It returned no token, so the
-// repeated call may return a larger token.
+// An Acquire that raises the token times out. The caller never saw a new token, so its retry must
+// succeed even though the token is larger than it asked for.
 func TestTokenRaiseCanBeRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 7, 7)

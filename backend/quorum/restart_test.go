@@ -110,7 +110,8 @@ func TestInspectTrustsQuarantinedNodeOnlyIfKeyIsHeld(t *testing.T) {
 	})
 }
 
-// The process only renews, so no Acquire tells it when the quarantine is over.
+// OnNode must report a restarted node as back only when its quarantine is over, even in a process
+// that only renews and so can't learn that from an Acquire.
 func TestNodeIsBackOnlyAfterItsQuarantine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newGuardedNodes(3)

@@ -36,9 +36,9 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	defer q.inFlight.End()
 	s := newSurvey[revocation](q, "revoke", key)
 
-	// Inspect the key on each node first. One node's answer can't show whether the token names its
-	// readers, so the request to a node with readers waits until the inspections have been
-	// compared.
+	// Inspect the key on each node first. A single node can't tell whether the token belongs to the
+	// current readers, so on a node with readers the revocation waits until the inspections have
+	// been compared.
 	inspections := newSurvey[backend.Inspection](q, "revoke", key)
 	compared := make(chan struct{}) // closed when mismatch is set
 	var mismatch error
@@ -60,9 +60,9 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 				}
 				own = before.Token
 			case !before.Held, 0 < before.Token && before.Token < token:
-				// Send a token that nobody has, since a node that lags may be about to give the
-				// caller's token to later readers. The node is still asked, since it may answer
-				// that it can't revoke at all.
+				// Revoke with a token that nobody has, so that nothing is revoked here: a lagging
+				// node may be about to give the caller's token to later readers. The request only
+				// finds out whether the node supports Revoke.
 				own = backend.MaxToken
 			}
 			left, err := n.stack.Revoke(ctx, key, own)
@@ -72,7 +72,8 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	if err := s.collect(ctx, s.definite); err != nil {
 		return 0, err
 	}
-	s.collectRest(ctx, q.silenceLimit(), waitForAllVotes) // wait briefly for the other nodes, since the process may exit next
+	// Wait briefly for the other nodes, since the process may exit next.
+	s.collectRest(ctx, q.silenceLimit(), waitForAllVotes)
 
 	parked := false
 	for _, r := range s.replies {
@@ -88,8 +89,8 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	return 0, s.failure()
 }
 
-// errReadersTokenUnverified is a node's vote if it is unknown whether the token belongs to the node's current
-// readers.
+// errReadersTokenUnverified is a node's vote if it is unknown whether the token belongs to the
+// node's current readers.
 var errReadersTokenUnverified = errors.New("too few nodes answer to tell whether the token is that of its readers: inspect the key again")
 
 // checkReadersToken returns nil if the token names the present readers: at least one node has

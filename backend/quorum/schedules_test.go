@@ -11,8 +11,8 @@ import (
 
 const ms = time.Millisecond
 
-// Most of the schedules in this file broke a simpler rule. doc/dev/background/cases.md lists each
-// schedule with its rule.
+// Most tests in this file replay a message order that breaks a simpler version of the algorithm.
+// doc/dev/background/cases.md lists each order and the rule that it breaks.
 
 func mustAcquire(t *testing.T, q backend.Backend, owner string) backend.Lease {
 	t.Helper()
@@ -23,8 +23,8 @@ func mustAcquire(t *testing.T, q backend.Backend, owner string) backend.Lease {
 	return got
 }
 
-// If the quorum did not raise the nodes that granted a smaller token, they would issue the holder's
-// token again.
+// The quorum must raise the token on nodes that granted a smaller one. Otherwise those nodes would
+// give the next holder the same token.
 func TestTokenIsRaisedOnAMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1, 0, 0)
@@ -82,7 +82,8 @@ func TestLateGrantAboveTheTokenDoesNotCount(t *testing.T) {
 			case node == 1:
 				return messageFate{requestDelay: 50 * ms} // arrives after b's key there is deleted
 			case l.Token != 0 && op == "acquire" && node == 2:
-				return messageFate{requestDelay: 100 * ms} // delay the request that raises node 2's token
+				// Delay the request that raises node 2's token.
+				return messageFate{requestDelay: 100 * ms}
 			}
 			return messageFate{}
 		})
@@ -114,7 +115,8 @@ func TestLateGrantAboveTheTokenDoesNotCount(t *testing.T) {
 	})
 }
 
-// If a node forgot its counter, its clock takes the counter's place.
+// Tokens must keep increasing after a node has lost its counter, since the node then derives the
+// token from the time.
 func TestTokensIncreaseAfterNodeLosesData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1, 1, 1)

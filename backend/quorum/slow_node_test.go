@@ -147,7 +147,7 @@ func TestRepairOfUnaskedNodeIsReleased(t *testing.T) {
 				_ = q.Release(t.Context(), got)
 			}
 			got = mustAcquire(t, q, fmt.Sprint(i))
-			time.Sleep(3 * ms) // so all nodes are asked that are not set aside
+			time.Sleep(3 * ms) // give the quorum time to ask all nodes that are not set aside
 		}
 		time.Sleep(got.TTL / 2) // after that there is no early renewal
 		sick.Store(false)
@@ -223,7 +223,7 @@ func TestSlowNodeIsReleasedAfterARepeat(t *testing.T) {
 		})
 		for i := range 100 {
 			got := mustAcquire(t, q, fmt.Sprint(i))
-			time.Sleep(3 * ms) // so all nodes are asked
+			time.Sleep(3 * ms) // give the quorum time to ask all nodes
 			if err := q.Release(t.Context(), got); err != nil {
 				t.Fatal(err)
 			}
@@ -259,7 +259,7 @@ func TestReleaseWaitsForNodesThatHoldTheKey(t *testing.T) {
 		q, next := c.newClient(t, nil, route), c.newClient(t, nil, route)
 		for i := range 100 {
 			got := mustAcquire(t, q, fmt.Sprint(i))
-			time.Sleep(3 * ms) // so all nodes are asked
+			time.Sleep(3 * ms) // give the quorum time to ask all nodes
 			if err := q.Release(t.Context(), got); err != nil {
 				t.Fatal(err)
 			}

@@ -117,8 +117,8 @@ func TestRivalsWithEqualTokensGetErrSplit(t *testing.T) {
 	}
 }
 
-// Attempts that start in the same microsecond have equal tokens. An attempt may learn of its own
-// grant only after the refusals, which then look as if a single holder had caused them.
+// Attempts that start in the same microsecond have equal tokens, so two rivals can look like one
+// holder. An attempt must still return ErrSplit, even if the refusals arrive before its own grant.
 func TestSplitVoteIsSeenBeforeTheOwnGrantArrives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// newSurvey returns votes that wake the collecting goroutine for every reply. It is for calls that
-// are too rare to need fewer wake-ups: Inspect, Describe, Revoke, Transfer, List and Probe.
+// newSurvey returns a vote collector that wakes its goroutine for every reply. It is for calls that
+// are too rare for wake-ups to matter: Inspect, Describe, Revoke, Transfer, List and Probe.
 func newSurvey[T any](q *Backend, op, key string) *votes[T] {
 	v := newVotes[T](q, op, key)
 	v.quietVotesLeft = 0 // any reply may decide
@@ -38,7 +38,8 @@ func (v *votes[T]) skip(n *node, why error) {
 	v.cast(n.index, none, n.wrap(v.op, v.key, why))
 }
 
-// askActiveNodes asks the nodes that are not set aside, or all nodes if fewer than a majority are usable.
+// askActiveNodes asks the nodes that are not set aside, or all nodes if fewer than a majority are
+// usable.
 func (v *votes[T]) askActiveNodes(ctx context.Context, timeout time.Duration, f func(context.Context, *node) (T, error)) {
 	now := time.Now()
 	all := v.q.tooFewUsable()

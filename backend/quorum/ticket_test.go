@@ -213,7 +213,7 @@ func TestAbandonedQueuePlaceIsForgotten(t *testing.T) {
 	})
 }
 
-// A hint has the key if its caller had to wait in a queue.
+// The lease that Wait returns as a hint has its Key set only if the caller had to wait in a queue.
 func TestHintHasTheKeyAfterAWaitInAQueue(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -236,8 +236,8 @@ func TestHintHasTheKeyAfterAWaitInAQueue(t *testing.T) {
 	}
 }
 
-// A majority of the nodes has to agree that it is the caller's turn. After a moment, one node is
-// enough.
+// Wait returns as soon as a majority of the nodes have woken the caller, or shortly after the first
+// node has.
 func TestWaitPrefersHintsFromAMajority(t *testing.T) {
 	for _, c := range []struct {
 		name        string

@@ -52,9 +52,9 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, s.failure()
 	}
 
-	// Each node has chosen a token of its own, so run an Acquire to bring a majority to the largest
-	// token that counts. Use the smallest of the tokens as the floor, since any other may come from
-	// a clock that is ahead.
+	// Each node has chosen its own token, so run an Acquire to make a majority agree on the largest
+	// valid token. Pass the smallest token as the floor, since a larger token may come from a node
+	// whose clock is ahead.
 	var tokens []backend.Token
 	for _, r := range s.replies {
 		if r.has(isOK) {

@@ -44,7 +44,8 @@ func TestAQuorumCanTransferIfAllNodesCan(t *testing.T) {
 	}
 }
 
-// The other process may list the nodes in another order, and miss one of them.
+// Transfer must succeed even if the receiving process lists the nodes in another order, and can't
+// reach one of them.
 func TestTransferWorksWithNodesInAnotherOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []identifiedMemory{{memory.New(nil), "a"}, {memory.New(&memory.Options{After: 40}), "b"}, {memory.New(nil), "c"}}
@@ -341,8 +342,8 @@ func TestRetriedTransferReturnsSameToken(t *testing.T) {
 	})
 }
 
-// A token from a clock that is ahead would be larger than later tokens, once the nodes' counters
-// have expired.
+// Transfer must not use the token of a node whose clock is ahead. Once the nodes' counters have
+// expired, later holders would get smaller tokens.
 func TestTransferTakesNoTokenFromAClockThatIsAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const early = 1000

@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// newFailingNode returns a node that answers each call with err. If err is errConnectionCut, the node never
-// answers.
+// newFailingNode returns a node that answers each call with err. If err is errConnectionCut, the
+// node never answers.
 func newFailingNode(err error) backend.Backend {
 	d := backendtest.New(memory.New(nil))
 	d.OnRequest(func(ctx context.Context, _ backendtest.Call) error {

@@ -28,8 +28,8 @@ const (
 	isRaising                       // the node was asked for a larger token, and will reply again
 	isOK                            // the node has succeeded
 	isFailed                        // the node has returned an error
-	isHeld                          // that error is ErrHeld
-	isLost                          // that error is ErrLost
+	isHeld                          // the node has returned ErrHeld
+	isLost                          // the node has returned ErrLost
 	isOpen    = isAwaited | isRaising
 )
 
@@ -61,7 +61,7 @@ type verdict uint8
 const (
 	undecided verdict = iota
 	agreed
-	refused        // the call has definitely failed: with ErrHeld for an Acquire, and otherwise with ErrLost
+	refused        // a definite failure: ErrHeld for an Acquire, and ErrLost for other calls
 	splitVote      // an Acquire is refused, but no other client was seen to have a majority
 	outcomeUnknown // too many nodes have failed for any other verdict
 )
@@ -71,9 +71,9 @@ type tally[T any] struct {
 	need    int        // a majority of the configured nodes
 	replies []reply[T] // indexed by node
 
-	// untouched lists the nodes that were never asked for a lease that is being released. They must
-	// answer before they count as free, since another owner's key may still be there. Their ErrLost
-	// does not mean that the lease was lost.
+	// untouched lists, for a Release, the nodes that never received an Acquire of the lease. Such a
+	// node counts as free only once it has answered, since it may still hold the key for another
+	// owner. Its ErrLost does not mean that the lease was lost.
 	untouched []int
 }
 
@@ -95,8 +95,8 @@ func (t *tally[T]) countFunc(is func(*reply[T]) bool) (n int) {
 	return n
 }
 
-// verdict decides a call about a lease that the nodes should have. The call is refused if so many
-// nodes have lost the lease that no majority can agree.
+// verdict returns the outcome so far of a call on a held lease, such as Renew or Release. The call
+// is refused if so many nodes have lost the lease that no majority can agree.
 func (t *tally[T]) verdict() verdict {
 	yes := t.count(isOK)
 	no := t.countFunc(func(r *reply[T]) bool { return r.has(isLost) && !slices.Contains(t.untouched, r.node) })
@@ -107,7 +107,7 @@ func (t *tally[T]) verdict() verdict {
 		return agreed
 	case no > spare:
 		return refused
-	case yes+more < t.need && no+more <= spare: // the missing replies can't lead to agreed or refused
+	case yes+more < t.need && no+more <= spare: // the missing replies can't decide either way
 		return outcomeUnknown
 	}
 	return undecided
@@ -139,8 +139,11 @@ type acquireTally struct {
 	// proposed is the token that a node with time-based tokens derives from the attempt's Start.
 	proposed backend.Token
 
-	floor  backend.Token // a reader's floor, which the nodes get only from ballot.raiseTokens
-	shared bool          // the lease is a shared one
+	// floor is the minimum token that a reader asked for. Only ballot.raiseTokens sends it to the
+	// nodes.
+	floor backend.Token
+
+	shared bool // the lease is a shared one
 }
 
 // tokenChoice says how far the token of an attempt is settled.
@@ -190,9 +193,9 @@ func (s *acquireTally) grantedChosenToken(r *acquireReply) bool {
 	return r.has(isOK) && r.value.Token == s.token
 }
 
-// possibleVotes returns how many nodes may still reach the token, once a majority has answered. It
-// leaves out nodes that are set aside, even during a ping. Otherwise clients that split the other
-// nodes among them would all wait for the time-out.
+// possibleVotes returns how many nodes have granted the chosen token or still may, once a majority
+// has answered. It leaves out unresponsive nodes that are set aside, even during a ping. Otherwise
+// clients that split the remaining nodes would all wait for the timeout.
 func (s *acquireTally) possibleVotes() (n int) {
 	for i, r := range s.replies {
 		var possible bool
@@ -279,10 +282,11 @@ func (s *acquireTally) nextToken() (top backend.Token) {
 	return max(top, s.floor)
 }
 
-// lease returns the grant of want. The grant ends when fewer than a majority of the nodes that are
-// at the token still hold the key. Its First is the largest First of those nodes. Any earlier hold
-// had its token on a majority, and so on one of those nodes, where that token is smaller than the
-// node's First.
+// lease builds the granted lease from the replies of the nodes that granted the chosen token. Its
+// TTL lasts as long as a majority of the quorum still holds the key with that token.
+//
+// Its First is the largest First in those replies, which is above the token of every earlier hold:
+// an earlier hold stored its token on a majority, and so on one of those nodes.
 func (s *acquireTally) lease(want backend.Lease) backend.Lease {
 	terms := make([]time.Duration, 0, 8) // each term is counted from want.Start
 	for _, r := range s.replies {

@@ -9,10 +9,15 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// parseTally reads one word for each node: its reply, and then a token of one digit if it has one.
+// parseTally builds a tally from a string with one word for each node: a symbol for its reply, and
+// an optional one-digit token.
 //
-//	?  no reply yet     +  agreed       ^  granted, and is being raised
-//	!  failed           h  ErrHeld      l  ErrLost
+//	?  no reply yet
+//	+  agreed
+//	^  granted, and its token is being raised
+//	!  failed
+//	h  ErrHeld
+//	l  ErrLost
 func parseTally(nodes string) *tally[backend.Lease] {
 	words := strings.Fields(nodes)
 	t := &tally[backend.Lease]{need: len(words)/2 + 1}
@@ -126,9 +131,10 @@ func TestGrantedTTLComesFromNodesWithTheChosenToken(t *testing.T) {
 	for i, l := range []backend.Lease{
 		{TTL: time.Second, First: 2},
 		{TTL: 9 * time.Second, First: 4, Start: start.Add(-6 * time.Second)}, // it ends after 3 s
-		{TTL: 5 * time.Second, First: 3, Start: start.Add(time.Hour)},        // a later Start gains nothing
+		// A later Start gains nothing.
+		{TTL: 5 * time.Second, First: 3, Start: start.Add(time.Hour)},
 		{TTL: 7 * time.Second, First: 1},
-		{TTL: time.Hour, First: 6}, // has a larger token, so it does not count
+		{TTL: time.Hour, First: 6}, // this grant has a larger token, so it does not count
 	} {
 		l.Token = s.replies[i].value.Token
 		s.replies[i].value = l

@@ -37,7 +37,8 @@ func newRound(need int) round {
 
 func newVotes[T any](q *Backend, op, key string) *votes[T] {
 	n := len(q.nodes)
-	both := slices.Repeat([]reply[T]{{replyKind: isAwaited}}, 2*n) // one allocation for replies and unread
+	// The slices replies and unread share one allocation.
+	both := slices.Repeat([]reply[T]{{replyKind: isAwaited}}, 2*n)
 	return &votes[T]{
 		round:  newRound(q.majority),
 		tally:  tally[T]{need: q.majority, replies: both[:n]},

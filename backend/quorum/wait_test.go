@@ -15,8 +15,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// If nodes grant keys to waiters, as memory does, each waiter could keep one node from the others
-// for ever. So a waiter that has one node stays in the other nodes' queues for a majority.
+// If nodes grant the key inside Wait, as memory nodes do, several waiters can each get one node and
+// block each other. A waiter that has one node stays queued on the others, and every waiter must
+// still get the lock.
 func TestWaitersDoNotDeadlockOnSeparateNodes(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+effort.Rounds(*scheduleCount) && !t.Failed(); seed++ {
 		synctest.Test(t, func(t *testing.T) { runContendingWaiters(t, seed) })
@@ -105,7 +106,8 @@ func TestWaiterRarelyRetriesDuringLongHold(t *testing.T) {
 	}
 }
 
-// Without queues the fastest waiter wins, and that must not always be the one that came last.
+// Without queues, the waiter with the shortest pause wins. A waiter's backoff must reset from time
+// to time, or newcomers would always beat it.
 func TestWaiterBackoffResetsPeriodically(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, want := newQueueQuorum(t, &queueNode{hintAfter: ms, wakesAll: true}), leaseFor("one")
@@ -122,8 +124,8 @@ func TestWaiterBackoffResetsPeriodically(t *testing.T) {
 	})
 }
 
-// Each of three waiters may be granted one node. None gets a second before another gives its node
-// up.
+// Three waiters may each be granted one node, and none can get a majority until another lets go. So
+// Wait must return soon after a grant from a minority.
 func TestWaitReturnsSoonAfterMinorityGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}

@@ -29,7 +29,8 @@ func (n wakeAllNode) Wait(ctx context.Context, want backend.Lease) (backend.Leas
 	return backend.Lease{}, ctx.Err()
 }
 
-// brokenQueueNode is a node with a queue that nobody can join, as when a right is missing.
+// brokenQueueNode claims to keep a queue, but its Wait always fails, as if a permission were
+// missing.
 type brokenQueueNode struct{ *remoteNode }
 
 func (brokenQueueNode) Queues() bool                                { return true }
@@ -39,8 +40,8 @@ func (brokenQueueNode) Wait(context.Context, backend.Lease) (backend.Lease, erro
 	return backend.Lease{}, errors.New("no permission")
 }
 
-// Each of three waiters is nearest to another node, so they split every vote that they begin
-// together.
+// Each of three waiters is closest to a different node, so simultaneous attempts always split the
+// vote. Their retries must drift apart, so that each gets the lock.
 func TestWaitersInThreeZonesDoNotLivelock(t *testing.T) {
 	for name, kind := range map[string]func(*remoteNode) backend.Backend{
 		"nodes wake all":    func(r *remoteNode) backend.Backend { return wakeAllNode{r} },

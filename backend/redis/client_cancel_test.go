@@ -53,7 +53,8 @@ func withNewAndOpen(t *testing.T, test func(t *testing.T, s *redistest.Server, b
 	})
 }
 
-// go-redis does not end a read when its context is cancelled.
+// go-redis does not interrupt a read when its context is cancelled. The backend's calls must return
+// promptly anyway.
 func TestCallToFrozenServerReturnsWhenContextEnds(t *testing.T) {
 	test := func(t *testing.T, s *redistest.Server, b *redis.Backend) {
 		warmUp(t, b)
@@ -142,8 +143,8 @@ func TestCancelledAcquireLeavesNothing(t *testing.T) {
 	})
 }
 
-// A frozen server gets an acquire on one connection and its release on
-// another, and carries them out in any order when it thaws.
+// A frozen server gets an acquire on one connection and its release on another, and runs them in
+// any order when it thaws. The key must end up free either way.
 func TestReleaseIsNotOvertakenByItsAcquire(t *testing.T) {
 	t.Parallel()
 	clients := map[string]func(*goredis.Options){
@@ -190,8 +191,7 @@ func abandonAcquireAndRelease(t *testing.T, s *redistest.Server, b *redis.Backen
 	eventually(t, "nothing is left on its way", func() bool { return b.OwnerStates() == 0 || b.Release(t.Context(), l) == nil })
 }
 
-// The network holds the acquire back, and its release
-// travels on another connection.
+// The network delays an acquire, and its release uses another connection. The key must end up free.
 func TestDelayedAcquireIsUndoneByItsRelease(t *testing.T) {
 	t.Parallel()
 	clients := map[string]func(*goredis.Options){
@@ -258,7 +258,8 @@ func TestCloseWaitsForRequestsInFlight(t *testing.T) {
 	})
 }
 
-// A release that Close waits for leaves a tombstone where one is needed.
+// A release that finishes during Close must still write its tombstone, which makes the server
+// reject a late duplicate of the acquire.
 func TestReleaseDuringCloseLeavesItsTombstone(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b := newBackend(t, defaultClient(t, p.Addr))
@@ -281,8 +282,9 @@ func TestReleaseDuringCloseLeavesItsTombstone(t *testing.T) {
 	})
 }
 
-// A wait on a quorum ends while its poll of one node is on its way. The poll arrives only after the
-// caller has had the lock and released it.
+// A quorum's Wait returns while its poll of one node is still in flight, and the poll arrives only
+// after the caller has acquired and released the lock. The poll must leave nothing on that node,
+// and its connection must stay open.
 func TestLatePollCostsNoConnectionAndLeavesNothing(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		p := redistest.NewProxy(t, s[0].Addr)
@@ -297,7 +299,8 @@ func TestLatePollCostsNoConnectionAndLeavesNothing(t *testing.T) {
 
 		latePolls := 0
 		eventually(t, "five polls were late", func() bool {
-			// Let the node test its inbox first, or that request would be the late one.
+			// A node's first Wait sends an extra request to test its notification channel. Get that
+			// done now, so that the request delayed below is the poll.
 			if _, err := late.Wait(t.Context(), newLease("k", 20*time.Second)); err != nil {
 				t.Fatal(err)
 			}
@@ -308,7 +311,7 @@ func TestLatePollCostsNoConnectionAndLeavesNothing(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			polled := late.OwnerStates() > 0 // otherwise the wait has ended before its poll was sent
+			polled := late.OwnerStates() > 0 // false if the wait ended before its poll was sent
 			want.Ticket = hint.Ticket
 			mustRelease(t, q, mustAcquireRetrying(t, q, want))
 			p.Hold(false, false)
@@ -362,7 +365,7 @@ func (c switchedConn) SetReadDeadline(deadline time.Time) error {
 	return c.TCPConn.SetReadDeadline(deadline)
 }
 
-// One caller's contexts end at any moment of a call, and the other callers don't notice.
+// One caller cancels its calls at varying moments. The other callers' calls must still succeed.
 func TestCancellationDoesNotFailOtherCallers(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)

@@ -20,8 +20,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// retiredNodeHook fails each command, while it is set, as go-redis does if it has just retired the
-// command's node.
+// retiredNodeHook fails every command with ErrClosed while its flag is true. go-redis returns that
+// error when it has just closed its client for a node.
 type retiredNodeHook struct{ atomic.Bool }
 
 func (r *retiredNodeHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
@@ -48,8 +48,9 @@ func (r *retiredNodeHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) 
 	}
 }
 
-// wantPromptClose closes the client while one caller holds a lock and another waits. The terms are
-// so long that a Close which waits for them ends only with its context.
+// wantPromptClose checks that a session closes promptly after its Redis client was closed, with one
+// lock held and one caller waiting. The TTLs are an hour, so a Close that waited for them would
+// time out.
 func wantPromptClose(t *testing.T, b backend.Backend, closeClient func()) {
 	t.Helper()
 	s, err := mutex.NewSession(b, &mutex.Options{TTL: time.Hour, Report: func(string, error) {}})
@@ -209,8 +210,8 @@ func killOtherConns(t *testing.T, c goredis.UniversalClient) {
 	time.Sleep(20 * time.Millisecond) // let the clients see that they are closed
 }
 
-// Connections may be closed between two calls of a busy client: by the server, by a sentinel that
-// ends a failover, or by a proxy that reloads.
+// A busy client's connections may be closed between calls: by the server, by a sentinel that ends a
+// failover, or by a proxy that reloads. The next calls must still succeed.
 func TestCallsSucceedAfterIdleConnectionsAreClosed(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := openWithLongTimeout(t, s.Addr)

@@ -166,8 +166,8 @@ func checkPrefixOnceOnCluster(t *testing.T, c *redistest.Cluster) {
 	}
 }
 
-// The prefix moves a lock's key to another slot, but not its side keys, which have the key as their
-// hash tag. The test tries both remedies that the error suggests.
+// A hook's prefix moves a lock's key to another slot, but not its auxiliary keys, whose hash tag is
+// the original key. The error must suggest two remedies, and both must work.
 func TestPrefixHookOnAClusterGetsAdvice(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {

@@ -148,8 +148,9 @@ func TestInspectAndListNeedNoRightToWrite(t *testing.T) {
 	})
 }
 
-// checkNoGrantToRemoteSubscribers releases a lock through a client with one address, while the waiters are
-// subscribed at another node. They must not get a grant.
+// checkNoGrantToRemoteSubscribers checks that a release sends no grant to waiters that are
+// subscribed at another cluster node, where the script can't count them. It releases through a
+// single-server client.
 func checkNoGrantToRemoteSubscribers(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0], t.Context()
 	b := newBackend(t, defaultClient(t, primary.Addr))
@@ -159,7 +160,7 @@ func checkNoGrantToRemoteSubscribers(t *testing.T, c *redistest.Cluster) {
 	if _, err := elsewhere.Receive(ctx); err != nil {
 		t.Fatal(err)
 	}
-	primary.Look().Set(ctx, held.Key, held.Owner, held.TTL) // remove the mark
+	primary.Look().Set(ctx, held.Key, held.Owner, held.TTL) // remove the "no waiters" prefix
 	for i := range 3 {
 		primary.Look().ZAdd(ctx, redis.HandoffKey(held.Key), goredis.Z{Member: fmt.Sprintf("%d inbox 30000 0 waiter%[1]d", i)})
 	}
@@ -175,8 +176,8 @@ func checkNoGrantToRemoteSubscribers(t *testing.T, c *redistest.Cluster) {
 	}
 }
 
-// checkWaiterVerifiesGrantMessage checks that a waiter does not trust a grant message, since an earlier
-// version sends grants that it then takes back.
+// checkWaiterVerifiesGrantMessage checks that a waiter does not trust a grant message, since an
+// earlier version sends grants that it then takes back.
 func checkWaiterVerifiesGrantMessage(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0].Look(), t.Context()
 	b := openWithLongTimeout(t, c.Masters[0].Addr)
@@ -273,7 +274,7 @@ func holdsSurviveAHalfMovedSlot(t *testing.T, c *redistest.Cluster) {
 	}
 	released := mustAcquire(t, b, newLease("{open}released", time.Minute))
 	m := c.Migrate("{open}")
-	// Remove the mark, so that the release needs a script.
+	// Remove the value's "no waiters" prefix, so that the release needs a script.
 	m.From.Look().Set(ctx, released.Key, released.Owner, released.TTL)
 	m.Keys(func(key string) bool { return strings.HasPrefix(key, "{open}") })
 
@@ -302,7 +303,7 @@ func holdsSurviveAHalfMovedSlot(t *testing.T, c *redistest.Cluster) {
 	m.Keys(nil)
 	m.End()
 
-	// This cycle sets the lock's expiry from the set of readers.
+	// Adding and removing a reader recomputes the lock's expiry from the remaining readers.
 	mustRelease(t, b, mustAcquire(t, b, newReaderLease(reader.Key, time.Minute)))
 	for _, key := range []string{writer.Key, reader.Key} {
 		if left := m.To.Look().PTTL(ctx, key).Val(); left <= time.Minute {
@@ -319,7 +320,7 @@ func TestClientReconnectsDespiteASilentSentinel(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.StartSentinels(t, f, 0, 2)
-		s.Sentinels[1].Freeze() // so that the client chooses the other sentinel
+		s.Sentinels[1].Freeze() // make the client choose the other sentinel
 		b, err := openForSlowMachine(t, &redis.Options{MaxTTL: time.Hour}, s.URL()+"?dial_timeout=2s&read_timeout=2s")
 		if err != nil {
 			t.Fatal(err)

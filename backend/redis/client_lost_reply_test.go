@@ -37,8 +37,8 @@ func warmUp(t *testing.T, b backend.Backend) {
 	}
 }
 
-// The connection breaks after the server did what it was
-// asked, and the client asks again by itself.
+// The connection breaks after the server has run a request, and go-redis retries it. The result
+// must be the same as for a single request.
 func TestClientRetryAfterLostReplyIsIdempotent(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b, ctx := newBackend(t, defaultClient(t, p.Addr)), t.Context()
@@ -73,8 +73,8 @@ func TestClientRetryAfterLostReplyIsIdempotent(t *testing.T) {
 	})
 }
 
-// The server carries out the first request, but the client times out and sends it again before the
-// reply arrives.
+// The server runs an acquire, but go-redis times out and retries before the reply arrives. The
+// acquire must succeed, and a duplicate that arrives after the release must be refused.
 func TestClientRetryAfterTimeoutIsIdempotent(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b := newBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.ReadTimeout = 150 * time.Millisecond }))
@@ -197,7 +197,8 @@ func TestBackendReleasesARefusedAttemptThatWasSentTwice(t *testing.T) {
 // the meantime.
 func TestOwnerIsRefusedWhileItsCleanUpMayArrive(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		var down atomic.Pointer[<-chan struct{}] // once it is closed, the backend can't repeat the clean-up
+		// Once this channel is closed, the backend can't repeat the clean-up.
+		var down atomic.Pointer[<-chan struct{}]
 		b := newBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) {
 			o.MaxRetries, o.DialerRetries = -1, 1
 			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -256,14 +257,15 @@ func TestOwnerStateIsDroppedInTime(t *testing.T) {
 	eventually(t, "the state is dropped", func() bool { return b.OwnerStates() == 0 })
 }
 
-// A release passes the lock to a waiter, and its reply is lost. The client's own retry then finds
-// another holder, which is no loss.
+// A release hands the lock to a waiter, and its reply is lost. The retry by go-redis then finds
+// another holder. The error must say that the request was resent, so that the caller does not
+// conclude that it had lost the lock.
 func TestRepeatedReleaseReportsThatItWasSentAgain(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b, other, ctx := newBackend(t, defaultClient(t, p.Addr)), newBackend(t, direct), t.Context()
 		warmUp(t, b)
 		held, granted := mustAcquire(t, b, newLease("k", queueTestTTL)), make(chan error, 1)
-		held.Start = time.Now() // as after a renewal, so the script is the only request
+		held.Start = time.Now() // mimic a renewal, so that the script is the only request
 		_ = b.Release(ctx, newLease("loads the script", queueTestTTL))
 		next := newLease("k", queueTestTTL)
 		go func() {

@@ -244,8 +244,9 @@ func (r *faultyLinkRig) checkSilentServer() {
 	r.wantNothingToRelease()
 }
 
-// wantNothingToRelease lets a Lock give up, and closes its session and the backend. Either would
-// wait for the term of an hour if it tried to release the attempt.
+// wantNothingToRelease checks that a Lock that never reached the server needs no cleanup. It lets
+// the Lock time out, and closes the session and the backend. Either Close would block for the
+// one-hour TTL if it tried to release the attempt.
 func (r *faultyLinkRig) wantNothingToRelease() {
 	s, err := mutex.NewSession(r.stack, &mutex.Options{TTL: time.Hour, Report: func(string, error) {}})
 	if err != nil {
@@ -263,7 +264,8 @@ func (r *faultyLinkRig) wantNothingToRelease() {
 	}
 }
 
-// go-redis writes a request once its connection is ready, however long ago the caller gave up.
+// go-redis writes a request once its connection is ready, however long ago the caller gave up. Such
+// a request must not take the lock.
 func TestUnsentRequestStoresNothingWhenItsConnectionIsReady(t *testing.T) {
 	for name, c := range map[string]struct {
 		plain, reader, sharedScript bool
@@ -321,8 +323,9 @@ func TestUnsentTransferLeavesTheHolder(t *testing.T) {
 	})
 }
 
-// wantWithdrawn cancels a call while its connection waits for the server's greeting. It then lets
-// the greeting pass, waits for the end of the request, and checks that the connection stays in use.
+// wantWithdrawn cancels a call during its connection's handshake, and checks that the call is
+// reported as unsent. It then lets the handshake and the request finish, and checks that the
+// connection is reused.
 func (r *faultyLinkRig) wantWithdrawn(call func(context.Context) error) {
 	b := r.store.(*redis.Backend)
 	r.link.BlackHole(true)
@@ -429,7 +432,7 @@ func (r *faultyLinkRig) resetConnections() {
 	open := r.link.Traffic().Opened
 	r.link.Cut()
 	eventually(r.T, "the connections are closed", func() bool { return r.link.Traffic().Closed >= open })
-	time.Sleep(5 * time.Millisecond) // a client of Open trusts a connection that it has just read
+	time.Sleep(5 * time.Millisecond) // Open's client does not check a connection just used
 }
 
 // contextUntil returns a lazy context, like those of a session, that ends when event fires.

@@ -36,8 +36,8 @@ func (q hintedRig) withWrappedClients() hintedRig {
 	return q
 }
 
-// The wrapped clients of earlier releases are Unordered. So wrapped clients need a queue that lets
-// Unordered clients pass.
+// In earlier versions of distmutex, wrapped clients are Unordered. So the queue that wrapped
+// clients use must not shut out Unordered clients.
 func TestWrappedClientQueueLetsUnorderedClientsPass(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		q := hintedRig{[]*redistest.Server{s}, func() *redistest.Server { return s }, func(user, password string) goredis.UniversalClient {
@@ -57,8 +57,8 @@ func TestEachKindOfWrappedClientQueues(t *testing.T) {
 	})
 }
 
-// A quorum's queue would keep out the wrapped clients of earlier releases, which respect a turn and
-// never get one.
+// In earlier versions of distmutex, wrapped clients yield to queued waiters but never join the
+// queue, so a queue would starve them. A quorum of wrapped clients must therefore have none.
 func TestQuorumOfWrappedClientsHasNoQueue(t *testing.T) {
 	for name, c := range wrappedClients(t, redistest.Unused(t)) {
 		queues := true

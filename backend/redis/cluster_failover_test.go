@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// A primary dies with one lock that has reached its replica, and one lock that has not.
+// A primary dies with one lock that has reached its replica, and one lock that has not. The first
+// must survive the failover, and the second must be reported as lost.
 func TestClusterFailoverKeepsOnlyReplicatedLocks(t *testing.T) {
 	onCluster(t, 3, 1, func(t *testing.T, c *redistest.Cluster) {
 		primary, replica := c.Masters[0], c.Replicas[0]

@@ -30,7 +30,8 @@ func checkStepwiseSlotMove(t *testing.T, c *redistest.Cluster) {
 	m := c.Migrate("{s}")
 	load := startLoad(t, b, held, reads)
 	load.awaitRound(t)
-	m.Keys(func(key string) bool { return key == held.Key || key == reads.Key }) // but not their side keys
+	// Move the locks' keys, but not their side keys.
+	m.Keys(func(key string) bool { return key == held.Key || key == reads.Key })
 	load.awaitRound(t)
 	m.Keys(func(key string) bool { return key == given.Key })
 	released := make(chan error, 1)

@@ -49,7 +49,8 @@ func newBackendWithOptions(t testing.TB, client goredis.UniversalClient, o *redi
 	return b
 }
 
-// runSuiteOnSelectedFlavour runs the conformance suite in make long, if it is the turn of the flavour f.
+// runSuiteOnSelectedFlavour runs the conformance suite under "make long", but only if f is the
+// server flavour that isSelectedFlavour picks for the index turn.
 func runSuiteOnSelectedFlavour(t *testing.T, turn int, f redistest.Flavour, client func(testing.TB) *redis.Backend) {
 	if !isSelectedFlavour(f, turn) {
 		return
@@ -120,7 +121,8 @@ func wakesOnAllNodes(t *testing.T, c *redistest.Cluster) {
 	}
 }
 
-// startDecliningWaiter runs Wait in the background, and gives up the turn that it gets.
+// startDecliningWaiter runs Wait in the background. When Wait returns, the waiter leaves the queue
+// instead of acquiring the lock.
 func startDecliningWaiter(t *testing.T, b *redis.Backend, key string) <-chan error {
 	done := make(chan error, 1)
 	go func() {

@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// clientRoutes carries a client's test through the chain of harnesses, and collects the client's
-// route to each server.
+// clientRoutes is a testing.TB that also collects a client's address and proxy for each server, as
+// it is passed from one server's harness to the next.
 type clientRoutes struct {
 	testing.TB
 	addrs   []string
@@ -177,7 +177,7 @@ func injectOnAll[W any](ways []W, fault func(W) func() bool) func() bool {
 	}
 }
 
-// impairAll is like injectOnAll, for a fault that lasts until it is ended.
+// impairAll starts a lasting fault on each network, and returns a function that ends them all.
 func impairAll(nets []conformance.Harness, fault func(conformance.Harness) func()) (end func()) {
 	ended := injectOnAll(nets, func(n conformance.Harness) func() bool {
 		end := fault(n)

@@ -46,11 +46,13 @@ func Example_fencedWrite() {
 	client, stop := newExampleClient()
 	defer stop()
 
-	first := fencing.NewContext(context.Background(), 33) // Do passes such a context to its function
+	// Do passes such a context to its function.
+	first := fencing.NewContext(context.Background(), 33)
 	second := fencing.NewContext(context.Background(), 34)
 	fmt.Println(setFenced(first, client, "report", "draft"))
 	fmt.Println(setFenced(second, client, "report", "report"))
-	fmt.Println(setFenced(first, client, "report", "final draft")) // the first holder wakes up after its lease
+	// The first holder wakes up after its lease has ended.
+	fmt.Println(setFenced(first, client, "report", "final draft"))
 	fmt.Println(client.HGet(context.Background(), "report", "value").Val())
 	// Output:
 	// <nil>

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// server starts a simulated Redis server, so that the examples run anywhere.
+// startExampleServer starts a simulated Redis server, so that the examples run anywhere.
 func startExampleServer() *miniredis.Miniredis {
 	s := miniredis.NewMiniRedis()
 	if err := s.Start(); err != nil {
@@ -56,7 +56,8 @@ func Example() {
 	}
 	defer locks.Close(ctx)
 
-	err = locks.Mutex("report").Do(ctx, func(ctx context.Context) error { // ctx ends if the lock is lost
+	// The function's ctx ends if the lock is lost.
+	err = locks.Mutex("report").Do(ctx, func(ctx context.Context) error {
 		fmt.Println("one process at a time")
 		return nil
 	})

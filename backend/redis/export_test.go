@@ -70,7 +70,7 @@ func Passed(message string, want backend.Lease, sent, read time.Time) (backend.L
 // UseTicketQueue makes b queue its waiters as a node of a quorum does. Call it before b is used.
 func (b *Backend) UseTicketQueue() { b.protocol = ticketQueue{scripted{server: b.server}} }
 
-// TurnLife is how long a turn lasts by default.
+// TurnLife is the default time for which a free lock is reserved for the first waiter.
 const TurnLife = turnLife
 
 // SetTurnLife sets for how long b reserves a lock for a waiter. Call it before b is used.

@@ -57,8 +57,8 @@ func (b *Backend) DeclareNew(ctx context.Context) error {
 	return nil
 }
 
-// declareNew records the tenure of each primary as first seen at time zero, so that its quarantine
-// is long over.
+// declareNew skips the first quarantine. It records each primary's tenure (its current period as
+// primary) as having begun at time zero.
 func (s *server) declareNew(ctx context.Context) error {
 	if err := s.Begin(); err != nil {
 		return err

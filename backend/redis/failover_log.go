@@ -10,9 +10,9 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// quarantineLog logs the quarantines of Options.Quarantine in the same way as a quorum logs a
-// quarantined node. A cluster counts as one node, which is set aside until none of its primaries is
-// quarantined.
+// quarantineLog logs when a quarantine of Options.Quarantine begins and ends, with the same
+// messages as a quorum uses for its nodes. A cluster is reported as one node, which is unavailable
+// until none of its primaries is quarantined.
 type quarantineLog struct {
 	server   string
 	changes  *nodeLog
@@ -21,7 +21,8 @@ type quarantineLog struct {
 
 	mu sync.Mutex
 
-	// tenureByRecord maps the key of each tenure record to the tenure last found quarantined there.
+	// tenureByRecord holds the last quarantined tenure (period as primary) of each shard, indexed
+	// by the key of the shard's tenure record.
 	tenureByRecord map[string]string
 
 	latestTenure string    // the tenure whose quarantine ends last
@@ -34,9 +35,10 @@ func newQuarantineLog(server string, log *slog.Logger, onNode func(backend.NodeS
 	return l
 }
 
-// noteTenure notes that the primary that owns record is quarantined in the tenure id. It reports
-// whether this is the first quarantine that this client has seen for that record. A quarantine in a
-// second tenure shows that the primary was in use.
+// noteTenure remembers that a primary is quarantined during the tenure id. record is the key of
+// that primary's tenure record. noteTenure reports whether this is the first quarantine seen for
+// the record. If an earlier quarantine had a different tenure, the servers can't be new, so it sets
+// wasUsed.
 func (l *quarantineLog) noteTenure(record, id string) (first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -48,7 +50,8 @@ func (l *quarantineLog) noteTenure(record, id string) (first bool) {
 	return !met
 }
 
-// noteQuarantined notes that a tenure is quarantined.
+// noteQuarantined records when the quarantine of the tenure id ends, and reports the server as set
+// aside unless it has done so already.
 func (l *quarantineLog) noteQuarantined(id string, why *quorum.UncountedError) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -61,7 +64,8 @@ func (l *quarantineLog) noteQuarantined(id string, why *quorum.UncountedError) {
 	}
 }
 
-// noteInUse notes that a script has run in the tenure id, whose quarantine is therefore over.
+// noteInUse records that a script has succeeded in the tenure id, so that tenure's quarantine is
+// over. If no other quarantine remains, it reports the server as in use again.
 func (l *quarantineLog) noteInUse(id string) {
 	if !l.wasUsed.Load() { // read first, since a write costs more
 		l.wasUsed.Store(true)

@@ -1,11 +1,12 @@
 package redis
 
-// This file keeps the records of when a client first saw each tenure: see lua/tenure_age.lua.
+// This file records when a client first saw each tenure, which is one server's unbroken time as a
+// primary. See lua/tenure_age.lua.
 //
 // Each shard of a cluster has its own record, so that it depends on no other shard. But that
-// record's key changes when slots move, and earlier releases don't write it. So a common record for
-// the whole cluster keeps a spare copy, which can only shorten a quarantine. That is safe, since
-// neither record can show a tenure as older than it is.
+// record's key changes when slots move, and earlier versions of distmutex don't write it. So a
+// common record for the whole cluster keeps a backup, which can only shorten a quarantine. That is
+// safe, since neither record can overstate a tenure's age.
 
 import (
 	"context"
@@ -25,8 +26,8 @@ var tenuresKey = sidePrefix("tenures")
 // commonRecordTimeout limits a request for the common record, since its shard may not answer.
 const commonRecordTimeout = time.Second
 
-// tenureAge returns a lower bound on the age of t, the tenure of key's primary. The bound comes
-// from the server's uptime and from the records.
+// tenureAge returns a lower bound on how long key's server has been the primary in its current
+// tenure t. The bound comes from the server's uptime and from the stored tenure records.
 func (s *server) tenureAge(ctx context.Context, t tenure, key string) (time.Duration, error) {
 	own, sharded := s.ShardKey(ctx, tenuresKey, key)
 	if !sharded {
@@ -52,9 +53,9 @@ func (s *server) tenureAge(ctx context.Context, t tenure, key string) (time.Dura
 	return s.recordTenure(ctx, own, t, common)
 }
 
-// lookForEarlierTenure finds out whether key's primary had another tenure before the quarantined t,
-// and so is not new. Only the wording of the advice depends on that, so it reads the record once,
-// and ignores a failure.
+// lookForEarlierTenure sets wasUsed if the record of key's primary lists a tenure other than t,
+// which shows that the server is not new. wasUsed affects only the advice in error messages, so the
+// record is read only once, and errors are ignored.
 func (s *server) lookForEarlierTenure(ctx context.Context, t tenure, key string) {
 	record, sharded := s.ShardKey(ctx, tenuresKey, key)
 	if !sharded {

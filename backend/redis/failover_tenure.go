@@ -57,7 +57,7 @@ func (s *server) tenureName(id string) string { return fmt.Sprintf("%s/%d", id, 
 // *quorum.UncountedError.
 func (s *server) runInTenure(ctx context.Context, script script, keys []string, owner *secretArg, args []any) (reply, error) {
 	trusted := s.trustedTenure(keys[0])
-	for range 4 { // try again after each change of the primary, but not for ever
+	for range 4 { // retry a few times if the primary changes
 		r, err := s.runScript(ctx, script, keys, owner, append(slices.Clip(args), trusted)...)
 		if err == nil {
 			s.quarantine.noteInUse(trusted)
@@ -81,8 +81,8 @@ func (s *server) runInTenure(ctx context.Context, script script, keys []string, 
 	return reply{}, guard.ErrUnsettled
 }
 
-// trustedTenure returns the tenure that a key's primary is probably in, or "". It returns only a
-// tenure whose quarantine is over. A wrong guess only costs extra requests.
+// trustedTenure returns the cached tenure of key's primary, or "" if there is none. A tenure is
+// cached only after its quarantine has ended. A stale value only costs extra requests.
 func (s *server) trustedTenure(key string) string {
 	if node := s.Route(key); node != nil {
 		if trusted := node.Tenure.Load(); trusted != nil {
@@ -92,15 +92,16 @@ func (s *server) trustedTenure(key string) string {
 	return ""
 }
 
-// checkTenureAge returns nil if the quarantine of t, the tenure of key's primary, is over. It reads
-// the record even if the uptime is enough, so that a missing right shows at the first lock and not
-// at the first failover.
+// checkTenureAge returns nil if key's primary, whose current tenure is t, has finished its
+// quarantine. It reads the tenure record even if the uptime alone would do, so that a missing
+// permission is noticed at the first lock and not at the first failover.
 func (s *server) checkTenureAge(ctx context.Context, t tenure, key string) error {
 	if err := s.confirmReplicas(ctx, t); err != nil {
 		return err
 	}
 	if s.replicas > 0 {
-		t.minAge = 0 // ignore the uptime, which does not say how long the primary has had its replicas
+		// Ignore the uptime, which does not say how long the primary has had its replicas.
+		t.minAge = 0
 	}
 	age, err := s.tenureAge(ctx, t, key)
 	if err != nil {
@@ -150,8 +151,9 @@ func (s *server) probeQuarantine(ctx context.Context) error {
 	return nil
 }
 
-// probeTenure returns the error with which a primary answers tenureProbeScript. Any shard of a
-// cluster will do, so it asks two, and does not wait for a silent one.
+// probeTenure runs tenureProbeScript on a primary and returns the error reply, which normally
+// describes the primary's tenure. On a cluster any shard will do, so it asks two, in case one does
+// not answer.
 func (s *server) probeTenure(ctx context.Context) (err error) {
 	if s.Topology != client.Cluster {
 		_, err = s.runScript(ctx, tenureProbeScript, []string{tenuresKey}, &secretArg{})

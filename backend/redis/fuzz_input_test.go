@@ -178,7 +178,8 @@ func checkTokens(t *testing.T, c *goredis.Client, b *redis.Backend, counter stri
 		return err
 	case held.Token <= backend.Token(last) || held.Token < want.Token || held.Token > backend.MaxToken:
 		return fmt.Errorf("granted %d", held.Token)
-	case want.Token > 1<<52 && held.Token != max(want.Token, backend.Token(last)+1): // such a floor is ahead of the clock
+	// A floor this large is ahead of the clock.
+	case want.Token > 1<<52 && held.Token != max(want.Token, backend.Token(last)+1):
 		return fmt.Errorf("granted %d, not exactly what was asked for", held.Token)
 	}
 	want.Token = raise

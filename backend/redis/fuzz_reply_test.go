@@ -28,7 +28,8 @@ func (l cannedServer) dial(context.Context, string, string) (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	go func() {
 		defer theirs.Close()
-		r := bufio.NewReaderSize(theirs, 1<<16) // for a whole pipeline, since the pipe has no buffer
+		// Make room for a whole pipeline, since the pipe has no buffer.
+		r := bufio.NewReaderSize(theirs, 1<<16)
 		for {
 			args, err := readCommand(r)
 			if err != nil {
@@ -189,7 +190,8 @@ func (l cannedServer) call(t *testing.T, verb string, plain bool) error {
 		t.Fatal(err)
 	}
 	defer mustClose(t, b)
-	_, _ = b.Acquire(t.Context(), backend.Lease{Key: "first", Owner: "owner", TTL: time.Second}) // finds out about native commands
+	// The first call finds out whether the server has native commands.
+	_, _ = b.Acquire(t.Context(), backend.Lease{Key: "first", Owner: "owner", TTL: time.Second})
 	of := backend.Lease{Key: verb, Owner: "owner", TTL: time.Second, Token: 1, Start: time.Now()}
 	switch verb {
 	case "renew":

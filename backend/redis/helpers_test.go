@@ -46,8 +46,8 @@ func onEachFlavour(t *testing.T, test func(t *testing.T, f redistest.Flavour)) {
 	}
 }
 
-// isSelectedFlavour reports whether f is the flavour for the n-th long run. The flavours take turns,
-// since these runs test much the same on all of them.
+// isSelectedFlavour reports whether the n-th slow test should run on the server flavour f. Each
+// such test gets one flavour, round-robin, since it covers much the same on all of them.
 func isSelectedFlavour(f redistest.Flavour, n int) bool {
 	all := redistest.Flavours()
 	return all[n%len(all)] == f
@@ -66,8 +66,9 @@ func onRealServer(t *testing.T, test func(t *testing.T, s *redistest.Server), ar
 // continues within this time was notified.
 const wakeUpLimit = 900 * time.Millisecond
 
-// trueWithin reports whether ok becomes true within d. Time in which this process or one of the
-// servers stalls hardly counts. So a stall can hide a delay, but is never mistaken for a delay.
+// trueWithin polls ok, and reports whether it becomes true within d. A stall of this process or of
+// one of the servers counts as 50 ms at most, so an overloaded machine can't cause a false failure,
+// though it can hide a real delay.
 func trueWithin(d time.Duration, ok func() bool, servers ...*goredis.Client) bool {
 	const stall = 50 * time.Millisecond
 	for pause := 250 * time.Microsecond; !ok(); pause = min(2*pause, 10*time.Millisecond) {
@@ -158,8 +159,8 @@ func mustClose(t testing.TB, b redis.Closer) {
 	}
 }
 
-// relaxForMiniredis allows for miniredis, which may end a key early by as long as the test's
-// process stalls. It gets long terms, and its expiries are checked only if there is no real server.
+// relaxForMiniredis adapts h to miniredis, whose keys may expire early if the test process stalls.
+// It lengthens the TTLs, and skips the expiry checks unless there is no real server.
 func relaxForMiniredis(h conformance.Harness, f redistest.Flavour) conformance.Harness {
 	if f == redistest.Miniredis {
 		h.NoExpiry = !slices.Contains(redistest.Flavours(), redistest.Miniredis)
@@ -225,7 +226,7 @@ func demote(t *testing.T, c *goredis.Client) {
 	}
 }
 
-// ownerOf returns the owner of a lock on a server, without the mark.
+// ownerOf returns the owner of a lock on a server, without the "no waiters" prefix.
 func ownerOf(c goredis.Cmdable, key string) string {
 	return strings.TrimPrefix(c.Get(context.Background(), key).Val(), redis.Unawaited)
 }

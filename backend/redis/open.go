@@ -144,7 +144,8 @@ func (b *Backend) checkServers(ctx context.Context) error {
 	return nil
 }
 
-// checkServer is checkServers for a single server, or the primary behind sentinels.
+// checkServer returns an error if a single server, or the primary behind sentinels, is unfit to
+// store locks.
 func (b *Backend) checkServer(ctx context.Context) error {
 	info, err := b.info(ctx)
 	mode := cmp.Or(info.Field("redis_mode"), info.Field("server_mode"))
@@ -156,7 +157,8 @@ func (b *Backend) checkServer(ctx context.Context) error {
 	case err == nil && mode == "cluster":
 		text, err := b.server.Redis.ClusterInfo(ctx).Result()
 		if err == nil && guard.Info(text).Field("cluster_size") != "1" {
-			b.warn(ctx, client.ErrClusterNode) // only warn, since all of a program's locks may be on this server
+			// Only warn, since all of a program's locks may be on this server.
+			b.warn(ctx, client.ErrClusterNode)
 		}
 	}
 	return err
@@ -166,8 +168,8 @@ func (b *Backend) checkServer(ctx context.Context) error {
 // logs a warning.
 func (b *Backend) checkAtOpen(ctx context.Context) error {
 	b.fitnessChecked.Store(true)
-	// Check without the guard. The guard would write a marker, and a later DeclareNew would then
-	// fail.
+	// Bypass the quorum's restart guard here. It would write its marker key, and a later DeclareNew
+	// would fail because the server is no longer empty.
 	err := b.checkServers(ctx)
 	if err == nil {
 		return nil

@@ -26,8 +26,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// openForSlowMachine opens a backend that waits out a stall of the machine, unless the test sets
-// time-outs.
+// openForSlowMachine calls Open with time-outs long enough for a stalled machine. It keeps any
+// time-outs that the test has set.
 func openForSlowMachine(t *testing.T, o *redis.Options, urls ...string) (redis.Closer, error) {
 	t.Helper()
 	o, urls = new(*cmp.Or(o, new(redis.Options))), slices.Clone(urls)
@@ -70,8 +70,8 @@ func TestOpenedBackendLocksUntilItIsClosed(t *testing.T) {
 	})
 }
 
-// shortLinkTo returns another path for a socket. Such a path may have only about 100 bytes, which a
-// folder below TMPDIR can exceed.
+// shortLinkTo returns a short symlink to a Unix socket. Socket paths are limited to about 100
+// bytes, which a path below TMPDIR can exceed.
 func shortLinkTo(t *testing.T, socket string) string {
 	dir, err := os.MkdirTemp("/tmp", "socket")
 	if err != nil {
@@ -200,7 +200,7 @@ func TestOpenAcceptsAnOutageButNotAnUnfitServer(t *testing.T) {
 	})
 }
 
-// Nobody else can close what a failed Open has made.
+// A failed Open must close the clients that it has made, since the caller has no way to.
 func TestFailedOpenClosesItsClients(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var nodes []*redis.Backend
@@ -404,7 +404,8 @@ func TestSentinelAuthErrorNamesTheSentinelPassword(t *testing.T) {
 	})
 }
 
-// The program's Dialer leads through a tunnel, which is broken.
+// The client's custom Dialer always fails, like a broken tunnel. The backend must not dial the
+// server directly to diagnose the error.
 func TestFirstErrorDoesNotBypassTheClientsDialer(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		direct := redistest.NewProxy(t, s.Addr)

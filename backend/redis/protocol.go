@@ -75,9 +75,10 @@ type scripted struct {
 	hinted bool
 }
 
-// ticketQueueKeys returns the keys of a lock's queue and turn. The hinted protocol and a quorum use
-// different keys. On the servers where hinted is used, readers of earlier versions don't join the
-// queue, and would yield for ever to waiters that they found under a quorum's keys.
+// ticketQueueKeys returns the keys that store a lock's queue and whose turn it is. The hinted
+// protocol must not use the same keys as a quorum: on its servers, readers of earlier distmutex
+// versions don't join the queue, and would yield for ever to any waiters found under the quorum's
+// keys.
 func (s scripted) ticketQueueKeys(key string) (queue, turn string) {
 	if s.hinted {
 		return waitersKey(key), nextKey(key)

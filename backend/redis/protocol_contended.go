@@ -9,8 +9,9 @@ const (
 	// contentionLife is how long a Backend remembers what it has seen of a contended key.
 	contentionLife = time.Second
 
-	// maxGrantRoundTrip is the longest round trip for which noteGrant keeps the server's time. A
-	// ticket that a later call makes from that time is at most this much too early.
+	// maxGrantRoundTrip is the slowest round trip whose server clock reading noteGrant still
+	// caches. Queue tickets are timestamps derived from that reading, so this limits how far they
+	// can be backdated.
 	maxGrantRoundTrip = 10 * time.Millisecond
 
 	// maxContendedKeys bounds the keys that a Backend remembers.
@@ -35,8 +36,9 @@ type contention struct {
 	waitedAt   time.Time // when a caller last waited for the key
 }
 
-// noteClock records the server's time from a reply. The time in a refusal is always usable for the
-// wait that follows: however late the reply is, that time is not before the caller's arrival.
+// noteClock caches the server's clock reading from a reply, for making a queue ticket. A reading
+// from a refused attempt is always safe for the wait that follows: however slow the reply, it is
+// not earlier than the caller's arrival.
 func (c *contendedKeys) noteClock(key string, clock time.Time) {
 	c.update(key, func(k *contention) {
 		k.serverTime = clock
@@ -44,9 +46,9 @@ func (c *contendedKeys) noteClock(key string, clock time.Time) {
 	})
 }
 
-// noteGrant records the server's time from a grant that was requested at start. If the next call
-// begins with Wait, it makes its ticket from that time. noteGrant drops the time if the reply was
-// slow, since the ticket would put that call ahead of earlier waiters.
+// noteGrant caches the server's clock reading from a grant that was requested at start, so that a
+// later Wait can make its queue ticket without a request. It discards the reading if the reply was
+// slow, since a backdated ticket would jump the queue.
 func (c *contendedKeys) noteGrant(key string, clock, start time.Time) {
 	if time.Since(start) > maxGrantRoundTrip {
 		clock = time.Time{}

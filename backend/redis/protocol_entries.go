@@ -60,7 +60,8 @@ func (e *abandonedEntries) noteFailedRelease(l backend.Lease) {
 	l.Token = 0
 	e.failedReleases[one.waiterID] = l
 	id := one.waiterID
-	all := weak.Make(e) // a weak pointer, so that the timer does not keep a closed Backend in memory
+	// Use a weak pointer, so that the timer does not keep a closed Backend in memory.
+	all := weak.Make(e)
 	time.AfterFunc(failedReleaseLife, func() {
 		if e := all.Value(); e != nil {
 			l, _ := e.failedRelease(id)

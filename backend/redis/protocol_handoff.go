@@ -15,11 +15,12 @@ import (
 )
 
 const (
-	// passedTerm bounds the term of a lock that a release passes to a waiter. A dead waiter delays
-	// the others by this long; a live waiter renews for its full term.
+	// passedTerm limits the initial TTL of a lock that a release hands to a waiter. A dead waiter
+	// delays the others by this long; a live waiter renews for its full TTL.
 	passedTerm = 2 * time.Second
 
-	queueLife = time.Minute // how long a queue lasts after a waiter last joined, polled or was put back
+	// queueLife is how long a queue lasts after a waiter last joined, polled or was put back.
+	queueLife = time.Minute
 )
 
 // handoff is the protocol for a single server. It keeps the waiters in a hand-off queue: a release
@@ -121,10 +122,11 @@ type unsentWaitError struct{ error }
 
 func (e unsentWaitError) Unwrap() error { return e.error }
 
-// trustsGrant reports whether a message can grant want. Otherwise the message is only a hint to ask
-// again. That is so for a reader; on a cluster, where an earlier version of lua/pass.lua may send
-// grants to several waiters; and with Options.Quarantine, since a release does not check for a
-// quarantine.
+// trustsGrant reports whether the waiter may accept a grant that arrives as a Pub/Sub message,
+// without asking the server again. It may not in three cases:
+//   - The waiter is a reader.
+//   - On a cluster, an earlier version of lua/pass.lua may send grants to several waiters.
+//   - With Options.Quarantine, the release that sent the grant has not checked for a quarantine.
 func (h *handoff) trustsGrant(want backend.Lease) bool {
 	return !want.Reader && !h.InCluster() && h.quarantine == nil
 }
@@ -201,9 +203,9 @@ func (g grant) lease(want backend.Lease, sent, serverTime time.Time) (got backen
 // release passes the lock to the first waiter, or leaves the queue.
 func (h *handoff) release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error) {
 	entry := h.entries.textOf(held)
-	// Try the cheap release only if the token is the time of the request, which is usual for a lock
-	// that was free. Otherwise the lock was passed to this holder, or was renewed since. Others may
-	// then be waiting, and the script finds that out.
+	// Try the cheap release, which works only without waiters, if the lock was probably free when
+	// acquired. The token of such a lock equals the request's start time. Any other lock was handed
+	// over or has been renewed, so it may have waiters, and goes straight to the script.
 	if held.Token == backend.Token(held.Start.UnixMicro()) && entry == "" {
 		done, err := h.releaseIfNoWaiters(ctx, held, value, tombstone)
 		if done || err != nil {
@@ -213,7 +215,8 @@ func (h *handoff) release(ctx context.Context, held backend.Lease, value *secret
 	r, err := h.runScript(ctx, passScript, handoffKeys(held.Key), value,
 		tombstone.Milliseconds(), wakeChannel(held.Key), &secretArg{owner: entry},
 		passedTerm.Milliseconds(), (h.maxTTL + heldCounterMargin).Milliseconds(), queueLife.Milliseconds(), h.keepCounter.Milliseconds())
-	if err != nil && strings.Contains(err.Error(), "WRONGTYPE") { // Redis 6 puts other words before WRONGTYPE
+	// Search the whole text, since Redis 6 puts other words before WRONGTYPE.
+	if err != nil && strings.Contains(err.Error(), "WRONGTYPE") {
 		// Another program wrote to the queue or the counter. Release the lock without passing it
 		// on.
 		value.noteAnswered()

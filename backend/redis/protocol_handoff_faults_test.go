@@ -19,8 +19,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// A waiter that could not leave the queue, because the server was unavailable, costs the next
-// waiter a round trip: its process receives the grant and declines it.
+// A waiter fails to leave the queue because the server is down. When the lock is later handed to
+// it, its process must release the lock at once, so the next waiter is delayed by only a round
+// trip.
 func TestLeakedQueueEntryDelaysNextWaiterByOneRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimServer(t, 1)
@@ -49,7 +50,8 @@ func TestLeakedQueueEntryDelaysNextWaiterByOneRoundTrip(t *testing.T) {
 			waited <- err
 		}()
 		time.Sleep(time.Second)
-		retryWhileUnknown(t, func() error { return two.Renew(t.Context(), holder) }) // wait until the holder has reconnected
+		// Wait until the holder has reconnected.
+		retryWhileUnknown(t, func() error { return two.Renew(t.Context(), holder) })
 		released := time.Now()
 		if err := two.Release(t.Context(), holder); err != nil {
 			t.Error(err)
@@ -88,7 +90,8 @@ func TestHandoffQueueExpiresAfterAWaiterIsPutBack(t *testing.T) {
 			held := mustAcquire(t, b, newLease("k", 10*time.Second))
 			c.ZAdd(ctx, redis.HandoffKey("k"), goredis.Z{Score: 1, Member: "7 distmutex:1:wake:dead 20000 0 nobody"})
 			c.Expire(ctx, redis.HandoffKey("k"), time.Minute)
-			c.Set(ctx, redis.CounterKey("k"), "none", time.Minute) // a malformed counter prevents any grant
+			// A malformed counter prevents any grant.
+			c.Set(ctx, redis.CounterKey("k"), "none", time.Minute)
 			pass(held)
 			if left := c.PTTL(ctx, redis.HandoffKey("k")).Val(); left <= 0 || left > time.Minute {
 				t.Errorf("%s: the queue ends after %v, want a minute at most", verb, left)
@@ -205,7 +208,7 @@ func TestWaiterSubscribedAtAReplicaGetsNoGrant(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup
 		others := newBackend(t, next.Client())
-		for range 3 { // so that the lock is never free
+		for range 3 { // three contenders never leave the lock free
 			all.Go(func() { takeTurns(ctx, others) })
 		}
 		eventually(t, "the others are in the queue", func() bool {

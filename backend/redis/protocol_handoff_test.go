@@ -133,7 +133,8 @@ func TestHandoffEntryOutlivesTheConnection(t *testing.T) {
 		got := queueWaiter(t, b, c, want)
 		was := c.ZRangeWithScores(ctx, redis.HandoffKey("k"), 0, 0).Val()[0]
 		next := queueWaiter(t, other, c, behind)
-		c.ZRem(ctx, redis.HandoffKey("k"), was.Member) // as a release does if nobody is subscribed
+		// Remove the entry, as a release does if nobody is subscribed.
+		c.ZRem(ctx, redis.HandoffKey("k"), was.Member)
 		c.ClientKillByFilter(ctx, "type", "pubsub")
 		eventually(t, "it has its place again", func() bool {
 			entries := c.ZRangeWithScores(ctx, redis.HandoffKey("k"), 0, 0).Val()

@@ -63,9 +63,8 @@ func (h *hinted) wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 	got, err := h.waitWithTicket(ctx, want)
 	h.server.owners.update(want, func(s *ownerState) { s.ticket = got.Ticket })
 	if err == nil || ctx.Err() == nil && h.server.isTemporary(err) {
-		// Return a hint even after a temporary error, and let the next Acquire report the outage.
-		// After an error the caller would get another ticket, and this ticket would stay in the
-		// queue.
+		// Hide a temporary error, and let the next Acquire report the outage. If Wait failed, the
+		// caller would retry with a new ticket and leak the old ticket in the queue.
 		return got, nil
 	}
 	got.Ticket = backend.RankTicket(ticketTime(ticket))
@@ -78,9 +77,10 @@ func (h *hinted) ticketOf(l backend.Lease) (ticket string, outside bool) {
 	return strings.CutSuffix(cmp.Or(h.server.owners.state(l).ticket, l.Ticket), unqueuedSuffix)
 }
 
-// ticketFor returns the caller's ticket, or makes a ticket from the primary's clock. Usually a
-// recent attempt has shown that clock. Otherwise reading the clock takes a request of its own: if
-// the script that joins made the ticket, nobody could remove the entry after a lost reply.
+// ticketFor returns the caller's queue ticket, or makes a new ticket from the primary's clock. It
+// uses the clock reading of a recent reply if there is one, and otherwise asks the server. The
+// script that joins the queue can't make the ticket: if its reply were lost, the client would not
+// know which entry to remove.
 func (h *hinted) ticketFor(ctx context.Context, want backend.Lease) (string, error) {
 	if ticket, _ := h.ticketOf(want); ticketTime(ticket) > 0 {
 		return ticket, nil
@@ -125,7 +125,8 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 	for {
 		queued := w.Live()
 		r, err := h.pollOnce(ctx, want, queued)
-		if queued && client.IsReply(err) && !h.server.isTemporary(err) { // the server refuses the queue
+		// If the server refuses the queue, wait outside it.
+		if queued && client.IsReply(err) && !h.server.isTemporary(err) {
 			return h.waitOutsideQueue(ctx, subscriber, want)
 		}
 		if err != nil {
@@ -171,10 +172,11 @@ func awaitSubscription(ctx context.Context, w listener, r reply) (bool, error) {
 	return !w.Live(), err
 }
 
-// waitOutsideQueue waits for a caller that is not allowed to join the queue. It returns a hint after a
-// release or when the next poll is due. The server counts subscribed connections, and this waiter's
-// connection is subscribed to insideChannel too. So the waiter subscribes to outsideChannel to show
-// that it is outside the queue.
+// waitOutsideQueue waits without joining the queue, for a caller that lacks the permission to join.
+// It returns a hint after a release or when the next poll is due.
+//
+// The waiter subscribes to outsideChannel so that scripts count it as outside the queue. They count
+// connections, and its connection is subscribed to insideChannel too.
 func (h *hinted) waitOutsideQueue(ctx context.Context, at *wake.Subscriber, want backend.Lease) (hint backend.Lease, err error) {
 	hint.Ticket = want.Ticket + unqueuedSuffix
 	w, err := h.server.listenOutsideQueue(ctx, at, want.Key, outsideChannel(want.Key))

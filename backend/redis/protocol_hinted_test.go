@@ -46,7 +46,7 @@ func (q hintedRig) run(t *testing.T) {
 	t.Run("batch", q.reservationRefusesBatch)
 }
 
-// runSingleCalls is like run, for a client that offers no batches.
+// runSingleCalls runs the subtests that need no batch support.
 func (q hintedRig) runSingleCalls(t *testing.T) {
 	t.Run("in order", q.servesInOrder)
 	t.Run("after a refusal", q.joinsWithOneRequest)
@@ -56,7 +56,8 @@ func (q hintedRig) runSingleCalls(t *testing.T) {
 	t.Run("few rights", q.admitsClientsWithoutQueueRights)
 }
 
-// newProcess returns a backend whose turns outlast the test.
+// newProcess returns a backend that simulates another process. The reservations that it makes for
+// waiters outlast the test.
 func (q hintedRig) newProcess(t *testing.T) *redis.Backend {
 	b := newBackendOwningClient(t, q.client("", ""))
 	b.SetTurnLife(time.Hour)
@@ -124,9 +125,9 @@ func (q hintedRig) servesInOrder(t *testing.T) {
 	wantServed(t, served, all...)
 }
 
-// joinsWithOneRequest checks that a Wait after a refused attempt does not ask for the primary's
-// clock, which the refusal has shown. Its ticket still falls between the earlier and the later
-// waiters, which did ask for the clock.
+// joinsWithOneRequest checks that a Wait after a refused attempt reuses the server time from the
+// refusal instead of requesting it. The waiter must still be queued in order of arrival among
+// waiters that did request the time.
 func (q hintedRig) joinsWithOneRequest(t *testing.T) {
 	b, served := q.newProcess(t), make(chan string, 3)
 	held := mustAcquire(t, b, newLease("{q}refused", 30*time.Second))
@@ -223,8 +224,8 @@ func (q hintedRig) reserve(t *testing.T, key string) {
 	<-result
 }
 
-// reservesTheLock checks that a turn keeps newcomers out. Clients that don't use the queue are
-// notified, and may take the lock.
+// reservesTheLock checks that a lock reserved for a waiter is refused to new callers. Clients that
+// don't use the queue are notified, and may take the lock.
 func (q hintedRig) reservesTheLock(t *testing.T) {
 	const key = "{q}turn"
 	ctx := t.Context()
@@ -344,9 +345,9 @@ func (l *listenerRig) spy() func() []string {
 	}
 }
 
-// handOver lets holder release the lock to a waiter of the process b, which then releases it with
-// nobody waiting. It calls meanwhile while that waiter is in the queue, and checks that the two
-// releases send want on the lock's channel.
+// handOver checks that two releases publish the messages in want on the lock's channel. First
+// holder releases the lock to a waiter on b, then b releases it with nobody waiting. The callback
+// meanwhile runs while the waiter is queued.
 func (l *listenerRig) handOver(holder, b *redis.Backend, meanwhile func(), want ...string) {
 	l.t.Helper()
 	ctx, heard := l.t.Context(), l.spy()
@@ -383,15 +384,16 @@ func (l *listenerRig) awaitSubscribers(channel string, n int64) {
 	eventually(l.t, "all have subscribed", func() bool { return l.admin.PubSubNumSub(l.t.Context(), channel).Val()[channel] == n })
 }
 
-// skipsBroadcastIfAllAreQueued checks that only the last release, which has no waiter to notify, uses the lock's
-// channel.
+// skipsBroadcastIfAllAreQueued checks that only the last release, which has no waiter to notify,
+// uses the lock's channel.
 func (l *listenerRig) skipsBroadcastIfAllAreQueued() {
 	b := l.processWithRights(append(queueRights, "+pubsub|numsub")...)
 	l.handOver(b, l.newProcess(l.t), func() {}, "")
 }
 
-// wakesAWaiterWhoseEntryIsGone deletes a waiter's entry. The waiter's subscription still counts as
-// inside the queue, so without a message it would sleep until its next poll.
+// wakesAWaiterWhoseEntryIsGone checks that a release wakes a waiter whose queue entry was deleted.
+// Its subscription still makes it look queued, and without a broadcast it would sleep until its
+// next poll.
 func (l *listenerRig) wakesAWaiterWhoseEntryIsGone() {
 	ctx, holder := l.t.Context(), l.newProcess(l.t)
 	held := mustAcquire(l.t, holder, newLease(l.key, 30*time.Second))
@@ -407,8 +409,8 @@ func (l *listenerRig) wakesAWaiterWhoseEntryIsGone() {
 	}
 }
 
-// wakesABareSubscriber imitates a waiter of an earlier release, which subscribes only to the lock's
-// channel, whether or not it is queued.
+// wakesABareSubscriber checks that a release notifies a waiter from an earlier version of
+// distmutex. Such a waiter subscribes only to the lock's channel, whether or not it is queued.
 func (l *listenerRig) wakesABareSubscriber() {
 	l.handOver(l.newProcess(l.t), l.newProcess(l.t), func() {
 		earlier := l.primary().Client().Subscribe(l.t.Context(), redis.WakeChannel(l.key))
@@ -435,8 +437,9 @@ func (l *listenerRig) wakesAnUnorderedWaiter() {
 	}, "reserved", "")
 }
 
-// wakesAProcessThatAlsoWaitsOutside takes the rights for the queue from a user that has a waiter in
-// it, so its second waiter stays outside. The server counts one connection for both waiters.
+// wakesAProcessThatAlsoWaitsOutside checks that a release is broadcast if one process has a waiter
+// in the queue and another outside it, although the server counts one connection for both. It keeps
+// the second waiter out by revoking the user's permission to queue.
 func (l *listenerRig) wakesAProcessThatAlsoWaitsOutside() {
 	ctx, holder, both := l.t.Context(), l.newProcess(l.t), l.processWithRights(queueRights...)
 	held := mustAcquire(l.t, holder, newLease(l.key, 30*time.Second))
@@ -466,12 +469,14 @@ func (l *listenerRig) broadcastsWithoutTheRightToCount() {
 	}
 }
 
-// The first waiter learns of the first release only from the lock's channel.
+// wakesTheQueueWithoutATurn checks that a holder without permission to use the queue still wakes
+// the first waiter, by a broadcast on the lock's channel.
 func (l *listenerRig) wakesTheQueueWithoutATurn() {
 	l.handOver(l.processWithRights("+pubsub|numsub"), l.newProcess(l.t), func() {}, "", "")
 }
 
-// A client of a cluster may subscribe at any node, where the key's primary does not count it.
+// wakesASubscriberOfAnotherNode checks that a release reaches a client that has subscribed at
+// another cluster node, although the key's primary can't count that subscriber.
 func (q hintedRig) wakesASubscriberOfAnotherNode(t *testing.T) {
 	const key = "{q}far"
 	other := q.servers[slices.IndexFunc(q.servers, func(s *redistest.Server) bool { return s != q.primary() })]

@@ -35,7 +35,8 @@ func TestContendedKeyFollowsTheServersClockUntilItIsForgotten(t *testing.T) {
 	})
 }
 
-// A ticket from a late reply would be older than those of callers that have come meanwhile.
+// The server time from a slow reply must not be cached. A queue ticket made from it would be
+// backdated, and would overtake callers that arrived earlier.
 func TestServerTimeIsCachedOnlyFromAFastGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := contendedKeys{life: contentionLife}
@@ -70,7 +71,8 @@ func TestWaitersFarBackPollLess(t *testing.T) {
 		shortest, longest time.Duration
 	}{
 		{reply{position: 0, left: time.Hour}, time.Second, 2 * time.Second},
-		{reply{position: 400, left: turnLife}, 5 * time.Second, 6 * time.Second}, // waiters must not all poll when a turn ends
+		// The waiters must not all poll when a turn ends.
+		{reply{position: 400, left: turnLife}, 5 * time.Second, 6 * time.Second},
 		{reply{position: 1_000_000, left: time.Hour}, 5 * time.Second, queueLife / 6},
 	} {
 		if got := test.last.pollDelay(); got < test.shortest || got > test.longest {

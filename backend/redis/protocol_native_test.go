@@ -136,8 +136,9 @@ func TestRenewalAssertsTheToken(t *testing.T) {
 	})
 }
 
-// One address leads to one server after another, as after failovers during an upgrade. The first
-// call after a change alternates between Release and Renew.
+// One address leads to servers of different versions in turn, as after failovers during an upgrade.
+// The backend must detect each server's native delete command anew. The first call after a change
+// alternates between Release and Renew.
 func TestNativeCommandIsDetectedAgainAfterAReconnect(t *testing.T) {
 	t.Parallel()
 	var servers []*redistest.Server
@@ -187,7 +188,8 @@ func TestNativeCommandIsDetectedAgainAfterAReconnect(t *testing.T) {
 	}
 }
 
-// The user may lose and get back the right to a command at any time.
+// The Redis user may lose and regain the permission for a command at any time. Renew and Release
+// must keep working.
 func TestHoldSurvivesLosingTheRightToACommand(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		admin, ctx := s.Client(), t.Context()

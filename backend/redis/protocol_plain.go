@@ -19,7 +19,8 @@ import (
 // plain is the protocol of Options.Plain.
 type plain struct{ *server }
 
-// value returns the owner without the mark, since only scripts can remove a mark.
+// value returns the bare owner. It omits unawaitedMark, since waiters need a script to remove that
+// prefix.
 func (p plain) value(l backend.Lease) *secretArg { return &secretArg{owner: l.Owner} }
 
 // acquire sets the key if it is free. That takes one round trip, and a renewal follows if the key
@@ -49,8 +50,9 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secretArg
 	case holder != want.Owner:
 		return reply{outcome: lockTaken, left: left, shared: strings.Contains(holder, readersPrefix)}, nil
 	}
-	// The key is this owner's already, so renew it: the rest of its term may be too short, or over
-	// by now. Ask for at least that rest, so that the renewal does not shorten the term.
+	// This owner holds the key already, but the remaining TTL may be too short or may just have run
+	// out, so renew it. Ask for at least the remaining TTL, so that the renewal does not shorten
+	// the lease.
 	want.TTL = max(want.TTL, min(left, p.maxTTL))
 	return p.renew(ctx, want)
 }
@@ -120,8 +122,8 @@ func (p plain) wait(ctx context.Context, want backend.Lease) (backend.Lease, err
 		}
 		return reply{outcome: succeeded}, nil
 	})
-	// Tell the caller that new readers can pass it, since a plain waiter can't remove the lock's
-	// mark.
+	// Tell the caller that new readers may overtake it. Without scripts, a waiter can't record in
+	// the lock that it is waiting.
 	hint.Shared = err == nil
 	return hint, err
 }
@@ -161,9 +163,9 @@ func (p plain) runIfOwned(ctx context.Context, held backend.Lease, command ...an
 		transaction := func(tx *goredis.Tx) (err error) {
 			r, err = inTransaction(ctx, tx, held, command)
 			lost := err == nil && r.outcome != succeeded
-			// Send a write, which a replica refuses. That shows whether it was a replica that
-			// reported the lock as lost. It also makes go-redis close the connection to a replica,
-			// which a refused transaction does not.
+			// Send a no-op write, which a replica rejects, so that a lagging replica can't report
+			// the lock as lost. The rejection also makes go-redis close the connection to the
+			// replica; a rejected transaction does not.
 			if lost || client.IsReadOnly(err) {
 				write := noopWrite(ctx, held.Key)
 				_ = tx.Process(ctx, write)

@@ -107,7 +107,8 @@ func (h *afterGetHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook
 	}
 }
 
-// Anything may happen to the key between a transaction's read and its command.
+// The key changes between a transaction's read and its write. Renew and Release must then fail, and
+// leave any new holder's lock alone.
 func TestPlainLeavesAKeyAloneThatChangedAfterItsRead(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		ctx := context.Background()
@@ -138,7 +139,8 @@ func TestPlainLeavesAKeyAloneThatChangedAfterItsRead(t *testing.T) {
 				if op == "renew" {
 					err = b.Renew(ctx, held)
 				} else {
-					held.Token, held.Start = 1, held.Start.Add(-held.TTL) // so that Release reports a loss
+					// Make Release report a loss.
+					held.Token, held.Start = 1, held.Start.Add(-held.TTL)
 					err = b.Release(ctx, held)
 				}
 				if err == nil || errors.Is(err, backend.ErrLost) != tc.wantLost {

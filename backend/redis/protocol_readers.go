@@ -56,9 +56,9 @@ func (b *Backend) readers() readers {
 	return p
 }
 
-// readerID returns the hash that stands for a reader's owner on the server. The owner is hashed
-// because a description outlives the lease that it names. The hash is SHA-1 because scripts have no
-// other hash function.
+// readerID returns the hash that identifies a reader on the server. The secret owner is hashed
+// because the holder's description, which contains this ID, outlives the lease. The hash is SHA-1
+// because scripts have no other hash function.
 func readerID(owner string) string {
 	sum := sha1.Sum([]byte(owner))
 	return hex.EncodeToString(sum[:])
@@ -80,7 +80,8 @@ func (p readers) admissionArgs(l backend.Lease, handoffEntry string, more ...any
 		ticketEntry = p.tickets.entry(l)
 	}
 	switch {
-	case p.handoff != nil, p.tickets != nil && !p.hinted: // all writers are expected to wait in the queue
+	// With these protocols, all writers are expected to wait in the queue.
+	case p.handoff != nil, p.tickets != nil && !p.hinted:
 	case p.gaps:
 		unordered = "gaps"
 	default:
@@ -99,8 +100,8 @@ func (p readers) readArgs(verb string, want backend.Lease, handoffEntry string, 
 	inQuorum := p.guard != nil || len(twins) > 0
 	holdsElsewhere := want.Token > 0 && want.Ticket == ""
 	if verb == "acquire" && inQuorum && holdsElsewhere {
-		// The reader has a majority on other nodes, so let it pass the waiters. Outside a quorum, a
-		// floor gives no such right.
+		// The reader already holds a majority of the other nodes, so let it skip this node's queue.
+		// Outside a quorum, a non-zero want.Token does not allow that.
 		verb = "repair"
 	}
 	ids := make([]string, len(twins))
@@ -182,9 +183,9 @@ func (p readers) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	return r, err
 }
 
-// renewKeysSeparately renews a reader with one script for each key, while a cluster moves the lock's slot.
-// Separate scripts can't prove that the lease is lost, so if a script does not find the reader,
-// renewKeysSeparately returns the cluster's refusal.
+// renewKeysSeparately renews a reader with one script for each key, while a cluster moves the
+// lock's slot. Separate scripts can't prove that the lease is lost, so if a script does not find
+// the reader, renewKeysSeparately returns the cluster's refusal.
 func (p readers) renewKeysSeparately(ctx context.Context, held backend.Lease, refusal error) (reply, error) {
 	r, err := p.runScript(ctx, renewApartScript, []string{readersKey(held.Key)}, p.value(held), held.TTL.Milliseconds())
 	if r.outcome == succeeded {

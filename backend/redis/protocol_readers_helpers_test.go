@@ -87,7 +87,7 @@ func (l *readerRig) needsClock() {
 	}
 }
 
-// setClockTo moves the server's clock forward to the given phase of the gapPeriod.
+// setClockTo advances the server's clock until its time modulo gapPeriod equals phase.
 func (l *readerRig) setClockTo(phase time.Duration) {
 	now := time.Duration(l.admin.Time(l.t.Context()).Val().UnixNano())
 	l.server.MoveClock((phase - now%gapPeriod + gapPeriod) % gapPeriod)
@@ -210,7 +210,8 @@ type waitingBackend interface {
 	backend.Waiter
 }
 
-// waitAndAcquire returns a grant, or with an error the attempt that the caller has to release.
+// waitAndAcquire calls Wait and Acquire until it has the lock. After an error it returns the lease
+// of the last attempt, which the caller must release.
 func waitAndAcquire(ctx context.Context, b waitingBackend, want backend.Lease) (backend.Lease, error) {
 	for {
 		got, err := b.Wait(ctx, want)

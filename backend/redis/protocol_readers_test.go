@@ -73,7 +73,7 @@ func runReaderScenario(t *testing.T, s *redistest.Server, name string, connect f
 
 func readersShare(l *readerRig) {
 	ahead := l.writer()
-	ahead.Token = backend.MaxToken / 2 // so only the counter keeps tokens in order
+	ahead.Token = backend.MaxToken / 2 // now only the counter keeps tokens in order
 	before := l.acquire(ahead)
 	l.check(!l.wantRefused("a reader beside a writer", l.reader(readerTestTTL)).Shared, "a writer's lock is called shared")
 	l.release(before)
@@ -85,7 +85,7 @@ func readersShare(l *readerRig) {
 	l.wantRefused("a writer beside the last reader", l.writer())
 
 	l.admin.Del(l.t.Context(), redis.CounterKey(l.key))
-	b.Token += 1000 // as another node of a quorum may have granted
+	b.Token += 1000 // another node of a quorum may have granted a larger token
 	l.wantErr("renewal", l.renew(b), nil)
 	l.release(b)
 	after := l.acquire(l.writer())
@@ -126,8 +126,8 @@ func lateReaderIsRefused(l *readerRig) {
 	l.check(!l.inspect().Held, "it has left a lock")
 }
 
-// readersHandleDeletedKeys deletes the readers' lock key, and then their set, as an operator or an
-// eviction might.
+// readersHandleDeletedKeys deletes the lock's key, and later the set of readers, as an operator or
+// an eviction might. The affected readers must get ErrLost, and must not disturb later holders.
 func readersHandleDeletedKeys(l *readerRig) {
 	ctx, old := l.t.Context(), l.mustRead()
 	l.admin.Del(ctx, l.key)
@@ -267,8 +267,9 @@ func writerFallsSilent(l *readerRig) {
 	l.check(l.inspect().Waiting <= 0, "its entry stays")
 }
 
-// readerBehindADeadWriter queues a reader between two writers. The first writer's process has
-// ended, or has stopped with its connections open. The second writer keeps polling.
+// readerBehindADeadWriter queues a reader between a dead writer and a live one, and checks that the
+// reader gets the lock first. The dead writer's process has either exited, or is paused with its
+// connections open.
 func readerBehindADeadWriter(l *readerRig) {
 	l.needsClock()
 	for _, ended := range []bool{false, true} {
@@ -292,7 +293,8 @@ func readerBehindADeadWriter(l *readerRig) {
 	}
 }
 
-// The nodes of a quorum each notice the dead writer by themselves.
+// A reader is queued behind a writer that dies. Each node of the quorum must notice that
+// independently, and admit the reader.
 func TestReaderBehindADeadWriterInAQuorum(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		p := newQuorumClient(t, longTermOptions, s...)
@@ -332,7 +334,8 @@ func TestReaderBehindADeadWriterInAQuorum(t *testing.T) {
 	})
 }
 
-// Without channels, nothing but its polls shows that a waiter is alive.
+// Without Pub/Sub, only polls show that a waiter is alive. Six dead writers must block readers for
+// two poll time-outs in total, not for one time-out each.
 func TestDeadWritersBlockReadersForTwoTimeoutsWithoutPubSub(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -347,7 +350,7 @@ func TestDeadWritersBlockReadersForTwoTimeoutsWithoutPubSub(t *testing.T) {
 			entry := goredis.Z{Score: float64(came.UnixMicro()), Member: fmt.Sprint(ticketAt(came), " inbox", i)}
 			l.admin.ZAdd(t.Context(), redis.TicketQueueKey(l.key), entry)
 		}
-		// Remove the mark, as the first writer's last poll would.
+		// Remove the value's "no waiters" prefix, as the first writer's last poll would.
 		l.admin.Set(t.Context(), l.key, strings.TrimPrefix(l.admin.Get(t.Context(), l.key).Val(), redis.Unawaited), goredis.KeepTTL)
 		l.wantRefused("a new reader just after the first writer's poll", l.reader(readerTestTTL))
 		s.MoveClock(writerPollTimeout)
@@ -398,8 +401,8 @@ func readersKeepTheOrder(l *readerRig) {
 	l.check(!l.inspect().Held, "the lock is held after all have left")
 }
 
-// waitingReaderLeaves lets one reader give up before the lock is passed to it, and another reader
-// afterwards.
+// waitingReaderLeaves checks that readers that give up don't block the writer behind them. One
+// reader gives up before the lock is handed to it, and another afterwards.
 func waitingReaderLeaves(l *readerRig) {
 	writer := l.acquire(l.writer())
 	early, late, w := l.startWaiter(l.reader(readerTestTTL)), l.startWaiter(l.reader(readerTestTTL)), l.startWaiter(l.writer())
@@ -411,8 +414,8 @@ func waitingReaderLeaves(l *readerRig) {
 	w.wantGrant("the writer behind readers that have left")
 }
 
-// writerIsNextAfterLockExpires frees the lock without a release, which would choose the next holder. The
-// waiting writer must get the lock, although a reader asks first.
+// writerIsNextAfterLockExpires frees the lock without a release, which would choose the next
+// holder. The waiting writer must get the lock, although a reader asks first.
 func writerIsNextAfterLockExpires(l *readerRig) {
 	l.mustRead()
 	w := l.startWaiter(l.writer())
@@ -421,7 +424,8 @@ func writerIsNextAfterLockExpires(l *readerRig) {
 	w.wantGrant("the writer")
 }
 
-// A writer with Options.Unordered shares the server with clients that keep an order.
+// writerWithoutAnEntry checks that queued readers leave the lock free for a moment for a writer
+// with Options.Unordered, which has no queue entry.
 func writerWithoutAnEntry(l *readerRig) {
 	held := l.mustRead()
 	outside := *l
@@ -436,7 +440,8 @@ func writerWithoutAnEntry(l *readerRig) {
 	l.waitUntil("the reader enters after the gap", r.done)
 }
 
-// A reader has begun to wait before a writer, but its request arrives after the writer's.
+// olderReaderComesLate checks that a reader that began to wait before a writer is admitted, even if
+// its request arrives after the writer's.
 func olderReaderComesLate(l *readerRig) {
 	held := l.mustRead()
 	older, newer := l.reader(readerTestTTL), l.reader(readerTestTTL)
@@ -449,8 +454,9 @@ func olderReaderComesLate(l *readerRig) {
 	w.wantGrant("the writer")
 }
 
-// The other nodes of a quorum grant a writer the lock, while a reader's release is late on this
-// node.
+// writerWinsOnOtherNodes simulates a writer that gets the lock from a quorum's other nodes, while a
+// reader's release is late on this node. After the writer's release, this node must admit readers
+// again.
 func writerWinsOnOtherNodes(l *readerRig) {
 	held := l.mustRead()
 	w := l.startWaiter(l.writer())
@@ -462,7 +468,8 @@ func writerWinsOnOtherNodes(l *readerRig) {
 	l.check(l.admitsReader(), "readers leave a gap for a writer that has had the lock")
 }
 
-// The last reader leaves between the two scripts of a writer's release.
+// writerLeavesWithTheLastReader releases the last reader between the two scripts that a writer runs
+// when it gives up. New readers must then be admitted at once.
 func writerLeavesWithTheLastReader(l *readerRig) {
 	held := l.mustRead()
 	hooked := *l
@@ -470,7 +477,8 @@ func writerLeavesWithTheLastReader(l *readerRig) {
 		c := l.connect()
 		c.AddHook(&scriptWatchHook{text: redis.Lua("reopen"), before: func() {
 			_ = l.b.Release(l.t.Context(), held)
-			l.admin.PExpire(l.t.Context(), redis.GapKey(l.key), readerTestTTL) // so that a stall does not end the gap
+			// Lengthen the gap, so that a stall does not end it.
+			l.admin.PExpire(l.t.Context(), redis.GapKey(l.key), readerTestTTL)
 		}})
 		return c
 	}
@@ -495,8 +503,8 @@ func readersLeaveAGap(l *readerRig) {
 	l.wantGaps()
 }
 
-// readersLeaveAGapToASubscriber imitates a Plain writer of an earlier release, which only
-// subscribes and polls.
+// readersLeaveAGapToASubscriber checks that readers periodically make way for a writer that only
+// subscribes and polls, as Plain writers do in earlier versions of distmutex.
 func readersLeaveAGapToASubscriber(l *readerRig) {
 	l.needsClock()
 	writer := l.admin.Subscribe(l.t.Context(), redis.WakeChannel(l.key))
@@ -534,7 +542,9 @@ func (l *readerRig) wantGaps() {
 	l.check(l.admitsReader(), "the gap goes on after a writer has used it")
 }
 
-// A plain writer can't remove the mark, so its session has to lock the turnstile.
+// plainWriterStopsReaders checks that a waiting Plain writer blocks new readers. It can't record in
+// the lock that it waits, so its session has to take the turnstile, a second lock that holds
+// readers back.
 func plainWriterStopsReaders(l *readerRig) {
 	open := func(b backend.Backend) *mutex.RWMutex {
 		s, err := mutex.NewSession(b, nil)
@@ -615,7 +625,8 @@ func TestPlainGrantsReadersExclusively(t *testing.T) {
 	})
 }
 
-// Readers and writers of several processes contend, and some give up.
+// Readers and writers of several processes contend, and some give up. No writer may overlap another
+// holder, and the lock must end up free.
 func TestReadersAndWritersInAStorm(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, kind := range waitingKinds {

@@ -60,7 +60,8 @@ func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *sec
 		args = append(args, 1)
 	}
 	r, err := q.runScript(ctx, reserveScript, keys, value, args...)
-	if client.IsReply(err) && !q.SlotMoves(err) { // a user without rights for the queue can still release
+	// A user without rights for the queue can still release.
+	if client.IsReply(err) && !q.SlotMoves(err) {
 		value.noteAnswered()
 		return q.releaseByScript(ctx, held, value, tombstone)
 	}
@@ -71,14 +72,16 @@ func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *sec
 // the queue. It is part of the protocol, so all clients must agree on it.
 const reservedMessage = "reserved"
 
-// announcementsPerRound is the average number of turns that are announced in a round. In one round,
-// each waiter in the queue gets one turn.
+// announcementsPerRound is how many releases, on average, are announced to the waiters outside the
+// queue in the time it takes to serve each queued waiter once.
 const announcementsPerRound = 4
 
-// announceUpTo returns a random queue length. A release announces the turn only if the queue is no
-// longer than that; -1 means never. Only the waiters outside the queue need the announcement, but
-// all waiters in the queue get it too. So with n waiters in the queue the chance of an announcement
-// is announcementsPerRound/n, and the cost of a release does not grow with n.
+// announceUpTo returns a random threshold: a release is broadcast only if the queue is at most this
+// long, and never if the threshold is -1.
+//
+// Only waiters outside the queue need the broadcast, but all n queued waiters receive it too. The
+// threshold gives a broadcast the probability announcementsPerRound/n, so that the average cost of
+// a release does not grow with n.
 func (q ticketQueue) announceUpTo() int64 {
 	if !q.hinted {
 		return -1 // announce nothing, since all clients of a quorum respect the turn
@@ -149,10 +152,10 @@ func awaitTurn(ctx context.Context, w listener, r reply) (bool, error) {
 		ask := len(told) == 0
 		for _, m := range told {
 			switch {
-			case m.Text == reservedMessage: // ignore the announcement for the waiters outside the queue
+			case m.Text == reservedMessage: // this is only for the waiters outside the queue
 			case m.Channel != w.inbox:
 				free = true // the lock was released, and no waiter was named
-			case strings.HasPrefix(m.Text, "?"): // the waiter is now first in the queue, but has no turn yet
+			case strings.HasPrefix(m.Text, "?"): // the waiter is now first, but has no turn yet
 				ask = true
 			default:
 				turn = true

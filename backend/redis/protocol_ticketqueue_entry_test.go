@@ -101,7 +101,8 @@ func TestTicketQueueSkipsDeadWaiters(t *testing.T) {
 			c.startWaiter(c.t.Context(), 1, got)
 			queued := c.entryCount("k")
 			if released {
-				// Act as a holder that has waited, so that its release announces the next turn.
+				// Give the holder a ticket, as if it had queued, so that its release notifies the
+				// next waiter.
 				holder.Ticket = "1 1-holder"
 				c.release(c.clients[0], holder)
 			} else {
@@ -113,8 +114,10 @@ func TestTicketQueueSkipsDeadWaiters(t *testing.T) {
 			}
 			next := c.awaitNext(got, 30*time.Second)
 			c.release(c.clients[1], next.Lease)
-			c.awaitExists("k", 0)                                           // Release waits for a majority only, and the others would refuse the next holder
-			c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k")) // a node that was not asked still has the dead waiters
+			// Release waits for a majority only, and the other nodes would refuse the next holder.
+			c.awaitExists("k", 0)
+			// A node that was not asked still has the dead waiters.
+			c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
 		}
 	})
 }
@@ -139,8 +142,8 @@ func TestRenewalRepairsANodeDespiteAReservedTurn(t *testing.T) {
 	})
 }
 
-// A waiter may ask for a floor too. Its turn must end when it gets the lock, or the lock would
-// still be reserved for it after its release.
+// When a waiter acquires with a minimum token (a floor), the lock's reservation for that waiter
+// must be cleared as usual. Otherwise the lock would still be reserved after its release.
 func TestAcquireWithAFloorEndsItsTurn(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		c.doOnAll("set", redis.TurnKey("k"), c.clients[1].Entry("500-me"))

@@ -44,8 +44,8 @@ func withQueueRig(t *testing.T, test func(c *queueRig)) {
 	})
 }
 
-// withLongTurns returns another client. The turns that it gives last until a test ends them, so
-// the test can see them on all nodes however slow the machine is.
+// withLongTurns returns a new client whose releases reserve the lock for the next waiter for an
+// hour. A test can then see the reservation on all nodes, however slow the machine is.
 func (c *queueRig) withLongTurns() *redis.Quorum {
 	q := newUndeclaredQuorum(c.t, redistest.Addrs(c.servers), &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 	q.SetTurnLife(time.Hour)
@@ -72,7 +72,8 @@ func (c *queueRig) holdEverywhere() backend.Lease {
 		if trueWithin(100*time.Millisecond, everywhere) {
 			return true
 		}
-		// A node that got the last release late has refused. A renewal gives it the lock.
+		// A node refused the acquire because the previous release reached it late. Renew to put the
+		// lock on that node too.
 		if err := c.clients[0].Renew(c.t.Context(), held); err != nil {
 			c.t.Fatal(err)
 		}
@@ -266,7 +267,7 @@ func TestQuorumReleaseNotifiesTheFirstWaiter(t *testing.T) {
 	})
 }
 
-// The processes of the other waiters get no message about the turn.
+// A release must notify only the process of the first waiter.
 func TestTurnIsAnnouncedToOneProcessOnly(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		ctx, holder := c.t.Context(), c.holdEverywhere()

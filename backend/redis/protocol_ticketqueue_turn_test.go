@@ -50,7 +50,7 @@ func TestTurnThatIsGivenUpGoesToTheNextWaiter(t *testing.T) {
 	})
 }
 
-// A waiter whose process is stopped delays the others by one turn, and only once.
+// A paused waiter must delay the others only once, until the lock's reservation for it expires.
 func TestPausedFirstWaiterDelaysQueueByOneTurn(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		releaser := c.withLongTurns()
@@ -67,7 +67,8 @@ func TestPausedFirstWaiterDelaysQueueByOneTurn(t *testing.T) {
 		for who := range 2 {
 			c.startWaiter(c.t.Context(), who, got)
 		}
-		// Act as a holder that has waited, so that its release announces the next turn.
+		// Give the holder a ticket, as if it had queued, so that its release notifies the next
+		// waiter.
 		holder.Ticket = "1 1-holder"
 		c.release(releaser, holder)
 		eventually(c.t, "the lock is kept for the stopped one", func() bool { return c.reservedCount("k") == len(c.servers) })
@@ -120,7 +121,8 @@ func TestEarlierTicketGoesFirst(t *testing.T) {
 			l.Ticket = x.ticket
 			shown := c.clients[0].Entry(strings.TrimPrefix(x.ticket, "1 "))
 			if score, _, ok := strings.Cut(shown, "-"); ok {
-				c.doOnAll("zadd", redis.TicketQueueKey("k"), score, shown) // put the caller in the queue
+				// Put the caller in the queue.
+				c.doOnAll("zadd", redis.TicketQueueKey("k"), score, shown)
 			}
 			got, err := c.clients[0].Acquire(c.t.Context(), l)
 			if !errors.Is(err, x.want) {
@@ -174,7 +176,8 @@ func TestAnyPollReservesAFreeLockForTheFirstWaiter(t *testing.T) {
 				if err := <-told; err != nil {
 					c.t.Errorf("%s: %v", name, err)
 				}
-				if kept, waiting := c.countTurnsAndEntries(me, me); kept == 0 || kept+waiting > len(c.servers) { // some nodes may not have been asked
+				// Some nodes may not have been asked.
+				if kept, waiting := c.countTurnsAndEntries(me, me); kept == 0 || kept+waiting > len(c.servers) {
 					c.t.Errorf("%s: %d nodes keep it for the caller, and it is in the queue of %d", name, kept, waiting)
 				}
 				cancel()
@@ -191,7 +194,8 @@ func TestAnyPollReservesAFreeLockForTheFirstWaiter(t *testing.T) {
 			if err := c.clients[0].Release(c.t.Context(), want); err != nil {
 				c.t.Error(err)
 			}
-			c.awaitExists(redis.TombsKey("k"), 1) // a release that came late would take the next case out of the queue
+			// Wait for the release. If it came late, it would take the next case out of the queue.
+			c.awaitExists(redis.TombsKey("k"), 1)
 		}
 		c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
 	})
@@ -225,8 +229,8 @@ func TestUnguardedQuorumHasNoQueue(t *testing.T) {
 	})
 }
 
-// A holder that has waited notifies the waiters outside the queue, such as clients of the previous
-// release, if nobody else does.
+// If the queue is empty, the release of a holder that had queued must wake the waiters outside the
+// queue, such as clients of the previous distmutex version.
 func TestReleaseNotifiesWaitersOutsideTheQueue(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		holder := c.holdEverywhere()
@@ -244,8 +248,8 @@ func TestReleaseNotifiesWaitersOutsideTheQueue(t *testing.T) {
 	})
 }
 
-// Clients that queue, and clients that don't (as in the previous release), all get the lock, one at
-// a time.
+// Clients that queue, and clients that don't (as in the previous version of distmutex), must all
+// get the lock, one at a time.
 func TestQueuedAndUnorderedClientsTakeTurns(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		for range 2 {

@@ -13,8 +13,9 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// A holder without a queue notifies all waiters, and reserves the lock for none. If the first
-// waiter has stopped, that costs the second a turn. If it has died, it costs next to nothing.
+// A holder that does not use the queue wakes all waiters, and reserves the lock for none. The
+// second waiter must take over after one reservation period if the first waiter is paused, and
+// almost at once if it is dead.
 func TestSecondWaiterTakesOverFromAStoppedOrDeadFirst(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -64,8 +65,8 @@ func TestSecondWaiterTakesOverFromAStoppedOrDeadFirst(t *testing.T) {
 	}
 }
 
-// Another library announces no release, so the first waiter has to poll often, however far back it
-// has begun.
+// Other libraries don't announce their releases, so the first waiter has to poll often. A waiter
+// that becomes first because those ahead gave up must therefore start polling often.
 func TestWaiterLearnsThatThoseAheadHaveGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := (&simNetwork{simServer: newSimServer(t, 1), random: rand.New(rand.NewPCG(1, 2))}).client(t)
@@ -104,8 +105,8 @@ func TestWaiterLearnsThatThoseAheadHaveGivenUp(t *testing.T) {
 	})
 }
 
-// A writer that gives up behind readers sends a message to all waiters, which concerns only the
-// first ones.
+// A writer that gives up while readers hold the lock sends a message to all waiters. Only the
+// waiters at the front of the queue may react with a request.
 func TestWritersThatGiveUpDoNotMakeAllWaitersAsk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newSimServer(t, 1)

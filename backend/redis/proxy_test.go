@@ -75,7 +75,7 @@ func (p shardingProxy) serverOf(key string) *goredis.Client {
 	return p.servers[crc32.ChecksumIEEE([]byte(key))%uint32(len(p.servers))]
 }
 
-// taggedLeases returns attempts at n keys with different hash tags.
+// taggedLeases returns new leases for n keys with different hash tags.
 func taggedLeases(prefix string, n int) []backend.Lease {
 	wants := longLeases(prefix, n)
 	for i := range wants {
@@ -84,7 +84,8 @@ func taggedLeases(prefix string, n int) []backend.Lease {
 	return wants
 }
 
-// A script for many locks would store them all on one server, where other clients don't look.
+// Locks must stay exclusive behind a proxy that routes by a command's first key. A script for many
+// locks would store them all on one server, where other clients don't look.
 func TestLocksExcludeBehindAShardingProxy(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -142,7 +143,8 @@ func TestLocksExcludeBehindAShardingProxy(t *testing.T) {
 	})
 }
 
-// Some managed services have one address for all slots, as a cluster of one server has.
+// Some managed services serve all cluster slots at one address, which a one-server cluster
+// imitates. AcquireBatch must work there, and Probe must report that it is unsupported.
 func TestBatchesWorkOnAClusterBehindOneAddress(t *testing.T) {
 	effort.Full(t, "clusters, rings and quorums of Redis")
 	onCluster(t, 1, 0, func(t *testing.T, c *redistest.Cluster) {

@@ -111,7 +111,8 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 	for _, b := range nodes {
 		servers = append(servers, guard.Config{
 			Watch: b.server.Watch, Server: b.Name(), Log: b.log, MaxTTL: b.server.maxTTL, Durable: durable, Scripts: guardedScriptTexts,
-			Optional: b.server.Wrapped, // programs rely on wrapped clients to work without the guard's rights
+			// Programs rely on wrapped clients to work without the guard's rights.
+			Optional: b.server.Wrapped,
 		})
 	}
 	for i, g := range guard.New(servers) {
@@ -119,8 +120,8 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 		base := scripted{server: b.server, guard: g}
 		b.guard = g
 		b.protocol = base
-		// A wrapped client gets no queue, since reserved turns would starve the wrapped clients
-		// of earlier releases.
+		// A wrapped client gets no queue. In earlier versions of distmutex such clients don't
+		// queue, and reserving the lock for queued waiters would starve them.
 		if queues && b.server.Single() {
 			b.protocol = ticketQueue{base}
 		}

@@ -32,12 +32,11 @@ func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value 
 	return s.runGuarded(ctx, want, value, guardedCall{guardedScript.forms, acquireScript, all, append(args, entry), more})
 }
 
-// runGuarded makes an attempt on a server that may have lost locks. The reply says
-// whether the server is quarantined. After a restart the server does not know the script's hash,
-// and after any other loss of data the script does not find its marker. The guard then identifies
-// the server again.
+// runGuarded makes an acquire attempt on a quorum node, and sets quarantineErr in the reply if the
+// server may have lost locks. A restart shows as an unknown script hash, and any other data loss as
+// a missing marker key. In both cases runGuarded identifies the server again and retries.
 func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *secretArg, c guardedCall) (reply, error) {
-	for range 4 { // try again after each change of the server, but not for ever
+	for range 4 { // retry a few times if the server changes
 		p, err := s.currentProcess(ctx)
 		switch {
 		case err != nil:
@@ -45,9 +44,9 @@ func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *sec
 		case p.Unguarded():
 			return s.runScript(ctx, c.unguarded, c.keys, value, c.args...)
 		}
-		// On a quarantined server, have the script only compare the marker, unless this is a
-		// repair. Otherwise a retry after the quarantine could win with a token that was issued
-		// during it.
+		// While the server is quarantined, only check its data-loss marker and grant nothing,
+		// unless the quorum is repairing a lease that it holds. Otherwise a retry after the
+		// quarantine could succeed with a token that was issued during the quarantine.
 		checkOnly := s.guard.Quarantined(p, time.Now()) != nil && !quorum.IsRepair(ctx)
 		flag := any("0")
 		if checkOnly {

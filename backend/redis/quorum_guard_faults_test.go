@@ -87,8 +87,8 @@ func staleBackupFault(t *testing.T, s []*redistest.Server) func() *redistest.Ser
 	}
 }
 
-// noSyncDelayArgs are the arguments that make a server send its data to a replica without waiting for
-// more replicas.
+// noSyncDelayArgs are the arguments that make a server send its data to a replica without waiting
+// for more replicas.
 var noSyncDelayArgs = []string{"--repl-diskless-sync-delay", "0"}
 
 func promotionFault(t *testing.T, s []*redistest.Server) func() *redistest.Server {

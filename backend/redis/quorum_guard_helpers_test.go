@@ -77,7 +77,8 @@ func newQuorumClient(t testing.TB, o redis.Options, servers ...*redistest.Server
 		name := "node" + string(rune('1'+i))
 		clients = append(clients, goredis.NewClient(&goredis.Options{
 			Addr: name, Dialer: r.dial, DialerRetries: 1, MaxRetries: 1, ReadTimeout: longTimeout,
-			MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}, // or go-redis looks the name up
+			// Without this setting, go-redis looks the name up.
+			MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 		}))
 	}
 	o.Quorum.NodeTimeout = cmp.Or(o.Quorum.NodeTimeout, longTimeout)
@@ -97,15 +98,16 @@ func newQuorumClient(t testing.TB, o redis.Options, servers ...*redistest.Server
 	return p
 }
 
-// lockAndUnlockOnAll makes the client learn about all its servers, by holding a new key on each of them for
-// a moment.
+// lockAndUnlockOnAll makes the client learn about all its servers, by holding a new key on each of
+// them for a moment.
 func (p *quorumClient) lockAndUnlockOnAll(t *testing.T) {
 	t.Helper()
 	eventually(t, "all servers grant a lock", func() bool {
 		held := acquireShortLease(t, p, rand.Text(), time.Second)
 		granted := awaitLockOnAll(held, p.reachable)
 		releaseShortLease(t, p, held)
-		// A server gets the release only after the client has read its grant.
+		// Wait for the release on each server. That proves that the client has read the server's
+		// grant.
 		for _, s := range p.reachable {
 			eventually(t, "the release arrives", func() bool { return lacksKey(held.Key)(s) })
 		}
@@ -120,7 +122,8 @@ func (p *quorumClient) lockAndUnlockOnMajority(t *testing.T) {
 	releaseShortLease(t, p, acquireShortLease(t, p, rand.Text(), time.Second))
 }
 
-// acquireShortLease takes a free key for a short term. It retries only if a stall has used up the term.
+// acquireShortLease takes a free key for a short term. It retries only if a stall has used up the
+// term.
 func acquireShortLease(t *testing.T, b backend.Backend, key string, ttl time.Duration) backend.Lease {
 	t.Helper()
 	for n := 1; ; n++ {
@@ -132,14 +135,14 @@ func acquireShortLease(t *testing.T, b backend.Backend, key string, ttl time.Dur
 		if time.Now().Before(want.Until()) || errors.Is(err, backend.ErrHeld) || n == 5 {
 			t.Fatalf("acquire: %v", err)
 		}
-		_ = b.Release(t.Context(), want) // as after any unknown outcome
+		_ = b.Release(t.Context(), want) // an unknown outcome calls for a Release
 		time.Sleep(ttl)                  // let the lock expire on a node that missed the release
 	}
 }
 
-// releaseShortLease releases a lease with a short term. The release may fail only if a stall has used up
-// the term: with ErrLost, or with an unknown outcome if the result depends on an unreachable
-// server.
+// releaseShortLease releases a lease with a short term. The release may fail only if a stall has
+// used up the term: with ErrLost, or with an unknown outcome if the result depends on an
+// unreachable server.
 func releaseShortLease(t *testing.T, b backend.Backend, held backend.Lease) {
 	t.Helper()
 	err := b.Release(t.Context(), held)
@@ -177,7 +180,7 @@ func (p *quorumClient) retryAcquire(t *testing.T, key string, ttl time.Duration,
 			r.held++
 			continue
 		}
-		_ = p.Release(t.Context(), want) // as after any unknown outcome
+		_ = p.Release(t.Context(), want) // an unknown outcome calls for a Release
 	}
 	return backend.Lease{}, time.Time{}, r
 }

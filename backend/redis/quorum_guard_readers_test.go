@@ -72,8 +72,8 @@ func TestReaderOutlivesARollingRestartWhileAWriterWaits(t *testing.T) {
 	})
 }
 
-// A renewal is not bound to a server's identity, so the server itself has to refuse the second
-// vote.
+// Two nodes' addresses come to lead to the same server. A renewal does not check the server's
+// identity, so the server itself must refuse to count a reader twice.
 func TestReaderHasOneVoteOnAServerBehindTwoNodes(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		p := newQuorumClient(t, longTermOptions, s...)
@@ -82,8 +82,9 @@ func TestReaderHasOneVoteOnAServerBehindTwoNodes(t *testing.T) {
 		for _, x := range s {
 			renewUntilServerHasKey(t, p, held, x)
 		}
-		p.routes[0].redirect(s[1].Addr) // the first node stays usable, and the second is the duplicate
-		for range 20 {                  // each of these tries to repair the first node
+		// The first node stays usable, and the second is the duplicate.
+		p.routes[0].redirect(s[1].Addr)
+		for range 20 { // each of these tries to repair the first node
 			held.Start = time.Now()
 			_ = p.Renew(t.Context(), held)
 			time.Sleep(10 * time.Millisecond)

@@ -12,8 +12,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// Node 1 grants the lock to B, and loses it in a restart. A's renewal repairs node 1. A then loses
-// node 0, where B's slow request finally arrives.
+// Node 1 grants the lock to B, and loses it in a restart. A's renewal restores A's lock on node 1.
+// A then loses node 0, where B's slow request finally arrives and gives B a majority. So A's
+// renewal must not count the quarantined node 1, and must fail.
 func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		ctx := t.Context()
@@ -56,7 +57,9 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 	})
 }
 
-// A's token is ahead of the servers' clocks, and the only node that B shares with A forgets it.
+// A's token is ahead of the servers' clocks, and the only node that B shares with A loses that
+// token in a restart. B retries throughout the quarantine, and must still get a larger token than
+// A.
 func TestAcquireWithFloorGetsNoStaleTokenAfterQuarantine(t *testing.T) {
 	effort.Full(t, "an Acquire that is repeated for a whole quarantine")
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
@@ -83,7 +86,8 @@ func TestAcquireWithFloorGetsNoStaleTokenAfterQuarantine(t *testing.T) {
 	})
 }
 
-// Below fencing.Middleware a lease has no token.
+// A renewal must restore a lock on a quarantined node even if the lease has no token, as is the
+// case under fencing.Middleware.
 func TestLeaseWithoutATokenIsRepairedDuringAQuarantine(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		p := newQuorumClient(t, longTermOptions, s...)
@@ -98,7 +102,8 @@ func TestLeaseWithoutATokenIsRepairedDuringAQuarantine(t *testing.T) {
 	})
 }
 
-// newClientWithProxiedLastNode returns a client that reaches the last of three servers through a proxy.
+// newClientWithProxiedLastNode returns a client that reaches the last of three servers through a
+// proxy.
 func newClientWithProxiedLastNode(t *testing.T, s []*redistest.Server) (*quorumClient, *redistest.Proxy) {
 	proxy := redistest.NewProxy(t, s[2].Addr)
 	p := newQuorumClient(t, longTermOptions, s...)

@@ -142,12 +142,14 @@ func TestSecondRestartResetsTheQuarantine(t *testing.T) {
 			}
 			return err == nil
 		}
-		// In its quarantine the node counts only for a hold that it had before.
+		// A quarantined node's vote counts only for a lock that it had before, so make sure that it
+		// has this lock.
 		if !awaitLockOnAll(held, s) || !renewed() {
 			return nil
 		}
 		s[2].Restart()
-		next.retryAcquire(t, "another", time.Second, time.Millisecond) // let the rival see the restart
+		// Let the rival see the restart.
+		next.retryAcquire(t, "another", time.Second, time.Millisecond)
 		recovered := time.Now().Add(guard.Quarantine(o.MaxTTL))
 		for lacksKey("k")(s[2]) {
 			if !renewed() {

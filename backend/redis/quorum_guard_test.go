@@ -73,7 +73,8 @@ func TestDurableServersCountAfterARestart(t *testing.T) {
 	}, redistest.Durable()...)
 }
 
-// A lock that a node has lost may have a longer term than this client's MaxTTL.
+// A quarantine must last for the largest MaxTTL of all clients, since a lost lock may have a longer
+// TTL than this client allows.
 func TestQuarantineUsesLargestMaxTTLOfAllClients(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		short := newQuorumClient(t, redis.Options{MaxTTL: time.Second}, s...)
@@ -91,7 +92,8 @@ func TestQuarantineUsesLargestMaxTTLOfAllClients(t *testing.T) {
 	})
 }
 
-// doc/stores/redis.md tells users to choose MaxTTL before the first use.
+// Servers remember the largest MaxTTL, so lowering it later must not shorten a quarantine. That is
+// why doc/stores/redis.md tells users to choose MaxTTL before the first use.
 func TestLoweredMaxTTLShortensNoQuarantine(t *testing.T) {
 	const lowered = time.Minute
 	for _, first := range []time.Duration{lowered, time.Hour} {
@@ -116,9 +118,9 @@ func TestLoweredMaxTTLShortensNoQuarantine(t *testing.T) {
 	}
 }
 
-// No guard can know another client's larger MaxTTL if that client has reached only a node that then
-// restarts, and a node that is now unreachable. So operators raise MaxTTL on all clients before any
-// of them uses a longer term. Each client's own MaxTTL is then enough.
+// This test documents a limit. A client can't learn another client's larger MaxTTL if only a
+// restarted node and an unreachable node ever saw it, so its quarantine is too short. Operators
+// must therefore raise MaxTTL on all clients before any client uses a longer TTL.
 func TestQuarantineMissesAMaxTTLThatOnlyTheRestartedNodeKnew(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		short, long := redis.Options{MaxTTL: time.Second}, redis.Options{MaxTTL: 20 * time.Second}
@@ -153,7 +155,8 @@ func TestNodeThatBecomesAReplicaIsSetAside(t *testing.T) {
 		says := func(words ...string) {
 			t.Helper()
 			eventually(t, "the log says "+strings.Join(words, ", "), func() bool {
-				time.Sleep(50 * time.Millisecond) // a replica refuses slowly, since go-redis asks it again
+				// A replica refuses slowly, since go-redis asks it again.
+				time.Sleep(50 * time.Millisecond)
 				all.lockAndUnlockOnMajority(t)
 				return slices.ContainsFunc(strings.Split(log.String(), "\n"), func(line string) bool {
 					return !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(line, w) })
@@ -246,8 +249,8 @@ func TestNewServersCountAfterDeclareNewOrAQuarantine(t *testing.T) {
 	})
 }
 
-// A server that hands over to its replica and back has the data of the replica, which
-// lagged: the same process with the same marker, but without the last locks.
+// After a failover to a lagging replica and back, a server has lost its latest locks, although its
+// process and its data-loss marker are unchanged. It must still be quarantined.
 func TestNodeThatFollowedItsOwnReplicaIsQuarantined(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		o := redis.Options{MaxTTL: 6 * time.Second}

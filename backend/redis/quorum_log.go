@@ -40,7 +40,7 @@ func newNodeLog(log *slog.Logger, next func(backend.NodeState), wasUsed func() b
 	return &nodeLog{log: log, onNode: next, wasUsed: wasUsed, nodes: make(map[string]*nodeLogState)}
 }
 
-// note logs a change of a node, and passes it to next. It serves as quorum.Options.OnNode.
+// note logs a node's change of state, and passes it to onNode. It serves as quorum.Options.OnNode.
 func (l *nodeLog) note(s backend.NodeState) {
 	// Skip a state that has an error but is not set aside. It only precedes the report of a
 	// quarantine.

@@ -25,15 +25,16 @@ func (b *Backend) Quarantined(ctx context.Context) error {
 		defer b.server.Done()
 		err = scripted{server: b.server, guard: b.guard}.checkQuarantine(ctx)
 	}
-	if err == nil || goredis.HasErrorPrefix(err, "NOPERM") { // a user that only inspects may lack the rights
+	// A user that only inspects may lack the rights for this check.
+	if err == nil || goredis.HasErrorPrefix(err, "NOPERM") {
 		return nil
 	}
 	return b.classifyError(client.Cause(ctx, err))
 }
 
 // checkQuarantine returns an error if the server is quarantined. If the server process is known, it
-// first runs that process's script to compare the marker, which costs the server little. Unless the
-// reply shows that there is no quarantine, it goes on to the full check of Guard.Peek.
+// first tries a cheap script that only checks the data-loss marker. If that does not rule out a
+// quarantine, it falls back on the full check of Guard.Peek.
 func (s scripted) checkQuarantine(ctx context.Context) error {
 	if p := s.guard.Known(); p != nil {
 		if p.Unguarded() {

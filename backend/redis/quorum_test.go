@@ -226,7 +226,8 @@ func blockAcquires(b backend.Backend, unblock <-chan struct{}) backend.Backend {
 	return backendtest.Layer{Double: d}
 }
 
-// A server that is set aside for its silence has no error to show.
+// When a quorum stops using a server that does not answer, there is no error to log. The log must
+// say that the server does not answer, and not print a nil error.
 func TestSilentServerIsLoggedWithoutAnError(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		var log logBuffer
@@ -297,7 +298,8 @@ func behindProxies(t *testing.T, settings string, test func(t *testing.T, q back
 	})
 }
 
-// Answers that are late at any moment cost no error and no lock, and leave nothing behind.
+// Replies are delayed at random moments. Every acquire and release must still succeed, and no lock
+// may be left on any server.
 func TestQuorumSurvivesLateAnswers(t *testing.T) {
 	behindProxies(t, "", func(t *testing.T, q backend.Backend, ps []*redistest.Proxy, servers []*redistest.Server) {
 		for range effort.Rounds(400) {
@@ -325,7 +327,9 @@ func TestQuorumSurvivesClosedConnections(t *testing.T) {
 						p.Cut()
 					}
 					time.Sleep(5 * time.Millisecond)
-					for range 3 { // a new key, since the cut may have hit the last release on its way to the third node
+					// Each round uses a new key, since the cut may have hit the last release on its
+					// way to the third node.
+					for range 3 {
 						mustRelease(t, q, mustAcquire(t, q, newLease(fmt.Sprint("k", round), 20*time.Second)))
 					}
 				}

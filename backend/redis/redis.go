@@ -203,9 +203,10 @@ const (
 	minCounterLife = time.Minute
 )
 
-// keepCounter returns how long a release keeps a counter after the server's clock has reached its
-// token, or zero if a release leaves the counter alone. It adds a quarter of MaxTTL to CounterLife,
-// since without a counter the next token may be that far behind the clock.
+// keepCounter returns how long a released key's token counter is kept, counted from when the
+// server's clock reaches the token. Zero means that a release does not change the counter's expiry.
+// The result is CounterLife plus a quarter of MaxTTL, since without a counter the next token may
+// lag the clock by that quarter.
 func (o *Options) keepCounter() time.Duration {
 	if o.CounterLife == 0 || o.CounterLife == heldCounterMargin {
 		return 0
@@ -286,8 +287,8 @@ func newBackend(sender *client.Client, o *Options) (*Backend, error) {
 		// Keep no queue. A client of unknown topology can't subscribe at a key's primary.
 		b.protocol = base
 	case !b.server.Single():
-		// Use a ticket queue, also for a wrapped client of one server. Hand-offs would starve the
-		// wrapped clients of earlier releases, which don't queue.
+		// Use a ticket queue, even for a wrapped client of a single server. In earlier versions of
+		// distmutex wrapped clients don't queue, so direct hand-offs would starve them.
 		b.protocol = newHinted(b.server)
 	default:
 		h := &handoff{scripted: base, releaseInBackground: b.releaseInBackground}
@@ -310,7 +311,8 @@ func (b *Backend) clone(l backend.Lease) backend.Lease {
 	return l.Clone()
 }
 
-// cloneKeys is like clone, for the keys of a Probe.
+// cloneKeys copies the keys of a Probe, since the request may outlive the call. A node of a quorum
+// skips the copy, as in clone.
 func (b *Backend) cloneKeys(keys []string) []string {
 	if b.inQuorum {
 		return keys
@@ -334,10 +336,12 @@ func (b *Backend) Close(ctx context.Context) (err error) {
 		return nil
 	}
 	close(b.closed)
-	b.server.subscribers.close() // close these before Drain, which would wait for a running subscriber
+	// Close the subscribers before Drain, which would wait for a running subscriber.
+	b.server.subscribers.close()
 	err = b.server.Drain(ctx)
 	if err == nil {
-		b.server.owners.dropAll() // only after Drain, since releases in progress need the owners' state
+		// Drop the owners' state only after Drain, since releases in progress need it.
+		b.server.owners.dropAll()
 	}
 	if b.server.quarantine != nil {
 		b.server.quarantine.changes.close()

@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The servers of a Ring know nothing of each other.
+// The servers of a Ring are independent, so wake-ups and readers must work on each of them.
 func TestRingAsOneNode(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {

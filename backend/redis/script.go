@@ -12,7 +12,7 @@ import (
 // say which names they expect.
 var (
 	acquireScript = grantingScript(loadLua("acquire"), replyForms{
-		2:  newForm(grantedAsProposed, timeField), // the script returns the time alone: see valuesOf
+		2:  newForm(grantedAsProposed, timeField), // the reply is the time alone: see valuesOf
 		1:  newForm(succeeded, tokenField, timeField, firstField),
 		0:  newForm(lockTaken, tokenField, leftField, timeField),
 		-1: newForm(ownerReleased, tokenField, timeField),
@@ -46,11 +46,11 @@ var (
 		-4: newForm(lockTaken, leftField, positionField).heldByOtherLibrary(),
 	})
 
-	// clockScript reads the server's time, for the tickets of a queue without a guard: see
+	// clockScript reads the server's time, from which the hinted protocol makes queue tickets: see
 	// protocol_hinted.go.
 	clockScript = newScript(loadLua("clock"), replyForms{0: newForm(notOwned, timeField)})
 
-	// reachScript finds out which inbox a release can notify: see wake_inbox.go.
+	// reachScript tests to which of a waiter's channels a script may publish: see wake_inbox.go.
 	reachScript = newScript(loadLua("reach"), replyForms{0: newForm(notOwned, positionField)})
 
 	// assertTokenScript completes a renewal while a cluster moves the lock's slot: see
@@ -138,8 +138,8 @@ func primaryScript(text string, f replyForms) script {
 	return newScript(captureReply(text)+loadLua("lib/primary"), f)
 }
 
-// extendingScript is like primaryScript, for a script whose success gives the caller a new term. It
-// adds the variant that replicas confirm.
+// extendingScript makes a script that starts or extends a lease. The result is a primaryScript with
+// a variant for Options.Replicas, whose write the replicas confirm.
 func extendingScript(text string, f replyForms) script {
 	s := primaryScript(text, f)
 	s.replicated = new(newScript(captureReply(text)+loadLua("lib/confirm", "lib/primary"), f))
@@ -154,8 +154,8 @@ func captureReply(text string) string {
 		"if type(reply) == 'number' then\n  return reply\nend\n"
 }
 
-// grantingScript is like primaryScript, for a script that can begin a hold. It adds the variant
-// that checks the primary's tenure.
+// grantingScript makes a script that can grant a lock. The result is a primaryScript with a variant
+// for Options.Quarantine, which first checks that the primary has not changed.
 func grantingScript(text string, f replyForms) script {
 	s := primaryScript(text, f)
 	s.inTenure = new(extendingScript(loadLua("lib/tenure")+text, f))

@@ -19,7 +19,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// scriptBatch holds the settings that are common to all locks in one shared script.
+// scriptBatch holds the settings common to all locks that are handled in one script call.
 type scriptBatch struct {
 	server   *server
 	script   *script        // acquireManyScript, renewManyScript or releaseManyScript
@@ -68,7 +68,8 @@ type batchPart struct {
 	client.Part
 	value *secretArg
 
-	// reply and err are the result. If neither is set, the script for one lock has to decide.
+	// reply and err are the result. If neither is set, the caller falls back on the single-lock
+	// script.
 	reply reply
 	err   error
 }
@@ -83,11 +84,11 @@ func newBatchPart(b scriptBatch, value *secretArg, keys []string, args ...any) *
 // decided reports whether the part has a result.
 func (p *batchPart) decided() bool { return p.err != nil || p.reply.outcome != 0 }
 
-// mayShareScript reports whether a call should share a script with those of other goroutines.
+// mayShareScript reports whether a call should be batched with concurrent calls into one script.
 func (s *server) mayShareScript(ctx context.Context) bool { return s.unsharded && s.Busy(ctx) }
 
-// sendInSharedScript sends a part together with the parts of other goroutines, and sets its result. Call it
-// only if mayShareScript allows it.
+// sendInSharedScript sends a part together with the parts of other goroutines, and sets its result.
+// Call it only if mayShareScript allows it.
 func (s *server) sendInSharedScript(ctx context.Context, p *batchPart) {
 	for again := true; again; {
 		again = p.readResult(s.Share(ctx, &p.Part))
@@ -110,7 +111,7 @@ func (p *batchPart) readResult(err error) (again bool) {
 	switch {
 	case err == nil:
 		p.reply, p.err = b.script.forms.parseAnswer(answers, p.Index, p.Size)
-	case p.value.unsent(err) && !client.IsTemporary(err): // a hook of the client has refused the script
+	case p.value.unsent(err) && !client.IsTemporary(err): // a client's hook refused the script
 	case !client.IsReply(err):
 		p.err = err
 	case isNoScript(err) && b.process == nil && !b.sendText:
@@ -141,8 +142,8 @@ func (f replyForms) parseAnswer(answers []any, i, n int) (reply, error) {
 	return f.parse(values)
 }
 
-// newAcquirePart returns the part for an attempt, or nil if only acquire.lua can decide it. The
-// attempt must have a Start.
+// newAcquirePart prepares an acquire attempt for a batch script. It returns nil if the attempt
+// needs the single-lock script acquire.lua. want.Start must be set.
 func (s scripted) newAcquirePart(want backend.Lease, value *secretArg) *batchPart {
 	if want.Token > 0 || want.Ticket != "" {
 		return nil
@@ -167,8 +168,8 @@ func (s scripted) newAcquirePart(want backend.Lease, value *secretArg) *batchPar
 	return newBatchPart(b, value, keys, value, want.Start.UnixMicro())
 }
 
-// batchedAcquireReply returns the result of an attempt that a shared script has decided. sent is a time
-// before the request left.
+// batchedAcquireReply returns the result of an acquire attempt that ran in a batch script. sent is
+// a time before the request was sent.
 func (s scripted) batchedAcquireReply(p *batchPart, want backend.Lease, sent time.Time) (reply, error) {
 	r := p.reply.withProposedToken(want)
 	switch process := p.Batch.(scriptBatch).process; {

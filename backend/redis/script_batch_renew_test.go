@@ -16,8 +16,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// compareRenewals compares renewals of the lock a and of a lock b in each state, for a term that is
-// shorter than the stored one and for a longer one.
+// compareRenewals checks that the batch and single-lock renewal scripts agree. It renews a normal
+// lock "a" together with a lock "b" in each possible state, with a TTL shorter and a TTL longer
+// than the stored one.
 func (m *scriptComparison) compareRenewals() error {
 	const token = 7
 	locks := []setupCommand{
@@ -70,8 +71,9 @@ func newBlockableBackend(t *testing.T, addr string, edits ...func(*goredis.Optio
 	return newQuietBackend(t, c, redis.Options{MaxTTL: time.Hour, Unsharded: true}), blocker
 }
 
-// loadScripts keeps NOSCRIPT out of a count of scripts. Pipelines that were held back arrive in any
-// order, so a script's hash can overtake its text.
+// loadScripts preloads all scripts, so that NOSCRIPT retries don't inflate a test's count of script
+// calls. Blocked pipelines arrive in any order, so an EVALSHA could otherwise overtake the EVAL
+// that loads its script.
 func loadScripts(t *testing.T, admin *goredis.Client) {
 	t.Helper()
 	for _, text := range slices.Concat(redis.Scripts(), redis.ScriptsForMany()) {
@@ -181,7 +183,8 @@ func TestBatchedRenewalsWorkWithMinimalPermissions(t *testing.T) {
 	})
 }
 
-// A lost reply is neither a renewal nor a loss, and the renewal can be repeated.
+// If the reply to a batch of renewals is lost, no lease may be reported as lost, and retrying each
+// renewal must succeed.
 func TestBatchedRenewalsCanBeRetriedAfterALostReply(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		for _, retries := range []int{-1, 1} {

@@ -176,7 +176,8 @@ func (m *scriptComparison) compareAll() error {
 	)
 }
 
-// compareAcquires compares attempts at the lock a and at a second one. A marker makes them guarded.
+// compareAcquires checks that the batch and single-lock acquire scripts agree on the locks "a" and
+// second. If marker is not empty, the scripts also run a quorum node's data-loss check.
 func (m *scriptComparison) compareAcquires(data []setupCommand, second string, clock int64, marker string, usual bool) error {
 	keys := []string{"a", second, "a-counter", second + "-counter", "a-dead", second + "-dead"}
 	if marker != "" {
@@ -213,8 +214,9 @@ func evalArgs(hash string, keys []string, args ...any) []any {
 	return append(all, args...)
 }
 
-// compare runs a script for two locks, and then, on the same data, a script for each lock that it
-// has decided. In a usual case it has to decide both.
+// compare returns an error if a batch script for two locks differs from the single-lock scripts on
+// the same data, in its replies or its effects. Locks that the batch script skips are not compared;
+// if usual is true, it must skip neither.
 func (m *scriptComparison) compare(data []setupCommand, many []any, usual bool, one func(i int) []any) error {
 	replies, got := m.run(data, many)
 	answers, ok := replies[0].([]any)

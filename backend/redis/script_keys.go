@@ -11,10 +11,10 @@ import (
 // sideKey returns the name of a key that stores something about a lock, such as its token counter.
 // These names are part of the stored format, so all clients must agree on them.
 //
-// The name contains a version, so that different releases of this package can run at the same time,
-// and a NUL, which no lock's key has. It also contains the hash tag of the lock's key, or the whole
-// key as its tag, so that a cluster stores both keys in one slot. A key with '}' but without a tag
-// can't be a tag; a number that hashes to the same slot is used in its place.
+// The name contains a format version, so that different versions of this package can run at the
+// same time, and a NUL, which no lock's key has. It also contains the hash tag of the lock's key,
+// or the whole key as its tag, so that a cluster stores both keys in one slot. A key with '}' but
+// without a tag can't be a tag; a number that hashes to the same slot is used in its place.
 func sideKey(kind, key string) string {
 	tag := key
 	rest := ""

@@ -18,7 +18,7 @@ import (
 
 const (
 	shortCounterLife    = 10 * time.Minute
-	shortenedCounterTTL = shortCounterLife + time.Hour/4 // with a MaxTTL of an hour
+	shortenedCounterTTL = shortCounterLife + time.Hour/4 // assumes a MaxTTL of an hour
 	fullCounterTTL      = 24 * time.Hour
 )
 
@@ -52,7 +52,8 @@ func TestCounterLifeIsValidated(t *testing.T) {
 	}
 }
 
-// Each protocol has its own script for a release.
+// A release must shorten the token counter's TTL in every protocol, since each has its own release
+// script.
 func TestReleaseShortensCounterTTL(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, protocol := range []string{"handoff", "scripted", "tickets"} {
@@ -94,7 +95,7 @@ func checkCounterShortening(t *testing.T, b *redis.Backend, c goredis.Cmdable, k
 	wantCounterLife(t, c, key, shortenedCounterTTL, "the release of a park")
 
 	held = mustAcquire(t, b, newLease(key, time.Minute))
-	held.Token = 0 // as if the reply was lost
+	held.Token = 0 // pretend that the reply was lost
 	mustRelease(t, b, held)
 	wantCounterLife(t, c, key, shortenedCounterTTL, "a release with a tombstone")
 
@@ -119,7 +120,8 @@ func checkCounterShortening(t *testing.T, b *redis.Backend, c goredis.Cmdable, k
 	}
 }
 
-// A quorum raises a node's counter to the token of a node whose clock is ahead.
+// A quorum raises a node's counter to the token of a node whose clock is ahead. After a release,
+// each node must keep its counter until its own clock has passed that token.
 func TestCounterOutlivesTheTokenOfAnotherNode(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, servers []*redistest.Server) {
 		o := shortCounterOptions()
@@ -144,7 +146,8 @@ func TestCounterOutlivesTheTokenOfAnotherNode(t *testing.T) {
 	})
 }
 
-// Inspect and Revoke need the counter's full life to recognize the next holder's token.
+// A hand-off must not shorten the token counter's TTL. Inspect and Revoke rely on the full TTL to
+// recognize the next holder's token.
 func TestHandoffDoesNotShortenCounterTTL(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b, c := newQuietBackend(t, defaultClient(t, s.Addr), shortCounterOptions()), s.Client()

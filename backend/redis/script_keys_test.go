@@ -74,7 +74,7 @@ func TestQueuesExpire(t *testing.T) {
 	})
 }
 
-// The test uses keys that might be mistaken for side keys.
+// Locks must stay independent even if their names resemble each other's auxiliary keys.
 func TestKeysDoNotCollide(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())

@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The simulation and the tests of package quorum run on the model, so what they show is true of
-// Redis only if the scripts do the same.
+// The Lua scripts must behave like package redismodel. The simulation and the tests of package
+// quorum run on that model, so their results hold for Redis only if the two agree.
 func TestScriptsDoWhatTheModelDoes(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
@@ -108,7 +108,7 @@ func (m *modelledLock) acquire(owner string, term redismodel.Term, floor, propos
 	}
 	token, first := m.model.Grant(owner, term, floor, redismodel.Clamp(proposed, modelClock, modelMaxClockOffset))
 	switch r[0] {
-	case int64(2): // as proposed; this reply has no first token
+	case int64(2): // the proposed token was granted; this reply has no first token
 		return fmt.Sprint(proposed), fmt.Sprint(token)
 	case int64(1):
 		return fmt.Sprintf("%v to %v", r[3], r[1]), fmt.Sprintf("%v to %v", first, token)
@@ -116,7 +116,8 @@ func (m *modelledLock) acquire(owner string, term redismodel.Term, floor, propos
 	return fmt.Sprint(r), "a grant"
 }
 
-// randomTokenNearClock is a token that is within reach of the server's clock half of the time.
+// randomTokenNearClock returns a random token, which is within modelMaxClockOffset of the server's
+// clock half of the time.
 func (m *modelledLock) randomTokenNearClock() backend.Token {
 	return modelClock - 20 + backend.Token(m.random.IntN(41))
 }

@@ -181,7 +181,8 @@ func (m mutant) client(t testing.TB, addr string) backend.Backend {
 	return newBackendWithOptions(t, m.sender(t, addr), &redis.Options{Unordered: m.script == "release", Logger: slog.New(slog.DiscardHandler)})
 }
 
-// quorum returns a quorum of one node that sends the mutant. Its turns outlast the test.
+// quorum returns a one-node quorum that sends the mutated script. Its reservations for waiters
+// outlast the test.
 func (m mutant) quorum(t testing.TB, addr string) *redis.Quorum {
 	t.Helper()
 	o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
@@ -211,8 +212,9 @@ func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
 	return c
 }
 
-// Only make long runs the mutants. This test shows at once if a change to a script has removed a
-// mutant's text, or has added a second match, where the mutant would be a different fault.
+// Each mutant's text must occur exactly once in its script, or the mutant would plant no fault or
+// the wrong one. The mutants run only under "make long", so this quick test catches a script change
+// early.
 func TestPlantedFaultsMatchExactlyOnce(t *testing.T) {
 	check := func(name, file, text string) {
 		if n := strings.Count(redis.LuaFile(file), text); n != 1 {
@@ -242,7 +244,8 @@ func TestMutantsOfTheScriptsAreNoticed(t *testing.T) {
 				test, sign = "^TestMutant$/^"+m.caughtBy+"$", "noticed: "
 			}
 			var out []byte
-			// Try again, since a stall can hide a mistake. It must never make a test report one.
+			// Retry, since a stalled machine can hide the planted fault. A stall must never cause a
+			// false detection.
 			for range 3 {
 				cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run", test)
 				cmd.Env = append(os.Environ(), mutantEnv+"="+name)
@@ -295,12 +298,14 @@ func TestUnchangedScriptsPassTheMutationChecks(t *testing.T) {
 	checkEntryRemoved(t, same.client(t, addr), redistest.NewClient(t, addr))
 	checkLateTransferRefused(t, same.client(t, addr), same.client(t, addr))
 	if mutantFlavour() != redistest.Miniredis {
-		addr := redistest.Start(t, mutantFlavour(), 1)[0].Addr // an empty server, which can be declared new
+		// Start an empty server, which can be declared new.
+		addr := redistest.Start(t, mutantFlavour(), 1)[0].Addr
 		checkTurnOrder(t, same.quorum(t, addr), same.quorum(t, addr), redistest.NewClient(t, addr))
 	}
 }
 
-// checkLateAcquireRefused sends an Acquire after its Release has arrived through another client.
+// checkLateAcquireRefused checks that an Acquire is refused if its owner's Release has already
+// arrived through another client.
 func checkLateAcquireRefused(t *testing.T, b, other backend.Backend) {
 	late := newLease("tombstone", 10*time.Second)
 	if err := b.Release(t.Context(), late); err != nil {
@@ -325,8 +330,8 @@ func checkClockClamped(t *testing.T, b backend.Backend) {
 	}
 }
 
-// checkLateTransferRefused sends a Transfer after the Release of its new owner has arrived through
-// another client.
+// checkLateTransferRefused checks that a Transfer is refused if the new owner's Release has already
+// arrived through another client.
 func checkLateTransferRefused(t *testing.T, b, other backend.Backend) {
 	held, late := mustAcquire(t, b, newLease("moved", 10*time.Second)), newLease("moved", 10*time.Second)
 	if err := b.Release(t.Context(), late); err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// checkTurnOrder checks the turns of waiters on a quorum of one node. The first two tickets sort
-// differently as text and as numbers.
+// checkTurnOrder checks that a one-node quorum serves waiters in ticket order. The first two
+// tickets sort differently as text and as numbers.
 func checkTurnOrder(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	t.Helper()
 	ctx, holder := t.Context(), mustAcquire(t, q, newLease("k", queueTestTTL))
@@ -31,7 +31,8 @@ func checkTurnOrder(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 		if !trueWithin(time.Second, func() bool { return c.ZScore(ctx, redis.TicketQueueKey("k"), other.Entry(ticket)).Err() == nil }, c) {
 			t.Fatalf("noticed: %s is not in the queue", ticket)
 		}
-		eventually(t, "it listens", func() bool { return other.FirstNode().Listening("k") }) // a release skips a waiter that is not subscribed
+		// A release skips a waiter that is not subscribed.
+		eventually(t, "it listens", func() bool { return other.FirstNode().Listening("k") })
 		return want, told
 	}
 	told := func(who string, told <-chan error, want bool) {
@@ -79,7 +80,8 @@ func checkTurnOrder(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	_, toThird := enqueue(ctx, "1500-d")
 	third := newLease("k", queueTestTTL)
 	third.Ticket = "1 1400-e"
-	c.ZAdd(ctx, redis.TicketQueueKey("k"), goredis.Z{Score: 1400, Member: q.Entry("1400-e")}) // a waiter that is about to give up
+	// Add a waiter that is about to give up.
+	c.ZAdd(ctx, redis.TicketQueueKey("k"), goredis.Z{Score: 1400, Member: q.Entry("1400-e")})
 	if err := q.Release(ctx, third); err != nil || c.ZScore(ctx, redis.TicketQueueKey("k"), q.Entry("1400-e")).Err() == nil {
 		t.Fatalf("noticed: who gives up keeps its place (%v)", err)
 	}

@@ -42,8 +42,8 @@ type reply struct {
 	first    backend.Token // the first token of the granted range
 	left     time.Duration // the holder's remaining term; negative if endless
 	time     time.Time     // the server's clock
-	position int64         // how many waiters are ahead of the caller; negative if it is not queued, or unknown
-	joinedAt int64         // when the caller joined the queue, in microseconds of the server's clock
+	position int64         // the number of waiters ahead; negative if not queued, or unknown
+	joinedAt int64         // when the caller joined the queue, in microseconds of server time
 	text     string        // the holder's description
 
 	readers int64 // how many readers hold the lock

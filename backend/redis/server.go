@@ -19,7 +19,7 @@ type server struct {
 	maxTTL        time.Duration
 	keepCounter   time.Duration // see Options.keepCounter
 	turnLife      time.Duration // the constant turnLife, unless a test lengthens it
-	clockReachArg any           // clockReach in microseconds, converted once and not for each acquire
+	clockReachArg any           // clockReach in microseconds, converted once for all acquires
 	owners        ownerTracker
 	contended     contendedKeys
 	subscribers   subscribers

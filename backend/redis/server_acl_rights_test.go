@@ -75,7 +75,9 @@ func TestEachRightIsNeeded(t *testing.T) {
 				effort.Long(t, "that no right can be left out")
 				for i, right := range d.rights {
 					var err error
-					for try := 0; try < 3 && err == nil; try++ { // a busy server may answer a brief wait too late to refuse it
+					// Try several times, since a busy server may answer a brief wait too late to
+					// refuse it.
+					for try := 0; try < 3 && err == nil; try++ {
 						err = d.runWith(t, servers, slices.Delete(slices.Clone(d.rights), i, i+1))
 					}
 					if err == nil {
@@ -100,7 +102,8 @@ func (d rightsCase) runWith(t *testing.T, servers []*redistest.Server, rights []
 	return d.do(t, servers, as)
 }
 
-// usesHandoffQueue gets a lock whose holder's term ends, and gives up another entry.
+// usesHandoffQueue exercises the hand-off queue, and returns any error. One waiter gives up, and
+// another gets the lock when it expires.
 func usesHandoffQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
 	b, ctx := backendAsUser(t, s[0], nil, as), t.Context()
 	first, err := b.Acquire(ctx, newLease("k", 200*time.Millisecond))
@@ -124,8 +127,8 @@ func usesHandoffQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Opti
 	return err
 }
 
-// usesTicketQueue joins the queue of a one-node quorum, gives up an entry, and is notified of its
-// turn.
+// usesTicketQueue exercises the queue of a one-node quorum, and returns any error. One waiter gives
+// up, and another is notified of a release.
 func usesTicketQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
 	q, c, ctx := newUndeclaredQuorum(t, redistest.Addrs(s), &redis.Options{Logger: slog.New(slog.DiscardHandler)}, as), s[0].Client(), t.Context()
 	mustDeclareNew(t, q)
@@ -139,7 +142,8 @@ func usesTicketQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Optio
 			_, err := q.Wait(ctx, want)
 			got <- err
 		}()
-		trueWithin(time.Second, func() bool { return queued() > 0 }, c) // without the rights, it never joins
+		// Without the rights, the waiter never joins the queue.
+		trueWithin(time.Second, func() bool { return queued() > 0 }, c)
 		return got
 	}
 	var errs []error

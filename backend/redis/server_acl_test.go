@@ -113,8 +113,9 @@ func createUser(t testing.TB, servers []*redistest.Server, rights ...string) fun
 	}
 }
 
-// Each flavour has its own commands for a lock, so the default mode runs on all flavours, and the
-// other modes take turns. TestEachRightIsNeeded runs every mode on every flavour.
+// The conformance suite must pass with minimal permissions. Server flavours use different commands,
+// so the default mode runs on all of them, and each other mode on one. TestEachRightIsNeeded runs
+// every mode on every flavour.
 func TestLeastRightsAreEnough(t *testing.T) {
 	effort.Long(t, "the suite with the least rights")
 	t.Parallel()
@@ -174,8 +175,8 @@ func exerciseLock(t *testing.T, b redis.Closer) []error {
 	return errs
 }
 
-// refusal reports whether err says that the user lacks a right. Servers word that differently for
-// scripts and for transactions.
+// isPermissionError reports whether err says that the user lacks a permission. Servers word that
+// differently for scripts and for transactions.
 func isPermissionError(err error) bool {
 	return err != nil && slices.ContainsFunc([]string{
 		"NOPERM", "ACL failure in script", "can't run this command or subcommand script", "EXECABORT",

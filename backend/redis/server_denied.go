@@ -53,7 +53,8 @@ func replyText(err error) string {
 // isDeniedInScript reports whether a script has failed since it may not call one of its commands.
 func isDeniedInScript(err error) bool {
 	text := replyText(err)
-	byRights := deniedToUserPattern.MatchString(text) && !strings.HasPrefix(text, "NOPERM") // NOPERM denies the script itself
+	// NOPERM means that the script itself was denied.
+	byRights := deniedToUserPattern.MatchString(text) && !strings.HasPrefix(text, "NOPERM")
 	return byRights || deniedToAllPattern.MatchString(text)
 }
 

@@ -146,7 +146,8 @@ func TestOpenReportsMissingINFOPermission(t *testing.T) {
 	})
 }
 
-// No right helps against a server that lacks a command, and its error does not say which it lacks.
+// If a script calls a command that the server lacks, the server's error does not name it. The
+// backend's error must name the command, and must not suggest granting a permission.
 func TestCommandThatTheServerLacksIsNamed(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, defaultClient(t, s.Addr))
@@ -156,8 +157,8 @@ func TestCommandThatTheServerLacksIsNamed(t *testing.T) {
 	}, "--rename-command", "TIME", "hidden")
 }
 
-// noScriptClockHook is a hook that imitates a service which answers TIME, but not to scripts. It
-// puts a command that no script may call in its place.
+// noScriptClockHook imitates a service that allows TIME, but not in scripts. It replaces TIME in
+// each script with a command that scripts may not call.
 type noScriptClockHook struct{ replyRewriteHook }
 
 func (noScriptClockHook) change(cmds ...goredis.Cmder) {

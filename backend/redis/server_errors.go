@@ -48,7 +48,8 @@ func (b *Backend) wrapError(ctx context.Context, op, key string, err error) *bac
 	return failed
 }
 
-// explainClientMismatch adds the result of Client.Misfit to err. It returns nil if there is nothing to add.
+// explainClientMismatch wraps err with an explanation if the client's settings don't match its
+// server, according to Client.Misfit. Otherwise it returns nil.
 func explainClientMismatch(ctx context.Context, c *client.Client, err error) error {
 	misfit := c.Misfit(ctx, err)
 	if misfit == nil {
@@ -84,10 +85,10 @@ func (s *server) isPermanentRefusal(err error) bool {
 	return client.IsReply(err) && !s.isTemporary(err)
 }
 
-// classifyError does what the function classifyError does, and adds the remedies if the server
-// denies a key or all scripts. It also reports lapsed credentials, a slot that moves, and a node
-// that go-redis has retired as backend.ErrUnavailable. The error of a closed client is marked with
-// backend.ClientClosed instead.
+// classifyError wraps err in the matching error of package backend, and adds advice if the server
+// denies a key or all scripts. Expired credentials, a migrating slot and a node that go-redis has
+// retired become backend.ErrUnavailable. The error of a closed client is marked with
+// backend.ClientClosed. The function classifyError handles the other cases.
 func (b *Backend) classifyError(err error) error {
 	if errors.Is(err, goredis.ErrClosed) {
 		if b.closing.Load() || !b.server.NodeRetired(err) {

@@ -145,7 +145,8 @@ func TestMissingPermissionIsReported(t *testing.T) {
 		if err := least.Renew(ctx, held); err != nil {
 			t.Error(err)
 		}
-		s.Client().PExpire(ctx, "k", 500*time.Millisecond) // the waiter gets the lock when it expires
+		// The waiter gets the lock when the key expires.
+		s.Client().PExpire(ctx, "k", 500*time.Millisecond)
 		w := newLease("k", 20*time.Second)
 		if _, err := least.Wait(ctx, w); err != nil {
 			t.Errorf("wait without a channel: %v", err)
@@ -310,7 +311,8 @@ func TestServerThatIsLoadingItsDataIsUnavailable(t *testing.T) {
 	})
 }
 
-// An operator looks for a restart in one case, and for a second holder in the other.
+// ErrLost must say whether the key is gone or was taken over, so that an operator knows whether to
+// look for a restart or for a second holder.
 func TestLossSaysWhetherTheKeyIsGoneOrTakenOver(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
@@ -337,7 +339,8 @@ func TestDeadServerIsReportedAsUnavailable(t *testing.T) {
 		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
 		held := mustAcquire(t, b, newLease("k", 20*time.Second))
 		s.Kill()
-		_, first := b.Acquire(t.Context(), newLease("k", time.Second)) // perhaps on a connection that was open
+		// The first call may use a connection that was already open.
+		_, first := b.Acquire(t.Context(), newLease("k", time.Second))
 		_, err := b.Acquire(t.Context(), newLease("k", time.Second))
 		if !errors.Is(first, backend.ErrUnavailable) || !errors.Is(err, backend.ErrUnavailable) || !backend.Unsent(err) {
 			t.Errorf("acquire: got %v, then %v, unsent %v", first, err, backend.Unsent(err))
@@ -393,7 +396,8 @@ func TestKeyWithoutAnExpiryIsReported(t *testing.T) {
 			eventually(t, "a wait that ends says why it was in vain", func() bool {
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 				defer cancel()
-				_, err := b.Wait(ctx, newLease("k", time.Second)) // the request may not reach the server in time
+				// The request may not reach the server in time.
+				_, err := b.Wait(ctx, newLease("k", time.Second))
 				return errors.Is(err, context.DeadlineExceeded) && strings.Count(err.Error(), "no expiry") == 1
 			})
 			if strings.Count(log.String(), "no expiry") != 1 {

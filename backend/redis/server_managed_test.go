@@ -49,8 +49,8 @@ type fakeServerError string
 func (r fakeServerError) Error() string { return string(r) }
 func (fakeServerError) RedisError()     {}
 
-// A service that lacks a command says so in its own words, and is not asked again while its
-// connection lives.
+// A managed service may reject an unsupported command with a non-standard error. The backend must
+// still stop sending that command while the connection lives.
 func TestCommandsThatAServiceLacksAreTriedOnce(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, tried := defaultClient(t, s.Addr), 0
@@ -132,7 +132,7 @@ func TestGuardedServerStaysGuarded(t *testing.T) {
 		mustDeclareNew(t, q)
 		mustRelease(t, q, mustAcquire(t, q, newLease("k", 10*time.Second)))
 		forbid()
-		s.Client().ScriptFlush(t.Context()) // so the server is identified anew
+		s.Client().ScriptFlush(t.Context()) // make the guard identify the server anew
 		for range 5 {
 			if _, err := q.Acquire(t.Context(), newLease("k", 10*time.Second)); err == nil || errors.Is(err, backend.ErrHeld) {
 				t.Errorf("got %v, want that the server does not count", err)
@@ -141,8 +141,8 @@ func TestGuardedServerStaysGuarded(t *testing.T) {
 	})
 }
 
-// The name of a primary leads to the replica that was promoted, while the old primary lives
-// on as a replica, with all its connections.
+// After a failover the primary's address leads to the promoted replica, but the client's open
+// connections still reach the old primary, now a replica. Calls must reconnect and succeed.
 func TestClientLeavesADemotedPrimaryThatKeptItsConnections(t *testing.T) {
 	onRealServer(t, func(t *testing.T, old *redistest.Server) {
 		next, ctx := redistest.Start(t, old.Flavour, 1)[0], t.Context()
@@ -157,7 +157,7 @@ func TestClientLeavesADemotedPrimaryThatKeptItsConnections(t *testing.T) {
 		name := redistest.NewProxy(t, old.Addr)
 		for what, b := range map[string]redis.Closer{"opened": openWithLongTimeout(t, name.Addr), "a client of the program": newBackend(t, defaultClient(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))} {
 			name.Lead(old.Addr)
-			for range 10 { // so that there are some connections
+			for range 10 { // open some connections
 				go func() { _, _ = b.Acquire(ctx, newLease(fmt.Sprint(what, time.Now()), time.Second)) }()
 			}
 			// A key of its own, since the replica may be promoted before it has the release.
@@ -173,7 +173,8 @@ func TestClientLeavesADemotedPrimaryThatKeptItsConnections(t *testing.T) {
 	}, "--repl-diskless-sync-delay", "0")
 }
 
-// An old connection leads to a replica that lags. It lacks a held lock, or has one that is free.
+// After a failover an old connection leads to a lagging replica, which lacks held locks and still
+// has released ones. Every call must get its answer from the primary instead.
 func TestRepliesOfALaggingReplicaAreIgnored(t *testing.T) {
 	onRealServer(t, func(t *testing.T, old *redistest.Server) {
 		next, ctx := redistest.Start(t, old.Flavour, 1)[0], t.Context()
@@ -252,7 +253,8 @@ func TestRepliesOfALaggingReplicaAreIgnored(t *testing.T) {
 		for _, key := range []string{"Acquire", "plain Acquire", "shared Acquire", "Probe", "awaited"} {
 			old.Look().Set(ctx, key, "another", time.Hour)
 		}
-		next.Client().ACLSetUser(ctx, "default", "-subscribe") // so a waiter only polls, and writes nothing
+		// Without SUBSCRIBE, a waiter only polls, and writes nothing.
+		next.Client().ACLSetUser(ctx, "default", "-subscribe")
 		demote(t, old.Client())
 		name.Lead(next.Addr)
 		for verb, call := range calls {
@@ -263,7 +265,8 @@ func TestRepliesOfALaggingReplicaAreIgnored(t *testing.T) {
 	})
 }
 
-// Valkey answers a write with MISCONF, and not with READONLY, if both apply.
+// A Valkey replica whose save has failed rejects writes with MISCONF instead of READONLY. Renew
+// must still detect the replica and reach the primary.
 func TestReplicaIsDetectedDespiteFailedSave(t *testing.T) {
 	onRealServer(t, func(t *testing.T, old *redistest.Server) {
 		next := redistest.Start(t, old.Flavour, 1)[0]
@@ -280,7 +283,8 @@ func TestReplicaIsDetectedDespiteFailedSave(t *testing.T) {
 	})
 }
 
-// A program may wait for jobs on all connections of the client that it shares with its locks.
+// A program may block all of its client's connections, for example with BLPOP. Locks that use the
+// same client must still work.
 func TestLocksWorkWhileTheClientsPoolIsBusy(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		ctx, stop := context.WithCancel(t.Context())
@@ -305,7 +309,8 @@ func TestLocksWorkWhileTheClientsPoolIsBusy(t *testing.T) {
 		mustRelease(t, inPlain, plain)
 		mustRelease(t, b, held)
 		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
-		for _, unguarded := range []bool{true, false} { // a quorum also asks for its servers' identities
+		// A quorum also asks for its servers' identities.
+		for _, unguarded := range []bool{true, false} {
 			q, err := redis.NewQuorum([]goredis.UniversalClient{c}, &redis.Options{Quorum: quorum.Options{NodeTimeout: longTimeout}, Unguarded: unguarded, Logger: slog.New(slog.DiscardHandler)})
 			if err != nil {
 				t.Fatal(err)

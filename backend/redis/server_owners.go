@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// ownerTracker keeps the calls of each owner in order if a call was abandoned, or if one of the
-// owner's requests may still arrive. Most owners have no entry.
+// ownerTracker keeps each owner's calls in order when an earlier call has returned while its
+// request may still be in flight. Most owners have no entry.
 type ownerTracker struct {
 	client *client.Client
 	maxTTL time.Duration
@@ -40,8 +40,8 @@ type ownerState struct {
 // request may be delayed, plus the term that the request would start.
 func (o *ownerTracker) lateGrantWindow(l backend.Lease) time.Duration { return l.TTL + o.maxTTL }
 
-// do runs an owner's call after its abandoned requests have ended. It sends nothing if ctx has
-// ended, or if a release got no reply, since the owner has then given up the key.
+// do waits for the owner's requests that are still in flight, and then runs call. It skips call if
+// ctx has ended, or if the owner has given up the key with a release that got no reply.
 func (o *ownerTracker) do(ctx context.Context, l backend.Lease, call func() (reply, error)) (reply, error) {
 	if ctx.Err() != nil {
 		return reply{}, ctx.Err()
@@ -75,9 +75,9 @@ func (o *ownerTracker) noteAbandoned(l backend.Lease, err error) {
 	}
 }
 
-// doGrant is like do, for a call that may grant the lock to owner. It also notes whether the call's
-// request may still arrive. If the caller gives up before the request is written, doGrant withdraws
-// the request, so that nobody has to release it or wait for it.
+// doGrant runs a call that may grant the lock, in order as with do, and records whether its request
+// may still arrive afterwards. If the caller gives up before the request is written, doGrant
+// withdraws the request, so that there is nothing to release or wait for.
 func (o *ownerTracker) doGrant(ctx context.Context, want backend.Lease, owner *secretArg, call func() (reply, error)) (reply, error) {
 	return o.do(ctx, want, func() (reply, error) {
 		r, err := call()
@@ -132,8 +132,8 @@ func (o *ownerTracker) update(l backend.Lease, change func(*ownerState)) {
 	change(s)
 }
 
-// drop removes the state of an owner, but keeps strayRelease. That release may still arrive after
-// another copy was answered, and would free a new grant.
+// drop removes the state of an owner, except strayRelease. A duplicate of an answered release may
+// still be in flight, and would free any new grant to that owner.
 func (o *ownerTracker) drop(l backend.Lease) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

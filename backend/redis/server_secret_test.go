@@ -193,8 +193,8 @@ func recordVerbErrors(t *testing.T, seen *logBuffer, b redis.Closer, admin gored
 	}
 }
 
-// Servers repeat the arguments of a command that they do not know. The owner is among
-// those of each script.
+// A server echoes the arguments of an unknown command, and a script's arguments include the secret
+// owner. The backend's error must not contain the owner.
 func TestErrorOfAServerWithoutEvalshaHasNoOwner(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, unordered := range []bool{false, true} {

@@ -34,7 +34,7 @@ type Tokens struct {
 	sender *client.Client
 
 	noScripts atomic.Bool // the server forbids scripts
-	drawn     atomic.Bool // a draw has succeeded, so the client fits its server
+	drawn     atomic.Bool // a draw has succeeded, so the client is configured correctly
 }
 
 // NewTokens returns Tokens that use c. It sends nothing itself. The client may have any settings: a

@@ -210,7 +210,7 @@ func TestTokensWithoutScriptsAreUnique(t *testing.T) {
 	})
 }
 
-// A client that sends a draw again leaves a gap.
+// If go-redis retries Next after a lost reply, one token is skipped and the call succeeds.
 func TestTokensLeaveAGapAfterALostReply(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)

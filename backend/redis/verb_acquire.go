@@ -62,11 +62,12 @@ func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret
 	return s.runAcquire(ctx, want, value, "")
 }
 
-// runAcquire runs lua/acquire.lua, unless a script that is shared with other goroutines decides the
-// attempt. entry is the caller's entry in the ticket queue, or empty if the caller is not queued.
+// runAcquire makes one attempt: in a batch with concurrent calls if possible, and otherwise with
+// lua/acquire.lua. entry is the caller's entry in the ticket queue, or empty if the caller is not
+// queued.
 //
-// The client proposes the start of the attempt as the token. The script takes the proposal if it is
-// above the key's last token and near the server's clock, so the nodes of a quorum usually grant
+// The client proposes the attempt's start time as the token. The script accepts the proposal if it
+// is above the key's last token and near the server's clock, so the nodes of a quorum usually grant
 // the same token at once.
 func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *secretArg, entry string) (r reply, err error) {
 	want = want.Started()
@@ -89,7 +90,7 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 	keys := append(make([]string, 0, 7), want.Key, counterKey(want.Key), tombstonesKey(want.Key), parkKey(want.Key))
 	switch {
 	case s.guard != nil:
-		copied := append(make([]any, 0, 8), args...) // copy args, so that it does not escape to the heap
+		copied := append(make([]any, 0, 8), args...) // the copy keeps args off the heap
 		r, err = s.acquireGuarded(ctx, want, value, keys, copied, entry)
 	case s.hinted:
 		queue, turn := s.ticketQueueKeys(want.Key)
@@ -113,8 +114,8 @@ func (s *server) acceptsProposal(want backend.Lease, serverTime time.Time) bool 
 	return serverTime.Sub(proposed).Abs() <= s.clockReach()
 }
 
-// withProposedToken turns the outcome grantedAsProposed into an ordinary grant, with the token that the
-// client proposed.
+// withProposedToken turns the outcome grantedAsProposed into an ordinary grant, with the token that
+// the client proposed.
 func (r reply) withProposedToken(want backend.Lease) reply {
 	if r.outcome == grantedAsProposed {
 		r.outcome = succeeded
@@ -137,7 +138,7 @@ func (b *Backend) endRefusedAttempt(want backend.Lease, refusal error) error {
 		owners.drop(want)
 		return refusal
 	}
-	// Forget the ticket, so that the release leaves the caller's entry in the queue.
+	// Forget the ticket, so that the release does not remove the caller from the queue.
 	owners.update(want, func(s *ownerState) { s.ticket = "" })
 	if b.inQuorum {
 		return backend.Repeated(refusal)

@@ -120,7 +120,7 @@ func TestRenewAssertsTheToken(t *testing.T) {
 		ahead := newLease("k", 20*time.Second)
 		ahead.Token = backend.Token(time.Now().Add(time.Hour).UnixMicro())
 		held := mustAcquire(t, b, ahead)
-		c.Del(ctx, redis.CounterKey("k")) // as eviction does
+		c.Del(ctx, redis.CounterKey("k")) // simulate an eviction
 		c.PExpire(ctx, "k", 10*time.Second)
 		if err := b.Renew(ctx, held); err != nil {
 			t.Fatal(err)
@@ -208,7 +208,7 @@ func TestReleaseStopsAnAcquireOfAnyAge(t *testing.T) {
 				if _, err := b.Acquire(t.Context(), old); err == nil {
 					t.Fatal("the request was not kept back")
 				}
-				b.ForgetOwners() // as after a long time
+				b.ForgetOwners() // pretend that a long time has passed
 				if arrivesFirst {
 					deliver()
 				}
@@ -247,7 +247,8 @@ func TestRefusedAttemptIsUndoneAfterAnOutage(t *testing.T) {
 	})
 }
 
-// Counts stand in for processor time, which a busy machine can't measure.
+// Locking and unlocking a free key must stay within a budget of allocations and commands. The test
+// counts those because CPU time can't be measured reliably on a busy machine.
 func TestUncontendedCycleStaysWithinItsBudget(t *testing.T) {
 	const cycles, maxAllocations, maxCommands = 200, 50, 8 // commands include those of scripts
 	s, ctx := redistest.Start(t, redistest.Redis8, 1)[0], t.Context()

@@ -98,8 +98,10 @@ func (b *Backend) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	}
 	values, err := cmd.Result()
 	switch {
-	case isCommandUnsupported(err) && strings.Contains(strings.ToLower(err.Error()), "mget"), // the server refuses MGET itself, not a key
-		client.IsReply(err) && strings.Contains(err.Error(), "CROSSSLOT"): // the client's one address leads to a cluster
+	// In this case the server refuses MGET itself, not a key.
+	case isCommandUnsupported(err) && strings.Contains(strings.ToLower(err.Error()), "mget"),
+		// CROSSSLOT means that the client's one address leads to a cluster.
+		client.IsReply(err) && strings.Contains(err.Error(), "CROSSSLOT"):
 		s.mgetRefusedAt.Store(new(time.Now()))
 		return nil, fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
 	case err != nil:
@@ -119,12 +121,14 @@ func (b *Backend) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 // stampSeed is the random seed of the stamps' hash. It keeps stamps from revealing owners.
 var stampSeed = maphash.MakeSeed()
 
-// stampOf returns the stamp of a lock's value. It ignores the mark, and the node's number that a
-// quorum appends to an owner, so one holder has the same stamp on all nodes.
+// stampOf hashes a lock's value into a stamp that identifies the holder. It ignores the prefix
+// unawaitedMark and the node number that a quorum appends to an owner, so one holder has the same
+// stamp on all nodes.
 func stampOf(value string) backend.Stamp {
 	owner := strings.TrimPrefix(value, unawaitedMark)
 	if strings.HasPrefix(owner, readersPrefix) {
-		owner, _, _ = strings.Cut(owner, " ") // keep only the readers' token, since the rest changes during a hold
+		// Keep only the readers' token, since the rest changes during a hold.
+		owner, _, _ = strings.Cut(owner, " ")
 	}
 	if shared, ok := strings.CutSuffix(strings.TrimRight(owner, "0123456789"), "/"); ok {
 		owner = shared

@@ -25,7 +25,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// newLeases returns attempts at n keys.
+// newLeases returns new leases for n different keys.
 func newLeases(prefix string, n int) (wants []backend.Lease) {
 	for i := range n {
 		wants = append(wants, newLease(fmt.Sprint(prefix, i), 30*time.Second))
@@ -33,7 +33,8 @@ func newLeases(prefix string, n int) (wants []backend.Lease) {
 	return wants
 }
 
-// longLeases is like leases, with terms that no test outlasts. It needs a MaxTTL of an hour.
+// longLeases returns new leases for n keys, with TTLs that outlast any test. The backend needs a
+// MaxTTL of an hour.
 func longLeases(prefix string, n int) []backend.Lease {
 	wants := newLeases(prefix, n)
 	for i := range wants {
@@ -98,7 +99,8 @@ func (a *roundTripCounter) ProcessPipelineHook(next goredis.ProcessPipelineHook)
 	}
 }
 
-// No request can prove that an address is one server, so by default no script names two locks.
+// By default a batch must be one pipeline with a separate script for each lock, since the client
+// can't rule out a sharding proxy.
 func TestBatchIsOnePipelineOfSingleScripts(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, admin, seen := defaultClient(t, s.Addr), s.Client(), new(roundTripCounter)
@@ -125,7 +127,8 @@ func TestBatchIsOnePipelineOfSingleScripts(t *testing.T) {
 	})
 }
 
-// An owner waits for its own abandoned request, and the other leases of its batch don't.
+// One owner in a batch still has a cancelled request in flight. Only that owner's lease may wait
+// for it; the other leases must be granted meanwhile.
 func TestBatchIsNotDelayedByOneOwnersAbandonedRequest(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		wants, admin := newLeases("k", 3), s.Client()
@@ -316,7 +319,7 @@ func TestBatchWorksWithTheLeastRights(t *testing.T) {
 	})
 }
 
-// A refusal of one key says nothing about the command.
+// If the server denies access to one key, Probe must not conclude that MGET is unsupported.
 func TestForbiddenKeyDoesNotDisableProbe(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := backendAsUser(t, s, nil, createUser(t, []*redistest.Server{s}, "+mget", "~app:*"))
@@ -418,7 +421,8 @@ func TestCancelledBatchIsUndoneByItsReleases(t *testing.T) {
 	withAndWithoutUnsharded(t, func(t *testing.T, o redis.Options) {
 		onRealServer(t, func(t *testing.T, s *redistest.Server) {
 			b := newQuietBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.ReadTimeout = time.Minute }), o)
-			mustRelease(t, b, mustAcquireBatch(t, b, newLeases("first", 1))[0]) // opens a connection
+			// Open a connection.
+			mustRelease(t, b, mustAcquireBatch(t, b, newLeases("first", 1))[0])
 			wants := newLeases("k", 3)
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
@@ -511,7 +515,7 @@ func TestConcurrentCallsAreBatched(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, admin, blocker := defaultClient(t, s.Addr), s.Client(), new(pipelineBlocker)
 		c.AddHook(blocker)
-		o := shortCounterOptions() // so no release is a native command
+		o := shortCounterOptions() // these options keep releases from using a native command
 		o.Unsharded = true
 		b := newQuietBackend(t, c, o)
 		warmUp(t, b)

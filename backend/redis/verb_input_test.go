@@ -32,7 +32,7 @@ func TestDeadServerGivesANetworkError(t *testing.T) {
 	})
 }
 
-// A time-out of the client's own is not the caller's deadline.
+// A time-out inside go-redis must not be reported as the expiry of the caller's context.
 func TestTimeoutOfTheClientIsNotTheCallersDeadline(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		timeouts := new(timeoutSwitch)
@@ -63,7 +63,8 @@ func TestTimeoutOfTheClientIsNotTheCallersDeadline(t *testing.T) {
 		timeouts.on.Store(true)
 		short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		_, _ = backends["pool"].Acquire(short, newLease("first", time.Second)) // occupies the only connection
+		// Occupy the only connection.
+		_, _ = backends["pool"].Acquire(short, newLease("first", time.Second))
 		for name, b := range backends {
 			for op, call := range callsByVerb(b, newLease("k", time.Second)) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

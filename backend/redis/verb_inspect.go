@@ -117,7 +117,8 @@ func (s scripted) inspectWith(ctx context.Context, key string, waiters ...string
 		Left: max(r.left, 0), Endless: r.left < 0, Waiting: int(r.position), Readers: int(r.readers),
 	}
 	var by backend.Holder
-	// Ignore a description that can't be parsed, since a later release may store another format.
+	// Ignore a description that can't be parsed, since a later version of distmutex may store
+	// another format.
 	if r.text != "" && json.Unmarshal([]byte(r.text), &by) == nil {
 		seen.Holder = &by
 	}

@@ -44,7 +44,8 @@ func wantParked(t *testing.T, b *redis.Backend, c goredis.Cmdable, held backend.
 	}
 }
 
-// parkSurvivesItsOwnersCalls makes each call that could shorten a park, and then releases it.
+// parkSurvivesItsOwnersCalls parks a lock (keeps it locked without renewals), and checks that none
+// of its owner's calls shortens that time, except Release.
 func parkSurvivesItsOwnersCalls(t *testing.T, b *redis.Backend, c goredis.Cmdable, key string) {
 	ctx, held := t.Context(), mustAcquire(t, b, newLease(key, 20*time.Second))
 	mustPark(t, b, held, week)
@@ -121,7 +122,8 @@ func TestParkNeedsNoFurtherRights(t *testing.T) {
 	})
 }
 
-// Revoke leaves the term of the holder's last call, whichever verb that was.
+// Revoking a parked lock must cut its expiry back to the end of the holder's own lease, whichever
+// method last extended that lease.
 func TestRevokeOfAParkLeavesTheHoldersTerm(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, ctx := newQuietBackend(t, s.Client(), redis.Options{MaxTTL: time.Hour}), t.Context()
@@ -149,7 +151,7 @@ func TestRevokeOfAParkLeavesTheHoldersTerm(t *testing.T) {
 			if _, err := b.Revoke(ctx, name, held.Token+1); !errors.Is(err, backend.ErrLost) || !mustInspect(t, b, name).Parked {
 				t.Errorf("%s: Revoke with another token: %v, want ErrLost and the park unchanged", name, err)
 			}
-			for range 2 { // as after a lost reply
+			for range 2 { // repeat the call, as after a lost reply
 				left, err := b.Revoke(ctx, name, held.Token)
 				seen := mustInspect(t, b, name)
 				if err != nil || !seen.Revoked || seen.Parked || left > term+time.Second || seen.Left > left || seen.Left < term-time.Since(began)-2*time.Millisecond {
@@ -163,7 +165,8 @@ func TestRevokeOfAParkLeavesTheHoldersTerm(t *testing.T) {
 	})
 }
 
-// A term that outlasts the park is not written to the record, and still counts in full.
+// A renewal that lasts longer than the park is not stored in the park's record. Revoke must still
+// keep the key locked for that renewal's whole TTL.
 func TestRevokeKeepsARenewedTermThatOutlastsThePark(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newQuietBackend(t, s.Client(), redis.Options{MaxTTL: time.Hour})
@@ -199,7 +202,8 @@ func TestRevokeFreesAParkWhoseTermIsOver(t *testing.T) {
 	})
 }
 
-// The record of a park says nothing about a lock that its owner got again after it was deleted.
+// A parked lock is deleted, and its owner acquires it again. The leftover park record must not
+// affect the new hold.
 func TestParkEndsWithItsKey(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, ctx := newQuietBackend(t, s.Client(), redis.Options{MaxTTL: time.Hour}), t.Context()
@@ -209,7 +213,8 @@ func TestParkEndsWithItsKey(t *testing.T) {
 			s.Client().Del(ctx, held.Key)
 			held.TTL = time.Hour
 			held = mustAcquire(t, b, held)
-			s.Client().SetArgs(ctx, held.Key, held.Owner, goredis.SetArgs{KeepTTL: true}) // remove the mark, as a waiter does
+			// Remove the mark, as a waiter does.
+			s.Client().SetArgs(ctx, held.Key, held.Owner, goredis.SetArgs{KeepTTL: true})
 			if seen := mustInspect(t, b, held.Key); seen.Parked && park == week {
 				t.Errorf("got %+v, want it not parked", seen)
 			}

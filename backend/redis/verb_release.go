@@ -93,9 +93,9 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	}
 	owners.drop(held)
 	r.sentAgain = value.writeCount.Load() > 1
-	// A writer's wait ends here while readers hold the key: it has given up, or has had the lock
-	// from the other nodes of its quorum. Tell the readers, which would otherwise go on leaving the
-	// key to that writer.
+	// If readers hold the key, tell them that this writer no longer waits, or new readers would
+	// keep yielding to it. The writer has either given up, or got the lock from the other nodes of
+	// its quorum.
 	mayHaveWaited := held.Token == 0 || held.Ticket != ""
 	if r.shared && mayHaveWaited {
 		b.readers().noteWriterLeft(ctx, held.Key)
@@ -130,7 +130,7 @@ func (s scripted) releaseIfNoWaiters(ctx context.Context, held backend.Lease, va
 	}
 	done, err := s.deleteNatively(ctx, held, value)
 	if !done && err == nil {
-		value.noteAnswered() // the script that follows is no repetition of this command
+		value.noteAnswered() // don't count the script that follows as a retry
 	}
 	return done, err
 }

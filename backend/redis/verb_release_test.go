@@ -33,8 +33,9 @@ func TestReleaseWithoutWaitersIsOneCommand(t *testing.T) {
 	})
 }
 
-// A native command would probably fail on a key for which a caller has just waited. A key that was
-// only refused keeps the native command, which also works while its slot moves.
+// After a recent Wait for a key, Release must go straight to the script, since the native delete
+// would probably fail. After only a refused Acquire it must still use the native delete, which also
+// works while a slot migrates.
 func TestReleaseOfAContendedKeyIsOneScript(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, other, admin := newBackend(t, s.Client()), newBackend(t, s.Client()), s.Client()
@@ -62,8 +63,8 @@ func TestReleaseOfAContendedKeyIsOneScript(t *testing.T) {
 	})
 }
 
-// A waiter removes the mark and changes nothing else: the term stays, and all of the owner's calls
-// still work. The owner's release then notifies the waiter.
+// A waiter removes the "no waiters" prefix from the lock's value. The TTL must stay, the holder's
+// calls must still work, and its release must notify the waiter.
 func TestWaiterRemovesTheUnawaitedPrefix(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		for name, open := range map[string]func(*testing.T, goredis.UniversalClient) *redis.Backend{"ordered": newBackend, "unordered": newUnorderedBackend} {
@@ -238,7 +239,8 @@ func TestReleaseRemovesTheEntryOfACancelledWait(t *testing.T) {
 	})
 }
 
-// An owner that begins with the mark would be mistaken for another owner without it.
+// An owner that begins with the reserved "no waiters" prefix must be rejected, since it would be
+// confused with the same owner without the prefix.
 func TestOwnerWithReservedPrefixIsRejected(t *testing.T) {
 	b := newBackend(t, goredis.NewClient(&goredis.Options{}))
 	want := newLease("k", time.Second)
@@ -249,8 +251,8 @@ func TestOwnerWithReservedPrefixIsRejected(t *testing.T) {
 	}
 }
 
-// A layer may undo a grant, and then get the same Acquire again. The first copy of its Release
-// would free that second grant.
+// A middleware may release a grant and then retry the same Acquire. A delayed duplicate of the
+// Release would free that second grant, so the Acquire must be refused.
 func TestOwnerIsRefusedWhileACopyOfItsReleaseMayArrive(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, _ *goredis.Client, p *redistest.Proxy) {
 		for repeater, c := range map[string]*goredis.Client{"the caller": redistest.NewClient(t, p.Addr), "go-redis": defaultClient(t, p.Addr)} {

@@ -27,10 +27,10 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	return nil
 }
 
-// doExtension is like owners.do, for a renewal or a park. If the caller gives up, the owner's next
-// call does not wait for the script, whose connection may be dead. A script that arrives late can
-// only lengthen the lease of its own owner. A transaction of Options.Plain could shorten the lease,
-// so that is waited for.
+// doExtension runs a renewal or a park through owners.do. If the caller gives up, the owner's next
+// call does not wait for the script in flight, whose connection may be dead. That is safe, since a
+// late script can only lengthen its owner's lease. With Options.Plain the next call does wait,
+// since a late transaction could shorten the lease.
 func (s *server) doExtension(ctx context.Context, held backend.Lease, call func() (reply, error)) (reply, error) {
 	return s.owners.do(ctx, held, func() (reply, error) {
 		s.DialSoon()
@@ -70,8 +70,8 @@ func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) 
 	return r, err
 }
 
-// renewInSharedScript renews a lease in one script with the leases of other goroutines. It returns a zero
-// reply and no error if mayShareScript does not allow that, or if only renew.lua can decide.
+// renewInSharedScript renews a lease in one script with the leases of other goroutines. It returns
+// a zero reply and no error if mayShareScript does not allow that, or if only renew.lua can decide.
 func (s scripted) renewInSharedScript(ctx context.Context, held backend.Lease) (reply, error) {
 	if !s.mayShareScript(ctx) {
 		return reply{}, nil

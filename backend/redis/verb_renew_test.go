@@ -21,8 +21,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// stallingConn fails at a request that contains match, and stays open. The function that it sends
-// to late delivers that request on the same connection, and so in the same transaction.
+// stallingConn holds back a request that contains match: Write fails, but the connection stays
+// open. It sends a function on late that delivers the request afterwards, on the same connection
+// and so in the same transaction.
 type stallingConn struct {
 	net.Conn
 	match   []byte
@@ -90,8 +91,8 @@ func TestLateRenewalDoesNotShortenALongerTerm(t *testing.T) {
 	})
 }
 
-// On a far server, a renewal has no time for more than its own round trip. So the first one must
-// need neither a connection nor a second request for the script, even beside another call.
+// With a distant server, a renewal has time for only one round trip. So the first renewal must not
+// dial or retry after NOSCRIPT, even while another call is in flight.
 func TestFirstRenewalTakesOneRequest(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		p, admin := redistest.NewProxy(t, s.Addr), s.Client()
@@ -125,7 +126,8 @@ func BenchmarkRenewals(b *testing.B) {
 }
 
 func benchmarkRenewals(b *testing.B, f redistest.Flavour, spread bool) {
-	const holds, period = 10_000, 9400 * time.Millisecond // the mean time between renewals of a 30 s term
+	// The period is the mean time between renewals of a 30 s term.
+	const holds, period = 10_000, 9400 * time.Millisecond
 	redistest.NeedsReal(b, f)
 	server, ctx := redistest.Start(b, f, 1)[0], b.Context()
 	session, err := mutex.NewSession(newQuietBackend(b, server.Client(), redis.Options{Unsharded: true}), &mutex.Options{TTL: 30 * time.Second})
@@ -165,7 +167,8 @@ func benchmarkRenewals(b *testing.B, f redistest.Flavour, spread bool) {
 		}
 		return 1e6 * (number(info.Field("used_cpu_sys")) + number(info.Field("used_cpu_user"))),
 			stat("eval", "usec") + stat("evalsha", "usec"), stat("eval", "calls") + stat("evalsha", "calls"),
-			number(info.Field("total_commands_processed")), stat("pexpire", "calls") / 2 // the lock and its counter
+			// A renewal calls PEXPIRE twice: for the lock and for its counter.
+			number(info.Field("total_commands_processed")), stat("pexpire", "calls") / 2
 	}
 	admin.ConfigResetStat(ctx)
 	before, _, _, _, _ := read()

@@ -13,7 +13,7 @@ import (
 var _ backend.Revoker = (*Backend)(nil)
 
 // Revoke takes a key from its holder, in one round trip. The holder finds out at its next renewal,
-// whichever release of this package it uses. A parked key stays locked only for the rest of its
+// whichever version of this package it uses. A parked key stays locked only for the rest of its
 // holder's own term. Options.Plain has no tokens, so Revoke returns errors.ErrUnsupported with it.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
 	key = strings.Clone(key)

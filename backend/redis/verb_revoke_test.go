@@ -28,7 +28,7 @@ func TestRevokeEndsAHoldOnAServer(t *testing.T) {
 			next <- time.Now()
 		}()
 		eventually(t, "one waits", func() bool { return mustInspect(t, b, "job").Waiting == 1 })
-		for range 2 { // as after a lost reply
+		for range 2 { // repeat the call, as after a lost reply
 			if left, err := b.Revoke(t.Context(), "job", held.Token); err != nil || left <= 0 || left > term {
 				t.Fatalf("revoke: %v, %v", left, err)
 			}
@@ -104,7 +104,8 @@ func TestRevokeEndsAHoldOnAQuorum(t *testing.T) {
 		}
 		held := mustAcquireRetrying(t, q, newLease("job", 10*time.Second))
 		held.Start = time.Now()
-		if err := retryWhileUnknown(t, func() error { return q.Renew(t.Context(), held) }); err != nil { // puts the lock on all servers
+		// The renewal puts the lock on all servers.
+		if err := retryWhileUnknown(t, func() error { return q.Renew(t.Context(), held) }); err != nil {
 			t.Fatal(err)
 		}
 		servers[0].Kill()

@@ -11,7 +11,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// A late copy of the old owner's acquire reaches the server after the new holder has released.
+// A delayed duplicate of the old owner's acquire arrives after the new holder has released. The
+// server must refuse it.
 func TestTransferLeavesATombstoneForTheOldOwner(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		giver, importer := newBackend(t, defaultClient(t, s.Addr)), newBackend(t, defaultClient(t, s.Addr))

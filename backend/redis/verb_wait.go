@@ -48,8 +48,8 @@ func (s scripted) poll(ctx context.Context, want backend.Lease) (reply, error) {
 	return s.owners.do(ctx, want, func() (reply, error) { return s.checkLock(ctx, want) })
 }
 
-// checkLock asks how long the holder's term lasts. It also removes the lock's mark, so that the
-// holder's release notifies the waiters.
+// checkLock asks for the holder's remaining TTL. It also removes the prefix unawaitedMark from the
+// lock's value, so that the holder's release notifies the waiters.
 func (s scripted) checkLock(ctx context.Context, want backend.Lease) (reply, error) {
 	return s.runScript(ctx, waitScript, []string{want.Key, counterKey(want.Key)}, s.value(want), heldCounterMargin.Milliseconds())
 }

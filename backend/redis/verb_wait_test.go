@@ -32,8 +32,9 @@ func startWait(t *testing.T, b *redis.Backend, ctx context.Context, key string) 
 	return done
 }
 
-// awaitWaiterRegistered waits until a waiter has removed the mark from a held lock. A waiter subscribes
-// before that, and a release in between publishes nothing: the waiter finds the key free by itself.
+// awaitWaiterRegistered waits until a waiter has removed the "no waiters" prefix from a held lock's
+// value. Until then a release publishes nothing, even if the waiter has subscribed; the waiter
+// finds the key free by itself.
 func awaitWaiterRegistered(t *testing.T, c *goredis.Client, key string) {
 	t.Helper()
 	eventually(t, "the server knows of a waiter", func() bool {
@@ -96,7 +97,8 @@ func TestReleaseRacingWithSubscribeIsNotMissed(t *testing.T) {
 	})
 }
 
-// No notification is sent when a lock expires, or when a plain client deletes it.
+// No notification is sent when a lock expires, so Wait must return by itself when the holder's TTL
+// runs out.
 func TestWaitEndsWithTheHoldersTerm(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
@@ -213,7 +215,8 @@ func TestWaiterSeldomPollsBehindOurOwnHolder(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		other.Set(t.Context(), "k", second.Owner, goredis.KeepTTL) // an earlier waiter has removed the mark
+		// Pretend that an earlier waiter has removed the mark.
+		other.Set(t.Context(), "k", second.Owner, goredis.KeepTTL)
 		if got := delayAfterDelete(t, b, other); got < 600*time.Millisecond {
 			t.Errorf("the waiter polled %v after the deletion, want 600ms at least", got)
 		}

@@ -12,27 +12,28 @@ import (
 )
 
 // A waiter's entry in a queue names its inbox: the channel on which a release notifies it. Usually
-// a process has one inbox for all locks. But a server may refuse the PUBLISH of a script, and only
-// the script learns of that. So a waiter finds out beforehand what can reach it:
+// a process has one inbox for all locks. But a server may reject a script's PUBLISH, and only the
+// script sees that error. So a waiter first tests where scripts may publish:
 //
 //   - If a script may publish only within the slot of its lock, the waiter uses an inbox that is
-//     named after the lock. The scripts of earlier releases publish to that inbox too.
-//   - If a script may not publish at all, the waiter polls. If it can subscribe, it joins the queue
-//     all the same: the subscription shows that it is alive, and a release serves it without a
-//     message.
+//     named after the lock. The scripts of earlier distmutex versions publish to that inbox too.
+//   - If a script may not publish at all, the waiter polls. If it can subscribe, it still joins the
+//     queue: the subscription shows that it is alive, and a release serves it without a message.
 
-// inboxChoice remembers which kind of inbox the server's scripts can reach.
+// inboxChoice remembers whether waiters are notified on one channel (inbox) per process or one per
+// lock.
 type inboxChoice struct {
 	perLock atomic.Bool // waiters use an inbox for each lock
 
-	// reachedAt is when a script last reached the inbox of the process, or nil if none has.
+	// reachedAt is when a script last succeeded in publishing to the process-wide inbox, or nil if
+	// none has.
 	reachedAt atomic.Pointer[time.Time]
 
 	warned atomic.Bool // warnOfPolling has logged its warning
 }
 
-// inboxRetestInterval is how long waiters rely on the inbox of the process before one of them tests
-// it again.
+// inboxRetestInterval is how often waiters verify that scripts can still publish to the
+// process-wide inbox channel.
 const inboxRetestInterval = time.Minute
 
 // inbox returns the channel on which the waiters for a key are notified.
@@ -52,9 +53,9 @@ func (s *server) lockInbox(key string) string {
 	return wakeChannel(key) + s.subscribers.main.Inbox
 }
 
-// chooseInbox selects an inbox that the scripts of a key can reach, and returns false if there is
-// none. If the server does not answer, the choice stays, and the waiter's next request reports the
-// error.
+// chooseInbox selects a notification channel to which the scripts of key may publish, and returns
+// false if there is none. If the server does not answer, the previous choice is kept, and the
+// waiter's next request reports the error.
 func (s *server) chooseInbox(ctx context.Context, key string) (reachable bool) {
 	perLock := s.inboxes.perLock.Load()
 	reached := s.inboxes.reachedAt.Load()

@@ -57,8 +57,8 @@ var queueKinds = map[string]queueKind{
 
 var inboxInEntry = regexp.MustCompile(`distmutex:1:wake\S+`)
 
-// wantPassedToWaiter lets waiter wait behind holder, and checks that the release serves it and not
-// the holder's next attempt. The channel gets the waiter's lease.
+// wantPassedToWaiter queues waiter behind holder, releases the lock, and checks that holder can't
+// take it back ahead of waiter. The returned channel receives the waiter's lease.
 func (k queueKind) wantPassedToWaiter(t *testing.T, s *redistest.Server, holder, waiter backend.Backend, want backend.Lease, subscribes bool) <-chan backend.Lease {
 	t.Helper()
 	ctx, admin := t.Context(), s.Client()
@@ -107,8 +107,8 @@ func TestWaiterGetsItsTurnWherePublishIsRefused(t *testing.T) {
 	})
 }
 
-// A waiter that can't subscribe stays outside the queue, as those of earlier releases do. A release
-// frees the lock, so all of them have the same chance.
+// A waiter that can't subscribe must poll outside the queue, as it does in earlier versions of
+// distmutex. A release frees the lock, so all such waiters have the same chance.
 func TestWaiterWithoutChannelsPollsOutsideTheQueue(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		ctx, admin := t.Context(), s.Client()
@@ -135,8 +135,8 @@ func TestWaiterWithoutChannelsPollsOutsideTheQueue(t *testing.T) {
 	})
 }
 
-// Law 17: any number of dead waiters cost one turn at most. For that, a ticket queue has to
-// recognize them.
+// A release must detect and skip dead waiters even if it may not publish. Law 17 requires that any
+// number of dead waiters delay the queue by one turn at most.
 func TestDeadWaitersAreSkippedWherePublishIsRefused(t *testing.T) {
 	users := map[string][]string{"only subscribes": subscribeOnlyRights, "no channels": noChannelRights, "can't count": noPubsubRights}
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
@@ -152,7 +152,8 @@ func TestDeadWaitersAreSkippedWherePublishIsRefused(t *testing.T) {
 					ctx, admin := t.Context(), s.Client()
 					b := kind.open(t, defaultClient(t, s.Addr, as))
 					held := mustAcquire(t, b, newLease("job", 30*time.Second))
-					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute) // remove the mark, as a waiter does
+					// Remove the mark, as a waiter does.
+					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute)
 					for i := 1; i <= 12; i++ {
 						entry := fmt.Sprintf("%d-dead inbox%d", i, i)
 						if protocol == "handoff" {
@@ -173,8 +174,8 @@ func TestDeadWaitersAreSkippedWherePublishIsRefused(t *testing.T) {
 	})
 }
 
-// A waiter without a subscription may be alive and poll. If it lost its place, later waiters would
-// overtake it.
+// If a script can't tell who is subscribed, it must keep all waiters in the queue. They may be
+// alive and polling, and later waiters would overtake them.
 func TestTicketQueueKeepsItsOrderWhereListenersAreUnknown(t *testing.T) {
 	users := map[string][]string{"no channels": noChannelRights, "can't count": noPubsubRights}
 	tickets := []string{"1-a inbox1", "2-b inbox2", "3-c inbox3"}
@@ -188,7 +189,8 @@ func TestTicketQueueKeepsItsOrderWhereListenersAreUnknown(t *testing.T) {
 					ctx, admin, kind := t.Context(), s.Client(), queueKinds[protocol]
 					b := kind.open(t, defaultClient(t, s.Addr, as))
 					held := mustAcquire(t, b, newLease("job", 30*time.Second))
-					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute) // remove the mark, as a waiter does
+					// Remove the mark, as a waiter does.
+					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute)
 					for i, ticket := range tickets {
 						admin.ZAdd(ctx, kind.queueKey("job"), goredis.Z{Score: float64(i + 1), Member: ticket})
 					}
@@ -208,8 +210,8 @@ func TestTicketQueueKeepsItsOrderWhereListenersAreUnknown(t *testing.T) {
 	})
 }
 
-// The first reader of a group lets in the readers up to the next writer, which polls without a
-// subscription.
+// The first reader admits the queued readers up to the next writer. A writer without a visible
+// subscription may be polling, so it must keep its place, and the reader behind it must wait.
 func TestReaderStaysBehindAWriterWhereListenersAreUnknown(t *testing.T) {
 	users := map[string][]string{"no channels": noChannelRights, "can't count": noPubsubRights}
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
@@ -231,7 +233,8 @@ func TestReaderStaysBehindAWriterWhereListenersAreUnknown(t *testing.T) {
 	})
 }
 
-// The waiter relies on messages, as the waiters of earlier releases always do, and none comes.
+// The holder may not publish, but the waiter expects a notification, as waiters in earlier versions
+// of distmutex always do. The waiter must still get the lock at its next poll.
 func TestHolderThatMayNotPublishStarvesNoWaiter(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		as := createUser(t, []*redistest.Server{s}, subscribeOnlyRights...)
@@ -284,8 +287,8 @@ func TestWaiterIsNotifiedOnPerLockChannel(t *testing.T) {
 	})
 }
 
-// Waiters of earlier releases poll outside the queue with such rights, and would starve beside a
-// queue.
+// A user that may use only per-lock channels must poll instead of queueing. Earlier versions of
+// distmutex poll with those permissions, and a queue would starve them.
 func TestWaiterPollsIfProcessChannelIsForbidden(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logBuffer

@@ -25,8 +25,9 @@ func (s *subscribers) forKey(key string) (*wake.Subscriber, error) {
 	return s.client.Subscriber(key, s.main)
 }
 
-// countableByScript reports whether a script can count all subscribers of a key's channel. It can't on a
-// cluster, where a client may subscribe at any node, and a single address may lead to a cluster.
+// countableByScript reports whether a script can count all subscribers of a key's channel. It can't
+// on a cluster, where a client may subscribe at any node, and a single address may lead to a
+// cluster.
 func (s *subscribers) countableByScript() bool {
 	return s.client.Below == client.Sentinels || s.client.Below == client.Ring
 }

@@ -179,7 +179,8 @@ func subscriberCount(t *testing.T, c *goredis.Client) (n int) {
 	return n
 }
 
-// While no message can arrive, waiters go on by polling, at a shorter interval.
+// After the subscription's connection is killed or the server restarts, the backend must
+// resubscribe. Meanwhile waiters poll at a shorter interval.
 func TestBrokenSubscriptionIsMadeAgain(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		holder, c := newUnorderedBackend(t, s.Client()), s.Client()
@@ -238,7 +239,7 @@ func TestSilentSubscriptionIsReplaced(t *testing.T) {
 	})
 }
 
-// listener returns the ID of a subscribed connection, or "" if there is none.
+// subscriberID returns the ID of a subscribed connection, or "" if there is none.
 func subscriberID(t *testing.T, c *goredis.Client) string {
 	t.Helper()
 	list, err := c.ClientList(context.Background()).Result()
@@ -309,7 +310,7 @@ func TestOldSubscriptionStaysOpenDuringReconnect(t *testing.T) {
 		deaf.Store(0)
 		before := subscriberID(t, s.Client())
 		s.Client().ClientKillByFilter(t.Context(), "TYPE", "normal", "SKIPME", "yes")
-		if err := b.Renew(t.Context(), held); err != nil { // so that the client notices
+		if err := b.Renew(t.Context(), held); err != nil { // make the client notice the kill
 			t.Fatal(err)
 		}
 		eventually(t, "another connection listens", func() bool {

@@ -21,11 +21,12 @@ const (
 	// maxInFlight limits the requests, each of which takes a connection.
 	maxInFlight = 256
 
-	// silenceLimit is the time after which a request without a reply makes connections suspect.
+	// silenceLimit is how long a request may go without a reply before the idle connections are
+	// assumed to be dead.
 	silenceLimit = 500 * time.Millisecond
 
-	// abandonedRequestTimeout is how long a request may run, counted from its start, if its caller has
-	// cancelled the call. Cancelling the request itself would cost an HTTP/1 connection.
+	// abandonedRequestTimeout is how long a request may run, counted from its start, if its caller
+	// has cancelled the call. Cancelling the request itself would cost an HTTP/1 connection.
 	//
 	// A deadline ends the request at once. Deadlines pass when the store is overloaded, and the
 	// requests that nobody awaits would then make the next callers miss their deadlines too.
@@ -47,15 +48,17 @@ type connectionGuard struct {
 	mu        sync.Mutex
 	lastReply time.Time
 
-	// A connection that became idle before suspectBefore is suspect.
+	// Connections that became idle before suspectBefore may be dead, and are closed instead of
+	// reused.
 	suspectBefore time.Time
 
-	// silentConn is the connection on which a request got no reply. It is suspect too, and HTTP/2
-	// would keep using it.
+	// silentConn is the connection on which a request got no reply. It has to be closed too, or
+	// HTTP/2 would keep using it.
 	silentConn net.Conn
 }
 
-// guardedHTTPClient sends requests through the program's HTTP client, and avoids suspect connections.
+// guardedHTTPClient sends requests through the program's HTTP client, and avoids connections that
+// may be dead.
 type guardedHTTPClient struct {
 	awss3.HTTPClient
 	*connectionGuard
@@ -93,8 +96,8 @@ func (c guardedHTTPClient) Do(req *http.Request) (*http.Response, error) {
 		}
 	case conn != nil && now.Sub(sent) >= silenceLimit:
 		c.suspectBefore = now
-		// If another reply has arrived meanwhile, the connection may only be slow, and may carry
-		// the program's own requests.
+		// Count the connection as dead only if no other reply has arrived meanwhile. Otherwise it
+		// may just be slow, and may carry the program's own requests.
 		if c.lastReply.Before(sent) {
 			c.silentConn = conn
 		}
@@ -109,7 +112,8 @@ type httpResult struct {
 }
 
 // send sends req, and returns at the latest when its context ends, which every request's context
-// eventually does. The request may keep running after that, and leaves the slot when it ends.
+// eventually does. The request may keep running after that, and frees its limiter slot when it
+// finishes.
 func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot) (*http.Response, error) {
 	ctx := req.Context()
 	if err := ctx.Err(); err != nil {
@@ -150,8 +154,8 @@ func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot) (*http.Respo
 	return nil, ctx.Err()
 }
 
-// makeBodyReplayable lets net/http send req on another connection. The SDK gives it a body that can be
-// read only once.
+// makeBodyReplayable lets net/http send req on another connection. The SDK gives it a body that can
+// be read only once.
 func makeBodyReplayable(req *http.Request) error {
 	if req.Body == nil || req.Body == http.NoBody {
 		return nil
@@ -163,8 +167,8 @@ func makeBodyReplayable(req *http.Request) error {
 	return err
 }
 
-// errorMarkingBody marks the errors of reading a reply as backend.ErrUnavailable. The SDK would report
-// them like a complete reply that it can't parse, which is a permanent error.
+// errorMarkingBody marks the errors of reading a reply as backend.ErrUnavailable. The SDK would
+// report them like a complete reply that it can't parse, which is a permanent error.
 type errorMarkingBody struct{ io.ReadCloser }
 
 func (b errorMarkingBody) Read(p []byte) (int, error) {

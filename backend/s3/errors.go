@@ -89,7 +89,7 @@ func isTemporary(err error) bool {
 	if _, ok := errors.AsType[*smithyhttp.RequestSendError](err); ok {
 		return !isRefusedHandshake(err)
 	}
-	if errors.Is(err, backend.ErrUnavailable) { // a errorMarkingBody has marked the error
+	if errors.Is(err, backend.ErrUnavailable) { // marked by errorMarkingBody
 		return true
 	}
 	r := replyOf(err)
@@ -122,21 +122,23 @@ func isRefusedHandshake(err error) bool {
 	return untrusted || notTLS || alert || errors.Is(err, http.ErrSchemeMismatch)
 }
 
-// classifyError marks an error of the SDK as ErrUnavailable, ErrFull or ErrUnsafe where that applies,
-// or adds advice on how to fix its cause.
+// classifyError marks an error of the SDK as ErrUnavailable, ErrFull or ErrUnsafe where that
+// applies, or adds advice on how to fix its cause.
 func (s *store) classifyError(err error) error {
 	switch r := replyOf(err); {
 	case isTemporary(err):
 		return backend.Unavailable(err)
 	case r.code == "ExpiredToken", r.code == "TokenRefreshRequired",
-		r.code == "InvalidAccessKeyId" && r.hadSessionToken && s.credentialsHaveWorked.Load(): // MinIO's answer to an expired session
+		// MinIO answers InvalidAccessKeyId if a session has expired.
+		r.code == "InvalidAccessKeyId" && r.hadSessionToken && s.credentialsHaveWorked.Load():
 		// Invalidate the cached credentials. The cache goes by this machine's clock, which may be
 		// behind the server's.
 		if cache, ok := s.client.Options().Credentials.(interface{ Invalidate() }); ok {
 			cache.Invalidate()
 		}
 		return backend.Unavailable(err)
-	case s.credentialsHaveWorked.Load() && strings.Contains(err.Error(), "get identity: "): // the SDK has no type for this error
+	// Match the text, since the SDK has no type for this error.
+	case s.credentialsHaveWorked.Load() && strings.Contains(err.Error(), "get identity: "):
 		// The source of the credentials has worked before, so it is not misconfigured.
 		return backend.Unavailable(err)
 	case !r.fromS3:
@@ -152,7 +154,8 @@ func (s *store) classifyError(err error) error {
 		return fmt.Errorf("%w; locks need s3:GetObject and s3:PutObject on their objects, and s3:ListBucket on the bucket", err)
 	case r.code == "NoSuchBucket":
 		return fmt.Errorf("%w; create the bucket, or check its name and the endpoint", err)
-	case r.code == "NotFound" && operationOf(err) == "GetObject": // the SDK's code for a 404 without an error of S3
+	// NotFound is the SDK's code for a 404 that contains no S3 error.
+	case r.code == "NotFound" && operationOf(err) == "GetObject":
 		return fmt.Errorf("%w; check that the endpoint is an S3 server", err)
 	case r.code == "RequestTimeTooSkewed":
 		return fmt.Errorf("%w; set this machine's clock, or let the SDK correct for it", err)

@@ -23,7 +23,8 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// wantOnlySentinel checks that err has the mark want, which may be nil, and no other.
+// wantOnlySentinel checks that err wraps want, and none of the other sentinel errors. If want is
+// nil, err must wrap none of them.
 func wantOnlySentinel(t *testing.T, err, want error) {
 	t.Helper()
 	if err == nil {
@@ -64,7 +65,8 @@ func TestErrorRepliesAreClassified(t *testing.T) {
 		{method: "GET", status: 404, code: "NoSuchBucket", mark: nil, advice: "create the bucket"},
 		{method: "GET", status: 404, code: "NotFound", mark: nil, advice: "is an S3 server"},
 		{method: "PUT", status: 404, code: "NoSuchBucket", mark: nil, advice: ""},
-		// This answers a PUT that creates the object, so reading again would not help.
+		// NoSuchKey for a PUT that creates the object must not count as a conflict, since reading
+		// again would not help.
 		{method: "PUT", status: 404, code: "NoSuchKey", mark: nil, advice: ""},
 	} {
 		t.Run(c.method+" "+c.code, func(t *testing.T) {
@@ -112,7 +114,8 @@ func TestConnectionErrorsAreClassified(t *testing.T) {
 	}
 }
 
-// HTTP/2 reports a reset stream with an error that does not come from package net.
+// HTTP/2 reports a reset stream with an error that does not come from package net. It must still
+// count as ErrUnavailable.
 func TestBrokenBodyIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBucket()
@@ -194,8 +197,9 @@ func TestUnsafeServersAreRefusedWithTheReason(t *testing.T) {
 	}
 }
 
-// Each request of a new backend's first lock fails twice. A 409 leaves the object unchanged, which
-// must not make the self-test distrust the bucket. The client's own retries are off.
+// Each PUT of a new backend's first lock in turn fails twice, with the client's own retries off.
+// Locking must still work. In particular, a 409 leaves the object unchanged, which must not make
+// the self-test reject the bucket.
 func TestRetriedWritesAreIdempotent(t *testing.T) {
 	for name, fail := range map[string]func(serve func() *http.Response) (*http.Response, error){
 		"409": func(func() *http.Response) (*http.Response, error) {
@@ -261,7 +265,8 @@ func TestFailureOfCredentialsThatHaveWorkedIsAnOutage(t *testing.T) {
 	})
 }
 
-// MinIO forgets temporary credentials when they expire, and then calls their key unknown.
+// MinIO reports expired temporary credentials as an unknown access key. If they have worked before,
+// the backend must return ErrUnavailable and fetch new credentials.
 func TestExpiredTemporaryCredentialsCountAsAnOutage(t *testing.T) {
 	for token, want := range map[string]error{"session": backend.ErrUnavailable, "": nil} {
 		fetches, f := 0, newFakeBucket()
@@ -291,7 +296,8 @@ func TestExpiredTemporaryCredentialsCountAsAnOutage(t *testing.T) {
 	}
 }
 
-// The self-test sends its wrong conditions in quotes, so it proves nothing about the other form.
+// The self-test sends only quoted ETags, so it can't detect a server that ignores unquoted ones.
+// The backend must check that itself, and reject the server.
 func TestServerThatIgnoresETagsWithoutQuotesIsRefused(t *testing.T) {
 	f := newFakeBucket()
 	f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
@@ -385,7 +391,8 @@ func TestRequestContinuesAfterCancelButNotAfterDeadline(t *testing.T) {
 	}
 }
 
-// The write is applied after the Release, which has to make it fail.
+// The write of a cancelled Acquire reaches the server after the Release. It must fail, so that the
+// key stays free.
 func TestWriteThatOutlastsItsCallerLeavesNoLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBucket()

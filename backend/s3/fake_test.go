@@ -119,7 +119,7 @@ func (f *fakeBucket) takeRequestCounts() map[string]int {
 	return maps.Clone(f.requests)
 }
 
-// editReplies lets the function change modify the reply to each request with the given method.
+// editReplies calls change on the reply to each request with the given HTTP method.
 func (f *fakeBucket) editReplies(method string, change func(*http.Response)) {
 	f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 		resp := serve()

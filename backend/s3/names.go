@@ -39,7 +39,8 @@ func newFolder(prefix string) (folder, error) {
 	}
 	prefix = strings.TrimSuffix(prefix, "/")
 	for part := range strings.SplitSeq(prefix, "/") {
-		if part == "" || part == "." || part == ".." { // servers and proxies resolve or refuse these
+		// Servers and proxies resolve or refuse such parts.
+		if part == "" || part == "." || part == ".." {
 			return invalid(`begins with a slash, or has a part that is empty, "." or ".."`)
 		}
 	}

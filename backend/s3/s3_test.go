@@ -48,7 +48,8 @@ func TestNewChecksItsArgumentsAndSendsNothing(t *testing.T) {
 	}
 }
 
-// A client that named objects differently would not exclude the clients of released versions.
+// Object names must never change, or new clients and those of earlier distmutex versions would not
+// exclude each other.
 func TestObjectNamesAndMetadataFollowFormat1(t *testing.T) {
 	for _, c := range []struct{ prefix, key, name, metadata string }{
 		{"", "report", "distmutex-v1/report.845e91831319e89c4d656bdb80c278ac09a7230d61e5dfd2e1b1fbb436ac8917", "cmVwb3J0"},
@@ -112,7 +113,8 @@ func TestListReportsAnObjectWithoutItsKey(t *testing.T) {
 	b := f.mustOpen(t, nil)
 	held := mustAcquire(t, b, "k", "a")
 	for name, o := range f.objects {
-		f.objects[name] = fakeObject{data: o.data} // as if the object had been copied without its metadata
+		// Pretend that the object was copied without its metadata.
+		f.objects[name] = fakeObject{data: o.data}
 	}
 	_, err := b.List(t.Context(), "k")
 	wantErrorIs(t, err, cas.ErrBadRecord)
@@ -137,7 +139,8 @@ func TestListSkipsAnObjectThatHasJustExpired(t *testing.T) {
 	}
 }
 
-// A process that tries only once has only the Date header to tell that a term is over.
+// A process that tries only once can tell that a lease has expired only by the Date header. It may
+// get the lock late, but must never get it early.
 func TestLockOfADeadHolderExpiresLateButNeverEarly(t *testing.T) {
 	for _, c := range []struct {
 		name        string

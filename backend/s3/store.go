@@ -121,8 +121,9 @@ func (s *store) entryWithClock(h http.Header) (cas.Entry, error) {
 	if !ok {
 		return cas.Entry{}, nil
 	}
-	// Latest is the last microsecond of the second. Package cas rounds that up, so a term of whole
-	// seconds ends exactly at a Date, and not just after one.
+	// Latest is the last microsecond of the Date's second, plus the skew. Package cas adds a
+	// microsecond, so a TTL of whole seconds expires exactly on a second. Otherwise the Date header
+	// would show the expiry a second later.
 	return cas.Entry{Earliest: date, Latest: date.Add(time.Second - time.Microsecond + s.skew)}, nil
 }
 

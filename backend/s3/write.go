@@ -47,8 +47,8 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	return next, err
 }
 
-// swapWithUnquotedETag repeats a refused write without the ETag's quotes, if the object still has that ETag.
-// Otherwise it returns the refusal.
+// swapWithUnquotedETag repeats a refused write without the ETag's quotes, if the object still has
+// that ETag. Otherwise it returns the refusal.
 func (s *store) swapWithUnquotedETag(ctx context.Context, key, version string, data []byte, refusal error) (string, error) {
 	if e, err := s.Get(ctx, key); err != nil {
 		return "", err
@@ -117,8 +117,9 @@ func conflictError(sends int32) error {
 
 var expiryDatePattern = regexp.MustCompile(`expiry-date="([^"]+)"`)
 
-// warnOfShortLifecycleRule reports a lifecycle rule that would end a long park. The reply to a PUT says when the
-// object expires, so this needs no request and no right.
+// warnOfShortLifecycleRule warns, once, if a lifecycle rule could delete the object of a key that
+// is still parked. The reply to a PUT says when the object expires, so this needs no extra request
+// or permission.
 func (s *store) warnOfShortLifecycleRule(key string, out *awss3.PutObjectOutput) {
 	m := expiryDatePattern.FindStringSubmatch(aws.ToString(out.Expiration))
 	if m == nil || s.report == nil {

@@ -10,7 +10,9 @@ import (
 	"github.com/distmutex/distmutex/internal/receipt"
 )
 
-// Another owner has the key between a release and its reply, or before the release arrives.
+// Release's write conflicts, since another owner has held the key meanwhile. If the SDK retried a
+// write that had succeeded, Release must not report the lock as lost. If the object was deleted
+// instead, it must.
 func TestReleaseRetriedByTheSDKReportsNoLostLock(t *testing.T) {
 	for _, repeated := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -20,7 +22,7 @@ func TestReleaseRetriedByTheSDKReportsNoLostLock(t *testing.T) {
 			first := true
 			f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 				if r.Method == http.MethodPut {
-					httptrace.ContextClientTrace(r.Context()).WroteHeaders() // as net/http does
+					httptrace.ContextClientTrace(r.Context()).WroteHeaders() // mimic net/http
 				}
 				if !first {
 					return serve(), nil

@@ -33,8 +33,8 @@ const (
 // empty except on MySQL.
 type statementTag string
 
-// apply puts the tag behind the statement's verb. Proxies route by the first word, and the
-// short process list has only the beginning of a long statement.
+// apply inserts the tag after the statement's first word. It can't come first, since proxies route
+// by the first word, nor last, since SHOW PROCESSLIST truncates long statements.
 func (t statementTag) apply(text string) string {
 	if t == "" {
 		return text
@@ -82,10 +82,10 @@ func (p *pool) withTag(send func(statementTag) (unanswered bool)) {
 	}
 }
 
-// killAbandoned kills the statement with the tag as soon as that is safe, and waits until the server
-// no longer lists it. It also waits for a free connection. But it gives up if the server does not
-// answer or refuses, so that such a server can't block the pool. If the pool is closed, it does not
-// wait.
+// killAbandoned kills the statement with the tag as soon as that is safe, and waits until the
+// server no longer lists it. It also waits for a free connection. But it gives up if the server
+// does not answer or refuses, so that such a server can't block the pool. If the pool is closed, it
+// does not wait.
 func (p *pool) killAbandoned(t statementTag) {
 	reported := false
 	for pause := firstKillPause; ; pause = min(2*pause, longestKillPause) {
@@ -142,7 +142,8 @@ func (p *pool) isExhausted(err error) bool {
 		stats := p.db.Stats()
 		return stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections
 	}
-	if marked, ok := err.(interface{ Unwrap() []error }); ok { // lend marks a failed login as an outage
+	// Look inside a marked error, since lend marks a failed login as an outage.
+	if marked, ok := err.(interface{ Unwrap() []error }); ok {
 		return slices.ContainsFunc(marked.Unwrap(), p.isExhausted)
 	}
 	number, _ := mysqlErrorNumber(err)

@@ -31,7 +31,7 @@ func (s *fakeServer) setProcessList(row oneRow) {
 	s.listed = row
 }
 
-// abandonStatement gives up a statement on the pool's only connection.
+// abandonStatement limits the pool to one connection, and lets a statement time out on it.
 func (r *storeFixture) abandonStatement() {
 	r.pool.db.SetMaxOpenConns(1)
 	r.server.setBehavior(connBehavior{delay: noAnswerDelay})

@@ -33,18 +33,18 @@ type dialectSpec struct {
 	// autocommitSQL yields 1 if the connection commits each statement.
 	autocommitSQL string
 
-	// asyncCommitSQL yields true if a commit does not wait for the disk, and a statement can make it
-	// wait.
+	// asyncCommitSQL yields true if commits don't wait for the disk, and the user is allowed to
+	// change that setting.
 	asyncCommitSQL string
 
 	// hexNameSQL yields the column l.name in hex, since pgx can't read every bytea_output.
 	hexNameSQL string
 
-	// readOnlySQL is the variable that primaryCheck needs, or 0.
+	// readOnlySQL yields the server's read_only variable on MySQL, and 0 on the other databases.
 	readOnlySQL string
 
-	// ifAbsentClause is the clause that makes the INSERT of a duplicate change no row. If it is empty,
-	// such an INSERT fails.
+	// ifAbsentClause is the clause that makes the INSERT of a duplicate change no row. If it is
+	// empty, such an INSERT fails.
 	ifAbsentClause string
 
 	classify func(error) errorClass
@@ -63,8 +63,8 @@ var dialects = map[Dialect]dialectSpec{
 		autocommitSQL:  "1", hexNameSQL: "encode(l.name, 'hex')", readOnlySQL: "0", ifAbsentClause: " ON CONFLICT DO NOTHING",
 		classify: classifyPostgreSQL, remedy: remedyPostgreSQL,
 	},
-	// INSERT IGNORE would hide other errors, and with the flag clientFoundRows, ON DUPLICATE KEY
-	// would count a duplicate as written.
+	// MySQL has no ifAbsentClause. INSERT IGNORE would hide other errors, and with the flag
+	// clientFoundRows, ON DUPLICATE KEY would count a duplicate as written.
 	MySQL: {
 		name: "MySQL", quote: "`",
 		columns:  "(name varbinary(1024) PRIMARY KEY, version varbinary(32) NOT NULL, record blob NOT NULL) ENGINE=InnoDB ROW_FORMAT=DYNAMIC",

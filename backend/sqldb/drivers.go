@@ -16,12 +16,13 @@ const (
 	pqPackage  = "github.com/lib/pq"
 )
 
-// maxWrappers limits the search for a connection, since a wrapper may refer to itself.
+// maxWrappers limits how many nested wrappers are searched for the driver's connection, since a
+// wrapper may refer to itself.
 const maxWrappers = 8
 
-// unwrapDriverConn finds the driver connection whose package path begins with path. That is raw itself, or a
-// connection that raw wraps, as tracing wrappers do. If there is none, unwrapDriverConn returns the zero
-// Value.
+// unwrapDriverConn finds the driver connection whose package path begins with path. That is raw
+// itself, or a connection that raw wraps, as tracing wrappers do. If there is none,
+// unwrapDriverConn returns the zero Value.
 func unwrapDriverConn(raw any, path string) reflect.Value {
 	return findConn(reflect.ValueOf(raw), path, maxWrappers)
 }
@@ -101,9 +102,9 @@ func discardConn(conn *sql.Conn) {
 // its client has gone, and the statement then goes on in the server.
 const cancelGrace = 500 * time.Millisecond
 
-// closeWhenCancelled closes a connection of lib/pq soon after ctx ends. That driver only asks the
-// server to cancel, so a silent connection would keep its place in the pool until TCP gives up.
-// intact ends the watch, and reports whether the connection may be used again.
+// closeWhenCancelled closes a lib/pq connection soon after ctx ends. That driver only asks the
+// server to cancel, so an unresponsive connection would occupy the pool until TCP gives up. The
+// returned function stops watching ctx, and reports whether the connection may be reused.
 func closeWhenCancelled(ctx context.Context, conn *sql.Conn) (intact func() bool) {
 	intact = func() bool { return true }
 	_ = conn.Raw(func(raw any) error {

@@ -11,15 +11,16 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// entryStore is a store that grants a free key with one statement. It is not used for MySQL, whose
-// writes can neither return the record nor make the checks of primaryCheck.
+// entryStore adds SwapEntry to store, so that a free key is granted with one statement. It is not
+// used for MySQL, where a write can neither return the record nor check that the server is a
+// writable primary.
 type entryStore struct{ *store }
 
 var _ cas.EntrySwapper = entryStore{}
 
-// SwapEntry makes the checks of store.read in the write itself. It reports a missing table or a
-// refused statement as a conflict, so that Get and Swap then create the table or explain the
-// refusal.
+// SwapEntry writes a record without a preceding read, so its statement includes the checks that
+// store.read would make. It reports a missing table or a rejected statement as a conflict. The
+// caller then falls back on Get and Swap, which create the table or return the real error.
 func (s entryStore) SwapEntry(ctx context.Context, key string, old cas.Entry, parts [][]byte) (cas.Entry, error) {
 	db := dialects[s.dialect]
 	next := rand.Text()

@@ -19,12 +19,12 @@ import (
 type errorClass int
 
 const (
-	classUnknown      errorClass = iota // not a reply of the database; package cas marks network errors
+	classUnknown      errorClass = iota // not a database reply; package cas marks network errors
 	classRefused                        // the error lasts until somebody fixes its cause
 	classUnavailable                    // the error is temporary
-	classReadOnly                       // the server takes no writes, and a new connection may lead to one that does
+	classReadOnly                       // the server takes no writes, but reconnecting may help
 	classFull                           // out of disk or memory
-	classTxnConflict                    // the statement had no effect, as after a deadlock, so it can be repeated
+	classTxnConflict                    // no effect, as after a deadlock, so a retry is safe
 	classDuplicate                      // the row exists
 	classMissingTable                   // the table does not exist
 	classUnprepared                     // a pooler has lost the driver's prepared statement
@@ -175,7 +175,7 @@ func classifyMySQL(err error) errorClass {
 		return classUnknown
 	}
 	switch number {
-	case 1213, 1020, 3101: // a deadlock, or a conflict under snapshot isolation or group replication
+	case 1213, 1020, 3101: // a deadlock, or a conflict in snapshot isolation or group replication
 		return classTxnConflict
 	case 1062:
 		return classDuplicate

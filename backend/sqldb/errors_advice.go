@@ -1,7 +1,7 @@
 package sqldb
 
-// This file adds advice to the errors of a misconfigured database. A database words its errors for
-// the author of a statement, but the user has not seen our statements.
+// This file adds advice to the errors of a misconfigured database. The database's own messages
+// refer to our SQL statements, which the user has never seen.
 
 import (
 	"errors"
@@ -61,7 +61,8 @@ func remedyPostgreSQL(err error) string {
 	switch {
 	case !ok:
 		return ""
-	case reply.SQLState() == "42501" && containsAny(reply, "for table"): // insufficient_privilege, which is also for functions
+	// Code 42501 is insufficient_privilege, which the server also reports for functions.
+	case reply.SQLState() == "42501" && containsAny(reply, "for table"):
 		return grantRightsAdvice
 	case reply.SQLState() == "42703": // undefined_column
 		return renameTableAdvice

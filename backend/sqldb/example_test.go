@@ -12,7 +12,8 @@ import (
 
 func ExampleNew() {
 	ctx := context.Background()
-	db, err := sql.Open("pgx", "postgres://localhost/app") // import _ "github.com/jackc/pgx/v5/stdlib"
+	// The driver needs import _ "github.com/jackc/pgx/v5/stdlib".
+	db, err := sql.Open("pgx", "postgres://localhost/app")
 	if err != nil {
 		log.Fatal(err)
 	}

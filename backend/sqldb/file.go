@@ -13,7 +13,8 @@ var (
 	errFileReplaced = errors.New("the file of the database was deleted or replaced")
 )
 
-// sqliteFile is the database file that one generation of connections has opened.
+// sqliteFile identifies the database file that the pool's connections have opened, so that its
+// deletion or replacement can be detected.
 type sqliteFile struct {
 	generation int
 	path       string

@@ -42,8 +42,8 @@ type listeningStore struct {
 	closed     bool
 	waiters    map[string]chan struct{}
 
-	// A waiter's turn may come between its read and its Watch. recent has the last payloads that
-	// found no waiter, in a ring.
+	// recent is a ring buffer of the last notifications that found no waiter. It is needed because
+	// a waiter may be notified between its read and its call of Watch.
 	recent [256]string
 	next   int
 }
@@ -84,7 +84,8 @@ func (l *listeningStore) subscribe(waiter string) (chan struct{}, error) {
 		l.generation = generation
 		l.pool.start(func() { l.run(ctx, stop) })
 	}
-	// The listener's connection is as old as the pool's stale connections.
+	// The pool has discarded its connections as stale since the listener started. Stop the
+	// listener, whose connection is probably stale too.
 	if l.stop != nil && generation > l.generation {
 		l.stop()
 		l.ready = false

@@ -16,19 +16,21 @@ import (
 )
 
 const (
-	// abandonedStatementTimeout is how long a statement may keep running after its caller has given up.
-	// Cancelling a statement costs the connection, and the cancel request can crash old versions of
-	// PgBouncer.
+	// abandonedStatementTimeout is how long a statement may keep running after its caller has given
+	// up. Cancelling a statement costs the connection, and the cancel request can crash old
+	// versions of PgBouncer.
 	abandonedStatementTimeout = time.Second
 
-	// A statement that times out sooner than silenceLimit says nothing about its connection.
+	// silenceLimit is how long a statement must have gone unanswered for its time-out to suggest a
+	// dead connection.
 	silenceLimit = 250 * time.Millisecond
 
-	// minRefreshInterval bounds the logins that a database gets while it is slow or read-only.
+	// minRefreshInterval is the shortest time between two replacements of all connections. It
+	// limits the logins that a database gets while it is slow or read-only.
 	minRefreshInterval = time.Second
 
-	// pingTimeout is the time that a refresh waits for an idle connection, which a driver may ping
-	// first.
+	// pingTimeout limits the wait for an idle connection that is about to be discarded. A driver
+	// may ping it before handing it out.
 	pingTimeout = 100 * time.Millisecond
 
 	// maxStatements limits the statements in flight if the pool has no limit of its own.
@@ -40,12 +42,12 @@ var errClosed = backend.ClientClosed(errors.New("the backend is closed"))
 // pool lends the connections of the program's *sql.DB, whose settings it never changes.
 //
 // Connections go stale together: a firewall forgets them, or they stay on a former primary. So at
-// the first sign of that, a refresh ends their generation. It closes the idle ones at once, and
-// each of the others when its statement ends.
+// the first sign of that, refresh replaces them all, and increments generation. It closes the idle
+// ones at once, and each of the others when its statement ends.
 type pool struct {
 	db            *sql.DB
 	dialect       Dialect
-	slots         func() *limit.Limiter // returns the limiter, which has one slot for each connection
+	slots         func() *limit.Limiter // returns the limiter, with one slot per connection
 	everConnected atomic.Bool
 	file          atomic.Pointer[sqliteFile] // used only for SQLite
 	tags          tagPool                    // used only for MySQL
@@ -61,8 +63,8 @@ type pool struct {
 func newPool(db *sql.DB, d Dialect, report func(op string, err error)) *pool {
 	p := &pool{db: db, dialect: d, report: report, drained: make(chan struct{})}
 	close(p.drained)
-	// Statements queue in this limiter, renewals first. A wait in the queue of database/sql would
-	// look like a connection that does not answer.
+	// Statements wait for a connection in this limiter, renewals first. If they waited inside
+	// database/sql, the delay would be mistaken for a dead connection.
 	p.slots = sync.OnceValue(func() *limit.Limiter {
 		return limit.Fixed(cmp.Or(db.Stats().MaxOpenConnections, maxStatements))
 	})
@@ -118,7 +120,8 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	case <-ctx.Done():
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(began) >= silenceLimit {
-		if p.refresh(generation) { // the connection is lost anyway, and the next try may need its place
+		// After a refresh the connection is lost anyway, and the next try may need its place.
+		if p.refresh(generation) {
 			abandon()
 		}
 	}
@@ -131,8 +134,8 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	return none, ctx.Err()
 }
 
-// admit waits until a statement may ask for a connection. The statement leaves its slot when it
-// ends.
+// admit waits until the limiter has a free slot and the stale idle connections are closed. The
+// caller frees the slot when its statement ends.
 func (p *pool) admit(ctx context.Context) (slot limit.Slot, generation int, err error) {
 	if err := ctx.Err(); err != nil {
 		return limit.Slot{}, 0, err
@@ -167,8 +170,9 @@ func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) er
 				return backend.ClientClosed(err)
 			}
 			if p.everConnected.Load() && p.dialect != SQLite {
-				// The address and the credentials were right, so a token has expired, its source
-				// is down, or a failover has left no server that the driver accepts.
+				// Count the failure as temporary, since the address and the credentials have worked
+				// before. An auth token may have expired, its source may be down, or a failover may
+				// have left no server that the driver accepts.
 				return backend.Unavailable(err)
 			}
 			return err
@@ -179,7 +183,8 @@ func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) er
 		if err != nil && p.dialect.classify(err) == classReadOnly {
 			p.refresh(generation)
 		}
-		// An open transaction would keep its rows locked.
+		// Discard a connection that was cancelled or is stale. Also discard one without autocommit,
+		// whose open transaction would keep its rows locked.
 		if now, _ := p.currentGeneration(); !intact() || now != generation || errors.Is(err, errNoAutocommit) {
 			discardConn(conn)
 		}
@@ -190,15 +195,17 @@ func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) er
 	}
 }
 
-// refresh ends a generation of connections, unless it has ended already or has just begun. It
-// reports whether the generation is over.
+// refresh discards all connections of the given generation, so that new ones are opened. It does
+// nothing if they were discarded already, or if the last refresh was too recent. It reports whether
+// that generation is now over.
 func (p *pool) refresh(generation int) bool {
-	// The connections of SQLite don't go silent, and may have settings that the program has made.
+	// Keep SQLite's connections. They have no network that could fail, and may carry settings that
+	// the program has made.
 	return p.dialect != SQLite && p.retire(generation, minRefreshInterval)
 }
 
-// retire is like refresh, but works for any database, and ends the generation only if it is at
-// least age old.
+// retire discards all connections of the given generation, if it is still the current one and is at
+// least age old. It reports whether that generation is now over.
 func (p *pool) retire(generation int, age time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -218,13 +225,14 @@ func (p *pool) retire(generation int, age time.Duration) bool {
 func (p *pool) drain(drained chan<- struct{}) {
 	resume := sync.OnceFunc(func() { close(drained) })
 	defer resume()
-	defer time.AfterFunc(abandonedStatementTimeout, resume).Stop() // in case a driver ignores its context
+	defer time.AfterFunc(abandonedStatementTimeout, resume).Stop() // a driver may ignore its context
 	var wg sync.WaitGroup
 	for range p.db.Stats().Idle {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), pingTimeout)
 			defer cancel()
-			if conn, err := p.db.Conn(ctx); err == nil { // database/sql itself closes a connection whose ping fails
+			// Package database/sql itself closes a connection whose ping fails.
+			if conn, err := p.db.Conn(ctx); err == nil {
 				discardConn(conn)
 			}
 		})

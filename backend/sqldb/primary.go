@@ -10,16 +10,16 @@ import (
 
 var errReadOnly = errors.New("the server is read-only")
 
-// writableCheckMaxAge is how long writes skip their preceding check after the server was found
-// writable.
+// writableCheckMaxAge is how long the read_only check before a write is skipped, once the server
+// was found writable.
 const writableCheckMaxAge = time.Second
 
-// primaryCheck keeps locks off a MySQL server with read_only, which still lets an administrator
-// write, and off a connection without autocommit. A nil primaryCheck checks nothing: the other
-// databases refuse such writes themselves, and always commit.
+// primaryCheck rejects writes to a MySQL server that has read_only set, which MySQL still allows
+// for an administrator. It also rejects connections without autocommit. A nil primaryCheck checks
+// nothing: the other databases refuse such writes themselves, and always commit.
 //
-// The variables can't be conditions of the write. With binlog_format=STATEMENT a replica would
-// evaluate them again, and skip the write.
+// The two variables can't be tested in the write's own statement. With binlog_format=STATEMENT a
+// replica would evaluate them again, and skip the write.
 type primaryCheck struct {
 	writableAt atomic.Pointer[time.Time] // nil if the last answer was read-only
 }
@@ -37,8 +37,8 @@ func (c *primaryCheck) observe(value string) bool {
 	return true
 }
 
-// checkedWrite calls write, which uses conn. It fails if write has changed rows of a read-only server, or
-// has not committed them.
+// checkedWrite calls write, which uses conn. It fails if write has changed rows of a read-only
+// server, or has not committed them.
 //
 // Exclusion rests on the check after the write: if the server is still writable then, the write
 // came before any switchover. The check before the write only keeps stray writes off a replica.

@@ -86,9 +86,9 @@ func listThreads(ctx context.Context, conn *sql.Conn, show string) (threads []my
 	return threads, rows.Err()
 }
 
-// isAppliedTo reports whether the tag was applied to the statement. A driver may have put its own comments
-// before or behind the verb. A tag further back does not count, since a monitor's statement may
-// quote ours.
+// isAppliedTo reports whether the tag was applied to the statement. A driver may have put its own
+// comments before or behind the verb. A tag further back does not count, since a monitor's
+// statement may quote ours.
 func (t statementTag) isAppliedTo(text string) bool {
 	_, rest := cutVerb(text)
 	for isComment := true; isComment; rest, isComment = cutComment(rest) {
@@ -99,8 +99,8 @@ func (t statementTag) isAppliedTo(text string) bool {
 	return false
 }
 
-// tagMayBeTruncated reports whether the short process list has cut a statement off within its verb and
-// leading comments, where the tag would be.
+// tagMayBeTruncated reports whether SHOW PROCESSLIST has cut the statement off within its first
+// word and leading comments, where our tag would be.
 func tagMayBeTruncated(row mysqlThread) bool {
 	_, rest := cutVerb(row.statement.String)
 	rest = skipComments(rest)

@@ -16,8 +16,9 @@ import (
 const (
 	pageSize = 1000
 
-	// maxFilteredRows is the number of rows that one statement filters. No index helps with that,
-	// and the statement has to end within Options.Timeout however large the table is.
+	// maxFilteredRows limits the rows that one statement searches for held locks. No index helps
+	// with that search, and the statement has to end within Options.Timeout however large the table
+	// is.
 	maxFilteredRows = 20_000
 
 	// deleteBatchSize keeps a statement below the 999 parameters of SQLite before version 3.32.
@@ -38,7 +39,9 @@ func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 }
 
 func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err error) {
-	// No key has a NUL, or is as long as end. Some drivers would send an empty start as NULL.
+	// The range from start to end covers all remaining keys with the prefix, since no key contains
+	// NUL or is as long as end. start is at least "\x00", because some drivers would send an empty
+	// value as NULL.
 	start := max(q.Prefix, q.Cursor, "\x00")
 	end := q.Prefix + strings.Repeat("\xff", backend.MaxKey+1-len(q.Prefix))
 	db := dialects[s.dialect]
@@ -103,8 +106,9 @@ func (s *store) scanNamedEntry(rows *sql.Rows) (namedEntry, error) {
 	return namedEntry{string(key), s.entry(now, version, record)}, err
 }
 
-// DeleteBatch need not pair the names with their versions: each write draws a random version, so a
-// row that has changed has none of them.
+// DeleteBatch deletes the rows that still have the given versions. The statement matches names and
+// versions as two separate lists. That is safe because versions are random, so a changed row
+// matches no listed version.
 func (s *store) DeleteBatch(ctx context.Context, versions map[string]string) (deleted int, _ error) {
 	for keys := range slices.Chunk(slices.Sorted(maps.Keys(versions)), deleteBatchSize) {
 		// Drivers keep each statement text prepared. To have few distinct texts, pad the list by

@@ -161,7 +161,8 @@ func TestErrorsAreClassifiedByTheirCodes(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var sent atomic.Int32
 			err := mustOpen(t, test.dialect, func(_ context.Context, text string) error {
-				if text != "SHOW PROCESSLIST" { // searching for an unanswered statement does not count as a repeat
+				// The search for an unanswered statement does not count as a repeat.
+				if text != "SHOW PROCESSLIST" {
 					sent.Add(1)
 				}
 				return test.err

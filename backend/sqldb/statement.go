@@ -115,8 +115,8 @@ func queryOn[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, erro
 	})
 }
 
-// runStatement executes a statement, and marks its error. It repeats the statement if the database
-// has rolled it back because of a conflict with another statement.
+// runStatement executes a statement, and classifies its error. It retries if the database has
+// rolled the statement back because of a conflict with another statement.
 func runStatement[T any](ctx context.Context, s *store, statement func(context.Context, *sql.Conn, *route, statementTag) (T, error)) (T, error) {
 	var collided error
 	for attempt := 0; ; attempt++ {
@@ -130,7 +130,7 @@ func runStatement[T any](ctx context.Context, s *store, statement func(context.C
 		if err == nil {
 			return result, nil
 		}
-		if collided != nil && errors.Is(err, ctx.Err()) { // the collisions have used up the time
+		if collided != nil && errors.Is(err, ctx.Err()) { // the retries have used up the time
 			return result, backend.Unavailable(collided)
 		}
 		if c := s.dialect.classify(err); c != classTxnConflict {

@@ -24,7 +24,7 @@ type store struct {
 	report   func(op string, err error)
 
 	route          atomic.Pointer[route]     // nil before the first connection
-	sawAsyncCommit atomic.Bool               // a read has met a connection with synchronous_commit = off
+	sawAsyncCommit atomic.Bool               // a read's connection had synchronous_commit = off
 	notifyFailedAt atomic.Pointer[time.Time] // the last failure of pg_notify
 }
 
@@ -44,8 +44,9 @@ func (s *store) entry(micros int64, version string, record []byte) cas.Entry {
 	return cas.Entry{Data: record, Version: version, Earliest: now, Latest: now.Add(dialects[s.dialect].tick)}
 }
 
-// Get treats a missing table as empty, so only a write creates the table. It accepts the answer of
-// a read-only server only if new connections also lead to a read-only server.
+// Get reads the row of key. It treats a missing table as empty, so only a write creates the table.
+// If the server is read-only, Get reconnects and reads once more, in case another server has become
+// the primary.
 func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
 	generation, _ := s.pool.currentGeneration()
 	r, err := s.read(ctx, key)
@@ -144,8 +145,8 @@ const notifyPause = time.Minute
 
 const updateRowSQL = "UPDATE {table} SET record = ?, version = ? WHERE name = ? AND version = ?"
 
-// update changes a row, and notifies the waiter whose turn it is then, if any. A notification makes
-// commits wait for each other, so none is sent without a waiter.
+// update changes a row, and sends a NOTIFY to wake the given waiter. If waiter is empty it sends
+// none, since NOTIFY makes commits wait for each other.
 func (s *store) update(ctx context.Context, waiter string, args ...any) error {
 	failed := s.notifyFailedAt.Load()
 	paused := failed != nil && time.Since(*failed) < notifyPause
@@ -156,8 +157,8 @@ func (s *store) update(ctx context.Context, waiter string, args ...any) error {
 	if _, refused := errors.AsType[refusalError](notifyErr); !refused {
 		return notifyErr
 	}
-	// The function may be missing or forbidden, or its queue full. The waiter finds its turn by
-	// reading.
+	// Retry without pg_notify, which may be missing or forbidden, or have a full queue. The waiter
+	// then notices the free key by polling.
 	err := s.changeRow(ctx, updateRowSQL+s.returningClause(), args...)
 	if err == nil {
 		s.notifyFailedAt.Store(new(time.Now()))
@@ -168,9 +169,9 @@ func (s *store) update(ctx context.Context, waiter string, args ...any) error {
 
 const commitDurablySQL = "set_config('synchronous_commit', 'on', true)"
 
-// returningClause returns the RETURNING clause of a write for the given columns or function calls, or ""
-// if there are none. Without synchronous_commit a crash of PostgreSQL would lose a lock that was
-// granted, so the clause turns that setting on for the write's own transaction.
+// returningClause returns the RETURNING clause of a write for the given columns or function calls,
+// or "" if there are none. Without synchronous_commit a crash of PostgreSQL would lose a lock that
+// was granted, so the clause turns that setting on for the write's own transaction.
 func (s *store) returningClause(calls ...string) string {
 	if s.sawAsyncCommit.Load() {
 		calls = append(calls, commitDurablySQL)

@@ -137,7 +137,8 @@ func (s *store) defaultRole(ctx context.Context) (string, error) {
 	}, "", `SELECT substr(setting, 6) FROM pg_catalog.pg_db_role_setting, unnest(setconfig) setting WHERE substr(setting, 1, 5) = 'role='`+
 		` AND setrole IN (0, (SELECT oid FROM pg_catalog.pg_roles WHERE rolname = session_user))`+
 		` AND setdatabase IN (0, (SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database()))`+
-		` ORDER BY setrole DESC, setdatabase DESC`, nil) // the order in which the server prefers these settings
+		// This is the order in which the server prefers these settings.
+		` ORDER BY setrole DESC, setdatabase DESC`, nil)
 	switch {
 	case err != nil && !isInaccessible(err):
 		return "", err
@@ -157,7 +158,7 @@ type catalogRow struct {
 	path        string // the present search_path
 	schema      string // empty if no schema has such a table
 	visible     bool   // the present path leads to this table
-	tables      int    // the tables of that name in the database, even where the user can't reach them
+	tables      int    // how many tables in the database have that name, even unreachable ones
 }
 
 // pathIsEmpty reports whether the present path names no schema at all, as after running a pg_dump
@@ -199,7 +200,7 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 		byDefault = findIn(path)
 		byOtherRole = cmp.Or(findIn(rows[0].defaultPathAs(rows[0].login)), findIn(rows[0].defaultPathAs(rows[0].role)))
 		wasSet := rows[0].path != rows[0].defaultPath
-		// SET ROLE can cause this too, through $user.
+		// SET ROLE can change the current schema too, since the path may contain $user.
 		astray = current != "" && !slices.Contains(path, current)
 		unambiguous = rows[0].pathIsEmpty() && rows[0].tables == 1
 		hidden = wasSet && rows[0].pathIsEmpty() && rows[0].tables > 0
@@ -207,14 +208,16 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 	switch {
 	case has(known):
 		return known, true, nil
-	// Follow a table that was moved, but don't follow a SET of the path.
+	// Use the table that the present search_path finds. But leave a known schema only if the
+	// default path agrees, which shows that the table was moved, and not that the path was SET.
 	case present != "" && (known == "" || present == byDefault):
 		return present, true, nil
 	case known != "":
 		return known, false, nil
 	case byDefault != "" && unambiguous:
 		return byDefault, true, nil
-	case byDefault != "" || byOtherRole != "": // a tenant's own SET looks just like one that a pooler has passed on
+	// A tenant's own SET looks just like a SET that a pooler has passed on.
+	case byDefault != "" || byOtherRole != "":
 		return "", false, fmt.Errorf("%w in the schema %q; set Options.Table to schema.name", ErrSearchPath, cmp.Or(byDefault, byOtherRole))
 	case hidden:
 		return "", false, fmt.Errorf("%w: the path is empty; set Options.Table to schema.name", ErrSearchPath)

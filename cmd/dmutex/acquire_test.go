@@ -120,13 +120,14 @@ func TestLockLeftOnOneNodeIsShownAndCanBeRevoked(t *testing.T) {
 		proxy.Refuse(false)
 	}
 	leave()
-	// Inspect and Revoke do not wait for a node that is slow.
+	// Poll, because Inspect and Revoke may return before a slow node has answered.
 	await(t, "leftover in status", func() bool {
 		return strings.HasPrefix(outputOf(t, append(append([]string{"status"}, flags...), "a")...), "a  free, but still parked on 1 node")
 	})
 	await(t, "leftover in list", func() bool { return strings.Contains(outputOf(t, append([]string{"list"}, flags...)...), "leftover") })
 	await(t, "end of the leftover", func() bool {
-		if servers[2].Client().Exists(t.Context(), "a").Val() == 0 { // the node answered the last revoke too late
+		// If the key is gone, the node answered the last revoke too late.
+		if servers[2].Client().Exists(t.Context(), "a").Val() == 0 {
 			leave()
 		}
 		p := startCommand(t, "revoke", flags, "a")

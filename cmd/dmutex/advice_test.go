@@ -10,13 +10,17 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// adviceCase is a situation in which dmutex gives advice, with the steps that follow the advice. In
-// serverFix and fixedScript, $1 and $2 are the groups of pattern, and $$ is a dollar sign.
+// adviceCase describes a mistake for which dmutex prints advice, and a fix that follows that
+// advice. In serverFix and fixedScript, $1 and $2 expand to the capture groups of pattern, and $$
+// is a dollar sign.
 type adviceCase struct {
-	serverSetup string // commands for the server $HOST, which DMUTEX_BACKEND names
+	// serverSetup has Redis commands that prepare the test's server. Scripts find that server in
+	// $HOST and $DMUTEX_BACKEND.
+	serverSetup string
+
 	wrongScript string // a script that makes dmutex print the advice
 	pattern     string // a regular expression that matches the advice
-	serverFix   string // commands for the server that follow the advice
+	serverFix   string // Redis commands that apply the advice
 
 	// fixedScript must succeed without getting the advice. It defaults to wrongScript.
 	fixedScript string
@@ -26,9 +30,10 @@ const (
 	enableEviction = "CONFIG SET maxmemory 100mb maxmemory-policy allkeys-lru"
 	requireAppUser = "ACL SETUSER app on >secret ~* &* +@all\nACL SETUSER default -evalsha -eval"
 
-	// A promoted server's quarantine begins with the first attempt to lock. A new server's
-	// quarantine begins when the server starts, and may be over before a slow machine has started
-	// dmutex.
+	// promoteToPrimary triggers a quarantine, during which the server grants no locks. After a
+	// promotion the quarantine begins with the first attempt to lock. Starting a new server would
+	// be unreliable: its quarantine begins at once, and may be over before a slow machine has
+	// started dmutex.
 	promoteToPrimary = "REPLICAOF NO ONE"
 )
 
@@ -124,7 +129,8 @@ func TestAdviceOnDeploymentsWorks(t *testing.T) {
 		"NODE="+node.Addr, "SENTINEL="+group.Sentinels[0].Addr, "PRIMARY="+group.Primary.Addr, "SECURE=127.0.0.1:"+port, "CA="+ca.File)
 }
 
-// One server is down, so a lock that is still parked on a second server prevents a majority.
+// One of three servers is down and a second still has a leftover lock, which prevents a majority.
+// The revoke command that dmutex suggests must make the lock available again.
 func TestAdviceToRevokeALeftoverLockWorks(t *testing.T) {
 	skipIfShort(t)
 	if ranInSubprocess(t) {

@@ -117,7 +117,8 @@ func TestTLSWorksWithAPrivateCAAndClientCertificate(t *testing.T) {
 	}
 	ca := redistest.NewCA(t)
 	s, port := redistest.StartTLS(t, redistest.Flavours()[0], ca, "--tls-auth-clients", "yes")
-	files := s.Client().ConfigGet(t.Context(), "tls-*-file").Val() // the server's certificate is good for clients too
+	// The server's certificate is good for clients too.
+	files := s.Client().ConfigGet(t.Context(), "tls-*-file").Val()
 	cert, key, url := files["tls-cert-file"], files["tls-key-file"], "rediss://127.0.0.1:"+port
 	try := func(flags ...string) *process {
 		return startDmutex(t, runArgs(flags, "--patience", "0", "a", "--", "true")...)

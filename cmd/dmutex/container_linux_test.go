@@ -38,7 +38,7 @@ func TestRunAsProcess1ReapsOrphansAndForwardsSignals(t *testing.T) {
 				children = append(children, pid)
 			}
 		}
-		return len(children) == 2 // the command and the guard
+		return len(children) == 2 // the command and the guard process
 	})
 	signalPID(dmutex, syscall.SIGTERM)
 	p.wantExit(5, "")

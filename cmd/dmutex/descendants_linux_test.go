@@ -12,8 +12,9 @@ import (
 	"testing"
 )
 
-// jobWithDetachedChildren returns a job that has a child in another process group, and an orphan in another
-// session. await returns their PIDs.
+// jobWithDetachedChildren returns the arguments for a job that starts a child in another process
+// group and an orphan in another session. The returned function waits for both processes and
+// returns their PIDs.
 func jobWithDetachedChildren(t *testing.T) (argv []string, await func() []string) {
 	file := filepath.Join(t.TempDir(), "pid")
 	script := fmt.Sprintf(`(setsid sh -c 'echo $$ >%[1]s.orphan; exec sleep 600' &); timeout 600 sh -c 'echo $$ >%[1]s.step; exec sleep 600'; true`, file)
@@ -30,8 +31,8 @@ func jobWithDetachedChildren(t *testing.T) (argv []string, await func() []string
 	}
 }
 
-// hasRunningGuard reports whether the guard of a dmutex has begun its work. It ignores SIGTTIN from
-// then on.
+// hasRunningGuard reports whether the given dmutex process has a guard (watchdog) process that has
+// finished starting. It can tell because a running guard ignores SIGTTIN.
 func hasRunningGuard(t *testing.T, dmutex string) bool {
 	const sigignore = 30 // the index of the ignored signals in procStat's result
 	return slices.ContainsFunc(allPIDs(t), func(pid string) bool {
@@ -81,8 +82,8 @@ func TestDescendantsOutsideTheGroupAreStopped(t *testing.T) {
 		t.Parallel()
 		s := startRedis(t)
 		p, pids := begin(t, backendFlags(s))
-		// Once it has started, the guard learns of orphans after each renewal, and so before the
-		// next one.
+		// Wait for two renewals. The guard process looks for orphans after each renewal, so by the
+		// second renewal it knows about this job's orphan.
 		await(t, "start of the guard", func() bool { return hasRunningGuard(t, itoa(p.Process.Pid)) })
 		client := s.Client()
 		for range 2 {

@@ -87,7 +87,8 @@ func TestHelpOfEachCommandFits80Columns(t *testing.T) {
 	}
 }
 
-// An alias such as dmutex --config FILE puts options before every command.
+// A shell alias such as "dmutex --config FILE" puts options before every command, so commands like
+// help must ignore them.
 func TestCommandWithoutOptionsIgnoresLeadingOptions(t *testing.T) {
 	t.Parallel()
 	for _, args := range [][]string{{"help", "run"}, {"--help"}, {"--version"}, {"completion", "bash"}} {

@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// shortKillAfterFlag is for a job that has to survive with a short term. A renewal is due after a third
-// of the term, so with this flag and --ttl 2s the renewal may be more than a second late.
+// shortKillAfterFlag keeps a late renewal from stopping a job that has a short TTL. A renewal is
+// due after a third of the TTL, so with this flag and --ttl 2s it may be more than a second late.
 const shortKillAfterFlag = "--kill-after=50ms"
 
 func TestQuickJobDoesNotRunAgainOnAHostWhoseClockIsLate(t *testing.T) {
@@ -85,8 +85,8 @@ func TestMinHoldKeepsDmutexRunningOnFileLocks(t *testing.T) {
 	time.Sleep(2500 * time.Millisecond) // past the term
 	startDmutex(t, runArgs(flags, "-n", "a", "--", "true")...).wantExit(75, "")
 
-	// The list must name the holder even of so short a job, since only that dmutex can end the
-	// lock.
+	// The list must name the holder even though the job was very short, since stopping that dmutex
+	// process is the only way to free the lock.
 	holder := fmt.Sprintf("sh (process %d)", first.Process.Pid)
 	await(t, "holder in the list", func() bool { return strings.Contains(outputOf(t, "list", flags[0], flags[1]), holder) })
 	first.signal(syscall.SIGTERM)
@@ -121,7 +121,8 @@ func TestServerThatRestartsIsWaitedFor(t *testing.T) {
 	for _, flag := range []string{"--no-wait", "--wait=30s", "--patience=30s"} {
 		all = append(all, startDmutex(t, runArgs(backendFlags(s), flag, "lock"+flag, "--", "true")...))
 	}
-	time.Sleep(300 * time.Millisecond) // all have tried by then; if not, they find the server up
+	// Give all the processes time to fail once. A slower one just finds the server up.
+	time.Sleep(300 * time.Millisecond)
 	s.Restart()
 	for _, p := range all {
 		p.wantExit(0, "")
@@ -133,7 +134,8 @@ func TestServerThatRestartsIsWaitedFor(t *testing.T) {
 func TestJobRunsThoughRepliesAreLost(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
-	startDmutex(t, runArgs(backendFlags(s), "warm-up", "--", "true")...).wantExit(0, "") // the server knows the scripts now
+	// A first run loads the scripts into the server.
+	startDmutex(t, runArgs(backendFlags(s), "warm-up", "--", "true")...).wantExit(0, "")
 	proxy := redistest.NewProxy(t, s.Addr)
 	var lost <-chan struct{}
 	for range 3 { // the number of requests that TryLock sends

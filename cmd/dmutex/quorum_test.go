@@ -65,8 +65,9 @@ func TestCronJobRunsOnOneOfThreeHosts(t *testing.T) {
 		}
 		hosts = append(hosts, fakeHost{[]string{"HOST=" + dir + name, "LOGNAME=" + name, "SHELL=/bin/sh", "PATH=/usr/bin:/bin"}})
 	}
-	// A host may be late by any time, so --min-hold outlasts the test, and each finished job has
-	// its own lock.
+	// tick starts the job on every host, as cron would. A host may start arbitrarily late, so
+	// --min-hold outlasts the test. A finished job therefore keeps its lock, and the next tick
+	// needs another lock name.
 	tick := func(lock, job string) (all []*process) {
 		t.Helper()
 		if err := os.WriteFile(runs, nil, 0o600); err != nil {
@@ -106,7 +107,7 @@ func TestCronJobRunsOnOneOfThreeHosts(t *testing.T) {
 	}
 	hosts[winner].killProcesses(t)
 	hosts = slices.Delete(hosts, winner, winner+1)
-	// Cron's next tick comes when the dead host's term is over.
+	// Before the next cron tick, wait until the dead host's lock has expired.
 	startDmutex(t, "run", "--config", filepath.Join(dir, "ann.conf"), "nightly", "--", "true").wantExit(0, "")
 	single(tick("nightly", "true"), "one host is dead too")
 }

@@ -67,7 +67,8 @@ func (o operatorShell) mustRun(script string) string {
 	return out
 }
 
-// recipeKinds say how to find recipes in the help, and how to make a script of each.
+// recipeKinds lists the kinds of instructions ("recipes") in the help text. Each has a pattern that
+// finds the recipes, and a function that turns one into a runnable script.
 var recipeKinds = []struct {
 	name    string
 	pattern string // a regular expression whose group captures the recipe
@@ -95,7 +96,7 @@ var recipeKinds = []struct {
 	{name: "names in a config file", pattern: `NAME\s+=\s+VALUE,\s+with\s+the\s+names\s+((?s).*?)\.`, atLeast: 1, script: scriptOfSettings},
 }
 
-// The recipes are read from the help, so a new one is run too.
+// The test extracts the examples from the help text, so it covers new examples automatically.
 func TestExamplesInTheHelpTextWork(t *testing.T) {
 	skipIfShort(t)
 	if ranInSubprocess(t) {
@@ -134,7 +135,8 @@ var (
 	exampleJobPattern = regexp.MustCompile(`-- (\S+)|(\./\S+)`)
 )
 
-// scriptOfExample gives an example a stub for each of its jobs, and checks that they have all run.
+// scriptOfExample turns an example from the help into a script. It replaces each job with a stub,
+// and the script fails unless all the stubs have run.
 func scriptOfExample(o operatorShell, example string) string {
 	script := cronSchedule.ReplaceAllString(example, "")
 	script = regexp.MustCompile(`\S*/dmutex `).ReplaceAllString(script, "dmutex ")
@@ -150,11 +152,13 @@ func scriptOfExample(o operatorShell, example string) string {
 	return fmt.Sprintf(": >ran\n%s\nn=0; while read -r line; do n=$((n+1)); done <ran; [ $n = %d ]", script, len(jobs))
 }
 
-// scriptOfUsage leaves out the optional parts of a command's form, and fills in the others.
+// scriptOfUsage turns a usage line into a script, by dropping the optional parts and filling in the
+// placeholders.
 func scriptOfUsage(_ operatorShell, usage string) string {
 	script := regexp.MustCompile(` \[.*?\]|\.\.\.`).ReplaceAllString(usage, "")
 	script = strings.NewReplacer("NAME", "a", "COMMAND", "job", "TIME", "30m").Replace(script)
-	script = regexp.MustCompile(`>\S*/`).ReplaceAllString(script, ">") // redirect into the test's folder
+	// Redirect output into the test's folder.
+	script = regexp.MustCompile(`>\S*/`).ReplaceAllString(script, ">")
 	switch strings.Fields(script)[1] {
 	case "release":
 		return "dmutex acquire --for 1h a | " + script
@@ -164,8 +168,8 @@ func scriptOfUsage(_ operatorShell, usage string) string {
 	return script
 }
 
-// scriptOfSettings runs a job with a config file for each name, on a server that needs a
-// certificate and a password.
+// scriptOfSettings returns a script that runs jobs with config files which together use every
+// setting in names. It starts a server that requires a client certificate and a password.
 func scriptOfSettings(o operatorShell, names string) (script string) {
 	ca := redistest.NewCA(o.t)
 	s, port := redistest.StartTLS(o.t, redistest.Flavours()[0], ca, "--tls-auth-clients", "yes")

@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// The released dmutex and this one exclude each other on a folder, see each other, and both get
-// their turns.
+// An earlier version of dmutex and the current one share a folder of file locks. They must exclude
+// each other and see each other's locks, and neither may starve.
 func TestFileLocksWithTheReleasedVersion(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -71,7 +71,8 @@ func testFileLocksWith(t *testing.T, commit string) {
 	}
 	writer := begin(old, "run", "a", "--", "sh", "-c", "echo; exec sleep 600")
 
-	// A reader leaves only when the next reader holds the lock, or has been kept out for seconds.
+	// Keep the readers overlapping, to try to starve the writer: a reader leaves only when the next
+	// reader holds the lock, or has been kept out for seconds.
 	for began := time.Now(); !holds(writer); {
 		if time.Since(began) > 3*time.Minute {
 			t.Fatal("the released writer starves among readers")

@@ -162,7 +162,9 @@ func TestSignalEndsTheWait(t *testing.T) {
 	awaitFile(t, begun)
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
 		waiter := startDmutex(t, runArgs(backendFlags(s), "--verbose", "a", "--", "echo", "ran")...)
-		time.Sleep(200 * time.Millisecond) // it probably waits by now; if it is still starting, the outcome is the same
+		// After this pause the process probably waits. If it is still starting, the outcome is the
+		// same.
+		time.Sleep(200 * time.Millisecond)
 		waiter.signal(sig)
 		if got := waiter.awaitExitCode(); got != 128+int(sig) && waiter.ProcessState.Sys().(syscall.WaitStatus).Signal() != sig {
 			t.Errorf("%v: exit code %d", sig, got)
@@ -198,14 +200,15 @@ func TestNestedRunReplacesVariablesAndRefusesItsOwnLock(t *testing.T) {
 	env := []string{"PATH=/usr/bin:/bin", "DMUTEX_BACKEND=redis://" + startRedis(t).Addr}
 	self := startWithEnv(t, env, "run", "a", "--", dmutexPath, "run", "b", "--", dmutexPath, "run", "a", "--", "true")
 
-	// A shell would hide a variable that is there twice.
+	// Run env directly, since a shell would hide a duplicate variable.
 	p := startWithEnv(t, env, "run", "outer", "--", dmutexPath, "run", "inner", "--", "env")
 	p.wantExit(0, "")
 	if out := p.stdout.String(); strings.Count(out, "DMUTEX_TOKEN=") != 1 || strings.Contains(out, "DMUTEX_NAME=outer") {
 		t.Errorf("got the environment\n%swant only the inner lock's name and token", out)
 	}
 
-	// A process that an earlier hold has left behind waits like any other.
+	// A process with a stale DMUTEX_HOLDS, inherited from an earlier hold, must wait for the lock
+	// like any other.
 	begun := filepath.Join(t.TempDir(), "begun")
 	startWithEnv(t, env, "run", "c", "--", "sh", "-c", "echo >"+begun+"; sleep 2.5")
 	awaitFile(t, begun)

@@ -45,8 +45,9 @@ func TestReadersShareALock(t *testing.T) {
 	startDmutex(t, runArgs(flags, "-s", "--slots", "2", "a", "--", "true")...).wantExit(64, "choose one")
 }
 
-// A reader in this process extends the gap by a second at a time, so a stall of the process ends
-// the gap.
+// New readers sometimes pause, to leave a gap for writers that they can't see. That gap must not
+// make a reader with -n or -w fail. The test is sensitive to stalls, since a reader in this process
+// extends the gap by only a second at a time.
 func TestReadersWithAWaitLimitSucceedDuringAGapForWriters(t *testing.T) {
 	if ranInSubprocess(t) {
 		return
@@ -76,7 +77,8 @@ func TestReadersWithAWaitLimitSucceedDuringAGapForWriters(t *testing.T) {
 			}
 		}
 	}()
-	_, _ = b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "second", TTL: time.Hour, Reader: true}) // this is refused if the reader can't watch the file
+	// This Acquire is refused if the reader can't watch the file.
+	_, _ = b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "second", TTL: time.Hour, Reader: true})
 	await(t, "gap", func() bool {
 		gaps, _ := filepath.Glob(filepath.Join(dir, "*.gap"))
 		return len(gaps) > 0

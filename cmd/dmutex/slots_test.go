@@ -70,7 +70,8 @@ func TestSemaphoreSlotBehavesLikeAnOrdinaryLock(t *testing.T) {
 	wantLines(t, outputOf(t, append(backendFlags(s), "revoke", "a")...), "a  free, but slots of that name are held")
 }
 
-// A holder starts its search at a random slot, and no process announces a parked slot.
+// Status must find a parked slot (one kept without a process) whatever its number, since holders
+// start their search at a random slot, and no process announces a parked one.
 func TestStatusMentionsAnySlotThatIsParked(t *testing.T) {
 	t.Parallel()
 	for _, flags := range [][]string{backendFlags(startRedis(t)), {"--backend", "sqlite:" + filepath.Join(t.TempDir(), "locks.db")}} {

@@ -54,7 +54,7 @@ func TestStatusAndListLeaveSQLiteFilesUnchanged(t *testing.T) {
 	}
 	look(flags, "the table distmutex_locks in "+file+" does not exist", "free")
 
-	// The lock of a holder that was killed is only in the file -wal.
+	// Kill the holder, so that its lock is recorded only in SQLite's -wal file.
 	startDmutex(t, runArgs(flags, "--ttl", "10m", "a", "--", "sh", "-c", "kill -9 $PPID")...).awaitExitCode()
 	look(flags, "", "held")
 	link := filepath.Join(t.TempDir(), "link.db")

@@ -66,7 +66,8 @@ func startShell(t *testing.T) *terminalShell {
 	}()
 	t.Cleanup(func() {
 		if t.Failed() {
-			ps, _ := exec.Command("ps", "-o", "pid,ppid,pgid,tpgid,stat,args", "-s", fmt.Sprint(cmd.Process.Pid)).Output() // ps may be missing, or find nothing
+			// Ignore errors, since ps may be missing or find nothing.
+			ps, _ := exec.Command("ps", "-o", "pid,ppid,pgid,tpgid,stat,args", "-s", fmt.Sprint(cmd.Process.Pid)).Output()
 			t.Logf("its processes:\n%s", ps)
 		}
 		_ = cmd.Process.Kill()
@@ -128,8 +129,9 @@ func awaitContinued(t *testing.T, pid string) {
 	await(t, "continued job", func() bool { return procStat(pid)[0] != "T" })
 }
 
-// awaitSeparateProcessGroups waits until each dmutex above a job has left the job's group, as it does right
-// after the start and after fg. Until then the job may get a key's signal twice.
+// awaitSeparateProcessGroups waits until each dmutex ancestor of the job has left the job's process
+// group, as it does right after the start and after fg. Until then the job may get the signal for
+// Ctrl-C or Ctrl-Z twice.
 func awaitSeparateProcessGroups(t *testing.T, job string) {
 	t.Helper()
 	const group, session = 2, 3
@@ -200,7 +202,8 @@ func TestCtrlZStopsTheCommandAndFgContinuesIt(t *testing.T) {
 	sh.awaitText("it is bob")
 }
 
-// A stopped job does not keep the lock for ever, and does nothing more when it has lost it.
+// A job suspended with Ctrl-Z must lose its lock when the term expires, and must not resume work
+// after fg.
 func TestStoppedCommandLosesTheLock(t *testing.T) {
 	if ranInSubprocess(t) {
 		return
@@ -212,7 +215,8 @@ func TestStoppedCommandLosesTheLock(t *testing.T) {
 	sh.awaitText("begun")
 	sh.typeKeys(ctrlZ)
 	sh.awaitText("Stopped")
-	startDmutex(t, runArgs(backendFlags(s), "a", "--", "true")...).wantExit(0, "") // succeeds once the term is over
+	// This run succeeds once the term is over.
+	startDmutex(t, runArgs(backendFlags(s), "a", "--", "true")...).wantExit(0, "")
 	sh.typeKeys("fg; echo co''de $?\n")
 	sh.awaitText("fg; echo")
 	if strings.Contains(sh.awaitText("code 76")+sh.screenText(), "more") {
@@ -268,7 +272,8 @@ func TestJobInAPipelineGetsCtrlZAndOneCtrlC(t *testing.T) {
 	sh.awaitText("got 1 times")
 }
 
-// The terminal stops only one process group, and a shell continues the whole of a pipeline at once.
+// Ctrl-Z stops only one process group, and fg continues the whole pipeline at once. So the job's
+// processes must be killed when the lock expires, even while the pipeline is suspended.
 func TestSuspendedPipelineDoesNothingWithoutItsLock(t *testing.T) {
 	skipIfShort(t)
 	if ranInSubprocess(t) {
@@ -442,7 +447,8 @@ func TestInnerLockEndsDuringCtrlZ(t *testing.T) {
 	sh.awaitText("code 76")
 }
 
-// Programs such as top restore the screen at Ctrl-Z, and then stop themselves with SIGSTOP.
+// Programs such as top catch Ctrl-Z, restore the screen, and then stop themselves with SIGSTOP.
+// dmutex must treat that as a suspension too.
 func TestCtrlZSuspendsACommandThatHandlesIt(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("perl"); err != nil {
@@ -468,8 +474,8 @@ func TestExternalStopIsNotMistakenForCtrlZ(t *testing.T) {
 	sh.awaitText("code 7")
 }
 
-// The shell continues a pipeline by itself, so the next Ctrl-Z may come before dmutex has run
-// again.
+// After fg the shell continues a pipeline directly, so the next Ctrl-Z may come before dmutex has
+// run again. It must still suspend the job.
 func TestCtrlZWorksRightAfterFg(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -497,7 +503,8 @@ func TestCtrlZWorksRightAfterFg(t *testing.T) {
 	}
 }
 
-// No shell continues the job here, although its group has the terminal.
+// The signals go to dmutex alone, and no shell continues the job. So dmutex must continue it, even
+// though the job's process group is in the foreground.
 func TestSignalsToDmutexPauseAJobInAPipeline(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

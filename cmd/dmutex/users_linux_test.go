@@ -42,7 +42,8 @@ func startAsUnlistedUser(t *testing.T, dir string, env []string, args ...string)
 	return p
 }
 
-// As with sudo, the job becomes a user whom dmutex may not signal.
+// As with sudo, the job switches to a user whom dmutex may not signal. dmutex must report that it
+// could not stop the job.
 func TestJobOfAnotherUserIsNeverSaidToBeStopped(t *testing.T) {
 	skipIfShort(t)
 	if ranInSubprocess(t) {
@@ -90,7 +91,7 @@ func TestUsersShareAFolder(t *testing.T) {
 		mustRunScript(t, "umask 077; "+dmutexPath+" run --backend file://"+folder+" a -- true")
 		startAsUnlistedUser(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").wantExit(0, "")
 
-		mustRunScript(t, "chmod 644 "+folder+"/*") // the mode with which older versions created the files
+		mustRunScript(t, "chmod 644 "+folder+"/*") // older versions created files with this mode
 		startAsUnlistedUser(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").wantExit(69, "use chmod")
 		startAsUnlistedUser(t, dir, nil, "status", "--backend", "file://"+folder, "a").wantExit(0, "")
 	}

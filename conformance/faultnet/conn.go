@@ -15,11 +15,11 @@ type conn struct {
 	client *net.TCPConn
 	server net.Conn
 
-	answered     chan struct{} // has a value if the server has sent something since the last chunk
+	answered     chan struct{} // signals that the server has sent something since the last chunk
 	serverClosed chan struct{} // closed when the server has ended the connection
 
 	// These are guarded by link.mu.
-	answerDue bool // the server was sent something since its last answer
+	answerDue bool // the server has a request that it has not answered
 	muted     bool // nothing more reaches the client
 }
 
@@ -86,8 +86,8 @@ func (c *conn) forwardRequests() {
 	}
 }
 
-// admit reports whether a chunk passes now, or returns the delayed request that it begins.
-// Otherwise the chunk is dropped or held.
+// admit reports whether a chunk may go to the server now. If a Delay fault catches the chunk, admit
+// returns that fault. Any other chunk that does not pass is dropped or held back.
 func (l *Link) admit(next chunk) (pass bool, s *delayedRequest) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -133,7 +133,7 @@ const (
 	delayedAnswerTimeout = 2 * time.Second
 )
 
-// delayRequest resets the client's connection, and sends the server the request when s says so.
+// delayRequest resets the client's connection, and forwards the request once s.send is closed.
 func (c *conn) delayRequest(request []byte, s *delayedRequest) {
 	defer close(s.arrived)
 	c.client.SetReadDeadline(time.Now().Add(restOfRequestTimeout))

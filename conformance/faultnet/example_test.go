@@ -16,7 +16,8 @@ import (
 
 // open makes a client of the Redis server at addr, whose connections go through link.
 func open(t testing.TB, link *faultnet.Link, addr string) backend.Backend {
-	client := goredis.NewClient(&goredis.Options{Addr: addr, Dialer: link.DialContext}) // or Addr: link.Proxy(addr)
+	// Instead of a Dialer, you can set Addr: link.Proxy(addr).
+	client := goredis.NewClient(&goredis.Options{Addr: addr, Dialer: link.DialContext})
 	b, err := redis.New(client, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

@@ -63,7 +63,7 @@ func (n *network) connect(t testing.TB) backend.Backend {
 	t.Cleanup(l.close) // runs after the client has closed
 	b := n.open(t, l)
 	if b == nil {
-		return nil // the suite reports it
+		return nil // the suite reports a nil client
 	}
 	if !reflect.ValueOf(b).Comparable() {
 		t.Fatalf("faultnet: a client of type %T is not comparable: return a pointer to it", b)

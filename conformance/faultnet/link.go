@@ -43,7 +43,7 @@ type pendingFault struct {
 type delayedRequest struct {
 	pendingFault
 	send    chan struct{} // closed when the request may arrive
-	arrived chan struct{} // closed when the server has dealt with it
+	arrived chan struct{} // closed when the server has handled the request
 }
 
 func newLink(t testing.TB) *Link {
@@ -202,7 +202,7 @@ func (l *Link) hold() (deliver func()) {
 		var last chunk
 		for next, ok := l.nextHeld(); ok; next, ok = l.nextHeld() {
 			if last.data != nil && last.conn != next.conn {
-				last.conn.awaitAnswer(heldAnswerTimeout) // only an answer shows that it has arrived
+				last.conn.awaitAnswer(heldAnswerTimeout) // only an answer proves delivery
 			}
 			next.send()
 			last = next
@@ -210,11 +210,11 @@ func (l *Link) hold() (deliver func()) {
 	})
 }
 
-// heldAnswerTimeout limits the wait for an answer before a request on another connection is delivered.
+// heldAnswerTimeout limits the wait for a reply before another connection's request is delivered.
 const heldAnswerTimeout = 50 * time.Millisecond
 
-// nextHeld returns the next chunk to deliver, unless another hold is still active. If it returns
-// none, it ends the caller's hold. Until then, new chunks queue behind the old ones.
+// nextHeld returns the next held-back chunk. If none is left or another Hold or Pause is active, it
+// ends the caller's fault and returns false. Until then, new chunks queue behind the old ones.
 func (l *Link) nextHeld() (chunk, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

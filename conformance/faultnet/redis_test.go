@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The example, on a real server: a sound backend passes under every fault of the network.
+// The example's harness runs on a real Redis server, which must pass under every network fault.
 func TestConformanceOfRedis(t *testing.T) {
 	effort.Long(t, "the suite through faultnet on Redis")
 	flavour := redistest.Flavours()[0]

@@ -1,5 +1,6 @@
-// Orders has one host accept each order, as a web server does, and any host ship it, as a worker
-// does. The lock of the order moves along with the message.
+// Orders shows how to pass a lock between processes. One host accepts an order, as a web server
+// does, and any host ships it, as a worker does. The order's lock travels in the message between
+// them.
 //
 //	go run ./examples/orders                         # three hosts in one process
 //	go run ./examples/orders -redis localhost:6379   # one host: start it several times

@@ -36,7 +36,7 @@ func Parse(h http.Header) (fencing.Token, error) {
 }
 
 func parseToken(s string) (fencing.Token, error) {
-	// ParseInt also accepts signs and leading zeros.
+	// Check the first digit here, since ParseInt would accept a sign or leading zeros.
 	if s == "" || s[0] < '1' || s[0] > '9' {
 		return 0, invalidHeaderError("is %.20q, not a positive decimal number", s)
 	}

@@ -60,8 +60,8 @@ func TestTransportSendsTheTokenOfTheContext(t *testing.T) {
 	}
 }
 
-// A header that was put into the map under a non-canonical name would be sent in addition to the
-// header that Set writes.
+// The request already has a token under a non-canonical header name, which Header.Set does not
+// replace. Transport must remove it, and send only the context's token.
 func TestTransportSendsOneTokenHoweverTheHeaderIsWritten(t *testing.T) {
 	r := newPutRequest(t, "http://object.test/a", 34, nil)
 	r.Header["fencing-token"] = []string{"7"}

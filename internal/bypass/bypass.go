@@ -1,5 +1,6 @@
-// Package bypass helps backend.Resolve to find calls that may skip a layer's code, and to tell a
-// session when such a call has done harm.
+// Package bypass deals with optional calls that skip a wrapper (a layer) and go straight to the
+// backend below it. It helps backend.Resolve to detect such calls, and to tell a session when one
+// has done harm.
 package bypass
 
 import (
@@ -19,8 +20,9 @@ func IsSafe(v any) bool {
 	return s.Kind() == reflect.Struct && s.NumField() > 0 && s.Field(0).Type() == reflect.TypeFor[Safe]()
 }
 
-// Inherited reports whether v embeds a T. Reflection can't tell whether v overrides its methods.
-// from is the embedded value, or nil if that is nil or private.
+// Inherited reports whether v embeds a type that implements T. Reflection can't tell whether v
+// overrides the promoted methods. from is the embedded value, or nil if that value is nil or
+// unexported.
 func Inherited[T any](v any) (from any, ok bool) {
 	s, t := reflect.Indirect(reflect.ValueOf(v)), reflect.TypeFor[T]()
 	if s.Kind() != reflect.Struct {
@@ -48,8 +50,8 @@ var ErrBypassed = errors.New("the call bypassed a layer")
 type reportKey struct{}
 type trustKey struct{}
 
-// Trust returns a context whose calls are not checked, so that the conformance suite sees each
-// fault.
+// Trust returns a context that turns off the checks for calls that bypass a layer, so that the
+// checks hide no fault from the conformance suite.
 func Trust(ctx context.Context) context.Context { return context.WithValue(ctx, trustKey{}, true) }
 
 // Trusted reports whether ctx comes from Trust.

@@ -39,8 +39,8 @@ type Moment struct {
 	Suspended time.Duration // the total time for which the machine has been suspended
 }
 
-// After returns the monotonic time, as seen from now, at which d has really passed since m. A
-// suspension brings that time forward.
+// After returns the monotonic time at which d has passed since m, counting the time for which the
+// machine was suspended between m and now. A suspension makes the result earlier.
 func (m Moment) After(d time.Duration, now Moment) time.Duration {
 	if slept := now.Suspended - m.Suspended; slept >= minSuspension {
 		return m.At + d - slept
@@ -93,8 +93,8 @@ func (c *Clock) Simulate(suspended func() time.Duration) {
 	c.cacheValid.Store(false)
 }
 
-// SuspendedBetween estimates the suspended time between two instants from their wall clocks, for
-// when no Moment of the first is known.
+// SuspendedBetween estimates how long the machine was suspended between two times, by comparing
+// their wall and monotonic clock readings. Use it when no Moment was recorded at from.
 func SuspendedBetween(from, to time.Time) time.Duration {
 	if d := to.Round(0).Sub(from.Round(0)) - to.Sub(from); d >= minSuspension {
 		return d

@@ -16,7 +16,8 @@ type Counter struct {
 	idle   chan struct{} // made by Wait, and closed when n is zero
 }
 
-// Begin counts work until End is called. After Close it counts nothing, and returns false.
+// Begin registers one unit of work, which lasts until End is called. After Close it registers
+// nothing and returns false.
 func (c *Counter) Begin() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,6 +1,6 @@
-// Package lazy provides a context that costs little until somebody waits for its end. Most calls of
-// a lock server are answered before that happens. An ordinary context for each call, with its
-// channel, its timer and its entry in the parent, takes a quarter of the client's processor time.
+// Package lazy provides a context that is cheap until its Done method is called. Most requests to a
+// lock server are answered before that happens. Creating a standard context for each request, with
+// its channel, its timer and its entry in the parent, takes a quarter of the client's CPU time.
 package lazy
 
 import (
@@ -30,8 +30,8 @@ func WithDeadline(parent context.Context, deadline time.Time) *Context {
 	return &Context{parent: parent, deadline: deadline}
 }
 
-// Is reports whether ctx is a Context that has not become an ordinary context yet, or only adds
-// values to one.
+// Is reports whether ctx is still lazy: it is a Context that has not created its ordinary context
+// yet, or a wrapper that only adds values to such a Context.
 func Is(ctx context.Context) bool {
 	c, ok := withoutValues(ctx).(*Context)
 	if !ok {

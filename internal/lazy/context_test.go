@@ -11,7 +11,8 @@ import (
 
 var errCause = errors.New("why")
 
-// A Context ends as an ordinary context does, whether or not somebody waited for that.
+// A Context must report the same error and cause as an ordinary context, whether or not Done was
+// called before it ended.
 func TestContextEndsLikeAnOrdinaryContext(t *testing.T) {
 	for name, tc := range map[string]struct {
 		end        func(c *Context, parent context.CancelCauseFunc)

@@ -17,9 +17,9 @@ func withoutValues(ctx context.Context) context.Context {
 	}
 }
 
-// Keep returns a context like child that is lazy if parent is. child must be parent with more
-// values, and nothing else. Without Keep, context.WithValue hides that a context is lazy, which
-// costs some speed.
+// Keep wraps child so that Is reports it as lazy if parent is lazy. child must differ from parent
+// only by added values. Without Keep, context.WithValue hides that a context is lazy, which costs
+// some speed.
 func Keep(parent, child context.Context) context.Context {
 	if !Is(parent) || child == parent {
 		return child

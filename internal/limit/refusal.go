@@ -8,14 +8,14 @@ import (
 	"github.com/distmutex/distmutex/internal/errtext"
 )
 
-// ErrBusy is the cause of the error of a request that has not got its turn.
+// ErrBusy is wrapped by the error of a request that gave up waiting for a slot.
 var ErrBusy = errors.New("not sent, since earlier requests are still waiting for the store")
 
 // errStoreBehind is the form of ErrBusy for a store that is still answering.
 const errStoreBehind = busyError("not sent, since the store is behind with the requests of this process")
 
-// ErrWindowFull is the form of ErrBusy for a store that is still answering, if a Setting can widen
-// the limiter's window.
+// ErrWindowFull is the ErrBusy that is returned when the store is still answering, and the user can
+// raise the limit with mutex.Options.MaxInFlight.
 var ErrWindowFull = fmt.Errorf("%w (see mutex.Options.MaxInFlight)", errStoreBehind)
 
 // busyError is ErrBusy with a text that says what was observed.
@@ -24,14 +24,16 @@ type busyError string
 func (e busyError) Error() string { return string(e) }
 func (e busyError) Unwrap() error { return ErrBusy }
 
-// Refusal returns the ErrBusy for a request that gives up its wait now. A silent store fills the
-// window as a backlog does, so the error blames a backlog only while answers arrive.
+// Refusal returns the error for a request that stops waiting for a slot now: ErrBusy, with the
+// reason if it is known. An unresponsive store uses up the slots just as a backlog does, so the
+// error blames a backlog only while answers are arriving.
 func (l *Limiter) Refusal() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	silence := l.silenceLocked()
 	switch {
-	case l.limitsConnections() && l.lastAnswer.IsZero(): // such a limiter's user may never call Answered
+	// The user of a limiter for connections may never call Answered.
+	case l.limitsConnections() && l.lastAnswer.IsZero():
 		return ErrBusy
 	case silence > MaxPeriod:
 		return busyError(fmt.Sprintf("not sent, since earlier requests have had no answer for %v", errtext.Round(silence)))

@@ -6,8 +6,9 @@ import (
 	"sync"
 )
 
-// Setting is a window that the user of a session has chosen. It replaces the window of each
-// adaptive limiter that the session's requests pass. A nil Setting replaces nothing.
+// Setting is a fixed limit on the requests in flight, chosen by the user of a session. It overrides
+// the window of each adaptive limiter that the session's requests pass through. A nil Setting
+// overrides nothing.
 type Setting struct {
 	window int
 

@@ -7,27 +7,29 @@ const (
 	minOpenWindow   = 128
 	minClosedWindow = 8
 
-	// trialWindowSize is so small that even a small store serves that many requests at once.
+	// trialWindowSize is the number of requests allowed in flight while the limiter tests the
+	// store's latency. Even a small store serves that many at once.
 	trialWindowSize = 4
 
 	openGrowthFactor = 2 // an open window has room for this many times the recent answers
 )
 
-// openRenewalSlots is the least room for renewals while the window is open. It is also the most
-// that are sent to a store that does not answer.
+// openRenewalSlots is the minimum number of slots for renewals while the window is open (wide). It
+// is also the maximum number of renewals in flight to a store that does not answer.
 const openRenewalSlots = 2 * minOpenWindow
 
 // The times of an adaptive window, in periods.
 const (
-	// latePeriods is how long it takes until a renewal counts as late, or the store as silent. A
-	// slow store gets an allowance on top.
+	// latePeriods is the number of periods without an answer after which a renewal counts as late,
+	// or the store as unresponsive. A store that is known to be slow gets extra time.
 	latePeriods = 2
 
-	// maxStoreDelay caps window.storeDelay, and so the allowance. A late renewal then still has
-	// time for another try.
+	// maxStoreDelay caps window.storeDelay, and with it the extra time that a slow store gets, so
+	// that a late renewal can still be retried.
 	maxStoreDelay = 3
 
-	// calmPeriodsToReopen is how long no request must have waited before a closed window opens.
+	// calmPeriodsToReopen is the number of periods without a queued request after which a closed
+	// (narrowed) window opens again.
 	calmPeriodsToReopen = 32
 )
 
@@ -50,11 +52,12 @@ type cohort struct {
 	period   int
 	requests classCounts
 
-	// crowded is set if the requests were sent with more in flight than a closed window allows.
+	// crowded is set if the requests were sent under load, with more requests in flight than a
+	// closed (narrowed) window allows.
 	crowded bool
 
-	// isProbe is set if the requests were sent during a trial, after the earlier requests had ended
-	// or stopped counting.
+	// isProbe is set if the requests measure the store's latency without a backlog. They were sent
+	// in stateOnTrial, after the earlier requests had ended or stopped counting.
 	isProbe bool
 
 	dropped bool // the requests no longer count against the window
@@ -70,8 +73,8 @@ const (
 	// answers them quickly.
 	stateOnTrial
 
-	// stateClosed keeps the window narrow. The trial has not shown that the store itself is slow,
-	// so our requests caused the delay.
+	// stateClosed keeps the window narrow. It follows a trial in which the store was not slow under
+	// light load, which means that our own backlog caused the delay.
 	stateClosed
 )
 
@@ -98,7 +101,7 @@ type window struct {
 	silent bool
 
 	state          windowState
-	lastBusyPeriod int // the last period in which a renewal was late, or the window held a request back
+	lastBusyPeriod int // the last period with a late renewal, or a request that was held back
 	storeDelay     int // the whole periods that the store takes without a backlog; usually zero
 }
 
@@ -126,8 +129,9 @@ func (w *window) sizeFor(c Class) int {
 }
 
 // hasEnoughPolls reports whether further polls would only lengthen the backlog of an overloaded
-// store. Half of a closed window keeps the store busy, and a free lock then takes half as long as
-// behind a full window. A few polls are always allowed, so that other requests can't starve them.
+// store. A narrowed window that is half full already keeps the store busy, and acquiring a free
+// lock then takes half as long as with a full window. A few polls are always allowed, so that other
+// requests can't starve them.
 func (w *window) hasEnoughPolls() bool {
 	isHalfFull := w.counted.total() >= max(w.size(), minOpenWindow)/2
 	return w.state == stateClosed && isHalfFull && w.counted[Poll] >= minClosedWindow
@@ -165,16 +169,17 @@ func (w *window) remove(c Class, from *cohort) {
 	}
 }
 
-// noteAnswer notes that the store has answered a request of the cohort, which may end a trial. The
-// requests of earlier cohorts were overtaken, so they are in no queue that would delay a renewal.
-// They hang, or their keys are slow.
+// noteAnswer records that the store has answered a request of the cohort, which may end
+// stateOnTrial. It also stops counting the requests of older cohorts. A later request has overtaken
+// them, so they are hung or on slow keys, and not in a queue that would delay a renewal.
 func (w *window) noteAnswer(c Class, of *cohort) {
 	took := w.wholePeriodsSince(of.period)
 	if c == Renewal {
-		// The renewal's time is rounded up here, so that one lucky answer does not reset
-		// storeDelay.
+		// Lower the estimate of the store's latency to this renewal's duration. The duration is
+		// rounded up, so that one lucky answer does not reset the estimate.
 		w.storeDelay = min(w.storeDelay, w.period-of.period)
-		// While the store answered nothing, the renewal was not waiting for the requests before it.
+		// Count the time in which the store answered nothing as the store's own latency, since it
+		// was not working off a backlog then.
 		w.noteStoreDelay(min(took, w.wholePeriodsSince(w.lastAnswerPeriod)))
 	}
 	switch {
@@ -202,8 +207,9 @@ func (w *window) noteStoreDelay(periods int) {
 	w.storeDelay = min(max(w.storeDelay, periods), maxStoreDelay)
 }
 
-// slowStoreExtraPeriods returns the periods by which a slow store stretches the times of an open window. It is
-// generous, since storeDelay is rounded down and answers vary.
+// slowStoreExtraPeriods returns how many periods are added to the time limits of an open window
+// because the store is known to be slow. The result is generous, since storeDelay is rounded down
+// and latencies vary.
 func (w *window) slowStoreExtraPeriods() int {
 	if w.state != stateOpen {
 		return 0
@@ -211,8 +217,8 @@ func (w *window) slowStoreExtraPeriods() int {
 	return 2 * w.storeDelay
 }
 
-// noteFailedRenewal records that a renewal of the cohort has ended without an answer. If it ran out
-// of time, as at a quorum's NodeTimeout, the next renewal gets no allowance for a slow store.
+// noteFailedRenewal records that a renewal of the cohort has ended without an answer. If it timed
+// out, as at a quorum's NodeTimeout, the window stops allowing extra time for a slow store.
 func (w *window) noteFailedRenewal(of *cohort) {
 	if w.wholePeriodsSince(of.period) >= latePeriods {
 		w.storeDelay = 0
@@ -229,7 +235,8 @@ func (w *window) dropOldest() {
 	w.cohorts = w.cohorts[1:]
 }
 
-// endPeriod opens or closes the window. holdsBack says whether requests are waiting for it.
+// endPeriod starts the next period, and widens or narrows the window as needed. holdsBack says
+// whether any requests are queued for a slot.
 func (w *window) endPeriod(holdsBack bool) {
 	w.period++
 	if w.state != stateOnTrial && w.period%(1+w.slowStoreExtraPeriods()) == 0 {
@@ -239,9 +246,9 @@ func (w *window) endPeriod(holdsBack bool) {
 		w.lastBusyPeriod = w.period
 	}
 
-	// If the store is silent, stop counting late requests. A store that is only behind keeps
-	// answering. But one silent shard can fill the window, and then nothing would be sent that
-	// could overtake its requests.
+	// If the store has stopped answering, stop counting overdue requests against the window.
+	// Otherwise requests to one unresponsive shard could fill the window and block all others. A
+	// store that is merely overloaded keeps answering.
 	if w.isLate(w.lastAnswerPeriod) {
 		for len(w.cohorts) > 0 && w.isLate(w.cohorts[0].period) {
 			w.silent = w.silent || w.cohorts[0].requests.total() > 0
@@ -288,7 +295,8 @@ func (w *window) isSlowUnderLightLoad(c *cohort) bool {
 	return !c.crowded && c.requests.total() > 0 && w.wholePeriodsSince(c.period) > 0
 }
 
-// isSlowProbe reports whether the cohort shows that the store is slow by itself.
+// isSlowProbe reports whether the cohort's requests show that the store is slow even without a
+// backlog.
 func (w *window) isSlowProbe(c *cohort) bool { return c.isProbe && w.isSlowUnderLightLoad(c) }
 
 // isIdle reports whether the end of a period would change nothing.

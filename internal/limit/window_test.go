@@ -23,9 +23,9 @@ func answerRequest(w *window, c Class, of *cohort) {
 	w.remove(c, of)
 }
 
-// renewBehindBacklog sends a renewal after many other requests, of which the store answers one in
-// each period. It returns the number of periods after which the window is on trial, or zero if it
-// stays open for long. Then it ends all requests.
+// renewBehindBacklog sends a renewal behind many other requests, of which the store answers one in
+// each period. It returns the number of periods until the window narrows (stateOnTrial), or zero if
+// it stays open. It ends all requests before it returns.
 func renewBehindBacklog(w *window) (periods int) {
 	backlog := sendRequests(w, Ordinary, minOpenWindow)
 	renewal := sendRequests(w, Renewal, 1)[0]
@@ -46,7 +46,8 @@ func renewBehindBacklog(w *window) (periods int) {
 	return 0
 }
 
-// newWindowOnTrial returns a window on trial, without requests.
+// newWindowOnTrial returns a window that a late renewal has just narrowed (stateOnTrial), with no
+// requests in flight.
 func newWindowOnTrial(t *testing.T) *window {
 	t.Helper()
 	w := new(window)
@@ -140,8 +141,8 @@ func TestWindowRemembersThatTheStoreIsSlow(t *testing.T) {
 	}
 }
 
-// Hanging requests keep the number in flight high, so no request can show that the store itself is
-// slow. The trial must still end.
+// Hung requests keep the number in flight high, so the limiter can't measure the store's latency
+// under light load. The window must still leave stateOnTrial after an answer.
 func TestWindowTrialEndsDespiteHungRequests(t *testing.T) {
 	w := newWindowOnTrial(t)
 	answerRequest(w, Ordinary, w.add(Ordinary, minOpenWindow))

@@ -22,8 +22,8 @@ type Receipt struct {
 	gone  atomic.Bool
 }
 
-// New returns the context for one Release. A backend that is made of others gives each of them a
-// Receipt of its own.
+// New returns the context for one Release. A composite backend, such as a quorum, gives each of its
+// members a separate Receipt.
 func New(ctx context.Context) *Receipt { return &Receipt{Context: ctx} }
 
 // Value implements context.Context.
@@ -34,7 +34,7 @@ func (r *Receipt) Value(k any) any {
 	return r.Context.Value(k)
 }
 
-// EndsWith returns the parent, so that lazy.Is can examine that instead.
+// EndsWith returns the parent context, which decides when r ends. It lets lazy.Is see through r.
 func (r *Receipt) EndsWith() context.Context { return r.Context }
 
 // String keeps loggers and mocks that print a context from reading its fields.

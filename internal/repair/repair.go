@@ -1,10 +1,11 @@
-// Package repair lets a backend ask a session to repeat a Park, or to end it.
+// Package repair lets a backend ask a session to repeat a Park, which keeps a key locked without
+// renewals, or to end it.
 //
-// One server keeps a park by itself, so the session forgets it. A node of a quorum may restart
-// without its data, and gets the park again only from another call. The request travels in the
-// context, so it passes every layer, also one that hides what it wraps.
+// A single server keeps a parked lease without help, so the session normally forgets it. But a node
+// of a quorum may restart without its data, and gets the lease back only from another Park. The
+// request travels in the context, so it passes every layer, even a layer that hides what it wraps.
 //
-// Backends use backend.RepeatPark and ReleaseAfterPark. Released modules import this package, so
+// Backends use backend.RepeatPark and ReleaseAfterPark. Published modules import this package, so
 // its names have to stay.
 package repair
 
@@ -16,7 +17,8 @@ import (
 
 type contextKey struct{}
 
-// Request is what the backends below one call have asked for. The zero value asks for nothing.
+// Request collects what the backends ask of the session during one Park. The zero value asks for
+// nothing.
 type Request struct {
 	after   atomic.Int64
 	release atomic.Bool

@@ -1,8 +1,9 @@
-// Package spanbudget limits the spans of one call of the program, however many keys, attempts and
-// nodes it has. Without a limit, they push the program's own spans out of the exporter's queue.
+// Package spanbudget limits the tracing spans of one API call, however many keys, attempts and
+// nodes it involves. Without a limit, those spans would push the program's own spans out of the
+// exporter's queue.
 //
 // Package mutex knows which work belongs to one call, and gives that work a context with one
-// Budget. Code that puts a part of the work off keeps the Budget with that part. Package telemetry
+// Budget. Code that defers a part of the work keeps the Budget with that part. Package telemetry
 // spends the Budget.
 package spanbudget
 
@@ -21,7 +22,7 @@ const (
 	MaxKeys     = 32  // keys or slots that have spans of their own
 	MaxCalls    = 128 // calls of the backend and of a quorum's nodes
 	MaxWaits    = 16  // waits that no other span shows
-	MaxFailures = 8   // further keys that have failed
+	MaxFailures = 8   // failed keys beyond MaxKeys
 )
 
 // Budget counts the spans of one call. Each Take method uses up one unit of its kind, and reports

@@ -30,7 +30,7 @@ type Subscriber struct {
 
 	ctx             context.Context
 	cancel          context.CancelFunc
-	subscribeNeeded chan struct{} // has an element if there are channels to subscribe to
+	subscribeNeeded chan struct{} // signals that there are channels to subscribe to
 	failureLogged   atomic.Bool   // the current failure to subscribe has been logged
 
 	mu        sync.Mutex
@@ -64,9 +64,9 @@ type Config struct {
 	// Heartbeat is the interval between checks of the connection. Zero means 3 s.
 	Heartbeat time.Duration
 
-	// SpareBeats is the number of heartbeats for which a healthy connection is kept after its last
-	// channel was dropped. It applies only from the Subscriber's second start on. Before that, the
-	// owner may be a backend that was made for one request and then dropped without Close.
+	// SpareBeats is the number of heartbeats for which a healthy connection stays open after its
+	// last channel was dropped. It is ignored the first time that the Subscriber runs, since the
+	// Subscriber may belong to a backend that is used once and never closed.
 	SpareBeats int
 }
 
@@ -128,7 +128,8 @@ func (s *Subscriber) run() {
 func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	connections := s.ClosedConns()
-	ps := s.Redis.Subscribe(ctx, s.takeNewChannels()...) // if this fails, receive logs the error and retries
+	// If this fails, receive logs the error and retries.
+	ps := s.Redis.Subscribe(ctx, s.takeNewChannels()...)
 	endLast()
 	var heard, broken atomic.Bool
 	received := make(chan struct{})
@@ -159,7 +160,8 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 		case <-tick.C:
 			silent := !heard.Swap(false)
 			unanswered := pinged && silent
-			stale := unanswered || s.ClosedConns() != connections // another server may answer at the address by now
+			// If a connection was closed, another server may answer at the address by now.
+			stale := unanswered || s.ClosedConns() != connections
 			idle := s.dropIdle()
 			unusedBeats++
 			if s.hasChannels() {
@@ -206,7 +208,7 @@ func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard, bro
 			c.live = false
 			missed = missed || len(c.waiters) > 0
 		})
-		closedHere := errors.Is(err, net.ErrClosed) // as when the program closes its client
+		closedHere := errors.Is(err, net.ErrClosed) // the program may have closed its client
 		if missed && !closedHere && !s.failureLogged.Swap(true) {
 			s.Log.WarnContext(ctx, "distmutex: can't subscribe to notifications, so waiters poll", "server", s.Name, "error", err)
 		}
@@ -215,8 +217,8 @@ func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard, bro
 	}
 }
 
-// logRecovery takes back the warning that waiters poll, once the channels of all waiters are
-// confirmed.
+// logRecovery logs that notifications work again, if a failure was logged and all waiters'
+// subscriptions are now confirmed.
 func (s *Subscriber) logRecovery(ctx context.Context) {
 	if !s.failureLogged.Load() {
 		return
@@ -337,8 +339,8 @@ func (s *Subscriber) hasChannels() bool {
 	return len(s.channels) > 0
 }
 
-// stopIfUnused reports whether there is no channel. The Subscriber has then stopped, and the next
-// waiter starts it.
+// stopIfUnused marks the Subscriber as stopped if it has no channels, and reports whether it did.
+// The next waiter starts it again.
 func (s *Subscriber) stopIfUnused() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -123,7 +123,8 @@ func TestWaitEndsOnTimeoutContextOrClose(t *testing.T) {
 	}
 }
 
-// pipeServer is a server in a bubble. It confirms each subscription to the inbox, and answers PING.
+// pipeServer is a fake Redis server on net.Pipe, for use with synctest. It confirms each
+// subscription to the inbox, and answers PING.
 type pipeServer struct {
 	mu          sync.Mutex
 	last        net.Conn
@@ -198,7 +199,8 @@ func TestConnectionIsKeptBetweenWaits(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		server.hangUp()
 		time.Sleep(4 * time.Second)
-		server.wantConnections(t, "after an unused connection has failed", 4, 0) // go-redis connects again at once
+		// After a failure, go-redis connects again at once.
+		server.wantConnections(t, "after an unused connection has failed", 4, 0)
 	})
 }
 

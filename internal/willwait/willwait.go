@@ -1,8 +1,9 @@
-// Package willwait tells a backend that a refusal of an Acquire will be followed by a Wait.
+// Package willwait tells a backend that the caller of an Acquire will call Wait if it is refused.
 //
-// A reader may need seconds to get its write in between the writes of other readers. TryRLock has
-// to spend that time in Acquire. RLock can spend it in Wait, which uses up no term, can outlive the
-// caller's deadline, and is not mistaken for an outage. Backends use backend.WillWait.
+// Taking a read lock means writing to the store, which can take seconds if many readers compete.
+// TryRLock has to spend that time in Acquire. RLock can spend it in Wait, which uses up none of the
+// TTL, can outlive the caller's deadline, and is not mistaken for an outage. Backends use
+// backend.WillWait.
 package willwait
 
 import (

@@ -23,8 +23,8 @@ type Source struct {
 // Pauses returns the pause before the next try, or false if there is none.
 type Pauses func() (time.Duration, bool)
 
-// shortestPause stands in for the round trip of a try, which slows the original libraries down even
-// if their pause is zero.
+// shortestPause is the minimum pause between tries. It imitates the network round trip that each
+// try takes in the original libraries, even with a pause of zero.
 const shortestPause = time.Millisecond
 
 // NoPauses allows one try.
@@ -51,11 +51,13 @@ func (s *Source) Lock(ctx context.Context, keys []string, expiry time.Duration, 
 }
 
 func (s *Source) group(keys []string, expiry time.Duration) *mutex.Group {
-	maxHold := mutex.Unlimited // the expiry ends a hold that hangs
+	// No MaxHold is needed, since the expiry already frees the lock of a holder that hangs.
+	maxHold := mutex.Unlimited
 	if s.Renew {
 		maxHold = s.Session.MaxHold()
 	}
-	// The program relies on its lock until the expiry, even during a pause or an outage.
+	// Make the TTL cover the whole expiry if possible: the program relies on its lock for that
+	// long, even if a process pause or an outage prevents renewals.
 	usual, longest := s.Session.TTL()
 	term := min(max(expiry, usual), longest, maxHold).Truncate(time.Millisecond)
 	return s.Session.All(keys...).With(mutex.LockOptions{TTL: term, MaxHold: maxHold})
@@ -91,7 +93,8 @@ func holdWithRetries(ctx context.Context, group *mutex.Group, next Pauses) (*mut
 	case ctx.Err() != nil:
 		return nil, errors.Join(refusal, ctx.Err())
 	case outOfTries:
-		return group.TryHold(ctx) // the pauses may have been shorter than a request
+		// Try once more, since the pauses may have run out before any request could finish.
+		return group.TryHold(ctx)
 	}
 	return nil, err
 }

@@ -32,8 +32,9 @@ type Lock struct {
 func newLock(s *mutex.Session, keys []string, holds *mutex.Holds) *Lock {
 	l := &Lock{keys: keys, holds: holds}
 
-	// The original libraries can't signal a loss, so the loss goes to Report. Unlike them, a
-	// session expects a lost hold to be unlocked, so do that too.
+	// The APIs of the original libraries can't signal a lost lock, so send the loss to
+	// Options.Report. Then unlock the lost hold, which the session expects and the program may
+	// never do.
 	lasting, cancel := holds.Context(context.Background())
 	context.AfterFunc(lasting, func() {
 		cancel()
@@ -53,7 +54,8 @@ func (l *Lock) expireAfter(expiry time.Duration) {
 	l.timer = time.AfterFunc(sleep.Later(expiry), l.expire)
 }
 
-// expire ends the contexts before it unlocks, since the session would not tell them of a loss.
+// expire cancels the lock's contexts with a LostError, and then unlocks. It cancels first because
+// the session would treat the unlock as a normal release, not as a loss.
 func (l *Lock) expire() {
 	l.mu.Lock()
 	l.expiryErr = &mutex.LostError{Key: l.keys[0], Reason: mutex.Expired}
@@ -97,8 +99,8 @@ func (l *Lock) untilExpiry(ctx context.Context) (context.Context, context.Cancel
 	}
 }
 
-// Ended stands in for Context where there is no Lock. It returns a copy of ctx that has ended with
-// cause.
+// Ended returns a copy of ctx that is already cancelled with cause. Adapters return it when they
+// have no Lock on which to call Context.
 func Ended(ctx context.Context, cause error) (context.Context, context.CancelFunc) {
 	ctx, end := context.WithCancelCause(ctx)
 	end(cause)

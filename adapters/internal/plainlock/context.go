@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// ReleaseTime is the minimum time that a release is allowed, as in mutex.Hold.Unlock.
+// ReleaseTime is the minimum time that a release gets to finish, as in mutex.Hold.Unlock.
 const ReleaseTime = time.Second
 
 // ForRelease returns a context that ends when ctx has ended and ReleaseTime has passed.
@@ -28,7 +28,8 @@ func ForRelease(ctx context.Context) (context.Context, context.CancelFunc) {
 		release, cancel = context.WithCancel(detached)
 	}
 	stop := context.AfterFunc(ctx, func() {
-		if ctx.Err() == context.Canceled { // if a deadline has ended ctx, release has the same deadline and reports it
+		// If a deadline has ended ctx, release has the same deadline and reports it.
+		if ctx.Err() == context.Canceled {
 			sleep.For(release, time.Until(earliest))
 			cancel()
 		}

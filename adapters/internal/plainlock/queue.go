@@ -7,7 +7,8 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// waiterQueues is global for the same reason as subscribers. It is empty while nobody waits.
+// waiterQueues holds all waiters of this process. It is global because the original libraries have
+// no long-lived object to keep it in. It is empty while nobody waits.
 var waiterQueues = queueTable{byKey: make(map[string][]*queue)}
 
 // queueTable decides which waiter makes an early try, that is, a try before its pause is over. Only
@@ -19,7 +20,7 @@ type queueTable struct {
 	byKey map[string][]*queue // a queue for each list of clients
 }
 
-// hint is a reason to think that a key may be free. Of two hints, the larger is kept.
+// hint is a reason to think that a key may be free. A larger value takes priority.
 type hint uint8
 
 const (
@@ -36,16 +37,19 @@ type queue struct {
 
 	members       []*queueMember // in the order of arrival
 	hintedMembers []*queueMember // the members whose hint has not led to a try yet
-	hint          hint           // noHint if hinted is empty
-	tryingMember  *queueMember   // the member whose turn it is, or nil
+	hint          hint           // noHint if hintedMembers is empty
+	tryingMember  *queueMember   // the member that is making an early try, or nil
 }
 
 // queueMember is a waiter in the queues of its keys.
 type queueMember struct {
 	queues []*queue
-	ready  bool // true if the member would accept a turn now
 
-	// turn has a buffer of one, since the member gets at most one turn each time it is ready.
+	// ready is true if the member is willing to make an early try now.
+	ready bool
+
+	// turn tells the member to make an early try. A buffer of one is enough, since at most one hint
+	// is sent each time the member becomes ready.
 	turn chan hint
 }
 
@@ -84,7 +88,8 @@ func (t *queueTable) notify(q *queue, h hint) {
 	q.offerTurn()
 }
 
-// setReady ends m's turn, if m has one, and records whether m would accept another turn.
+// setReady records whether m is willing to make an early try. If it was m's turn to try, that turn
+// ends.
 func (t *queueTable) setReady(m *queueMember, ready bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -92,7 +97,8 @@ func (t *queueTable) setReady(m *queueMember, ready bool) {
 	m.endTurn()
 }
 
-// endPause ends the pause of m, which has won the lock or is about to try anyway.
+// endPause records that m has stopped sleeping, because it has won the lock or its next regular try
+// is due. It drops the hints that this makes redundant.
 func (t *queueTable) endPause(m *queueMember, won bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,7 +110,8 @@ func (t *queueTable) endPause(m *queueMember, won bool) {
 	m.endTurn()
 }
 
-// leave removes m. If m has not finished its turn, the next waiter gets one.
+// leave removes m from its queues. If it was m's turn to try for the lock, the turn passes to the
+// next waiter.
 func (t *queueTable) leave(m *queueMember) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

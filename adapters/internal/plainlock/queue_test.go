@@ -17,8 +17,8 @@ import (
 
 const tryDuration = 10 * time.Millisecond
 
-// waiterGroup runs the waiters of one client in a synctest bubble. Their early tries take tryDuration,
-// and fail.
+// waiterGroup runs the waiters of one client in a synctest bubble. Their early tries take
+// tryDuration, and fail.
 type waiterGroup struct {
 	t      *testing.T
 	server *miniredis.Miniredis

@@ -61,8 +61,9 @@ func (t *subscriberTable) leave(client goredis.UniversalClient) {
 	}
 }
 
-// Announces reports whether to publish a release of key through server. Only a client whose own
-// waiters subscribe publishes releases, since any other client may be connected to a cluster.
+// Announces reports whether a release of key should be published through server. That is so only
+// for the kinds of client that we also subscribe on. Any other client may be connected to a
+// cluster, which would forward each message to all nodes.
 func Announces(server goredis.Scripter, key string) bool {
 	return clientForSubscribing(server, key) != nil
 }

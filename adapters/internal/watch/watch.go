@@ -13,7 +13,8 @@ import (
 type Reporter interface{ Report(err error) }
 
 // Attempt reports the result of an attempt to lock. ErrHeld counts as a success, since the backend
-// has answered. A caller that gave up says nothing about the backend.
+// has answered. A cancelled attempt is not reported, since it says nothing about the backend's
+// health.
 func Attempt(r Reporter, err error) {
 	switch {
 	case errors.Is(err, backend.ErrUnavailable):

@@ -70,14 +70,14 @@ func (h *History) End(c *Call, got backend.Lease, err error) {
 	}
 }
 
-// Fault records what the harness was asked to do, or a call of an optional interface. With an empty
-// key, it is in the history of every key. owner is empty unless it concerns one lease.
+// Fault records an injected fault, or a call of an optional interface. With an empty key, the entry
+// appears in the history of every key. owner is empty unless the entry concerns one lease.
 func (h *History) Fault(what, key, owner string) {
 	c := h.Begin(what, "fault", backend.Lease{Key: key, Owner: owner})
 	h.End(c, backend.Lease{}, nil)
 }
 
-// EndHolds is like Fault, for an action that may end a valid hold, such as a Transfer.
+// EndHolds records an action that may end a valid hold early, such as a Transfer.
 func (h *History) EndHolds(what, key, owner string) {
 	c := h.Begin(what, "fault", backend.Lease{Key: key, Owner: owner})
 	h.mu.Lock()
@@ -102,7 +102,7 @@ func (h *History) Of(key string) *History {
 	return part
 }
 
-// Settled returns the number of calls before the first that has not returned.
+// Settled returns how many calls precede the oldest call that is still in flight.
 func (h *History) Settled() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -157,7 +157,7 @@ func (c *Call) isHint() bool {
 	return c.verb == "wait" && c.err == nil && c.ended > 0 && c.got.TTL == 0
 }
 
-// isOutcomeUnknown reports whether the call may have had its effect or not, or may have it yet.
+// isOutcomeUnknown reports whether the call is in flight, or failed without a definite answer.
 func (c *Call) isOutcomeUnknown() bool {
 	return c.ended == 0 || c.err != nil && !backend.IsDefinite(c.err)
 }

@@ -80,9 +80,9 @@ func firstUnexplained(ops []porcupine.Operation, orders [][][]int) *Call {
 	return ops[first].Input.(modelStep).Call
 }
 
-// operations returns the calls of the owners that were told of a grant, and the ends of their
-// leases if nobody released them. A grant that its owner never saw only blocks others for a while,
-// which breaks no rule. Each event has two moments, so that a lease can end between two events.
+// operations builds the linearizability checker's input: the calls of each owner that saw a grant,
+// and the expiries of unreleased leases. An unseen grant only blocks others for a while, which
+// breaks no rule. Event numbers are doubled, so that a lease can expire between two events.
 func (h *History) operations() (ops []porcupine.Operation) {
 	told := make(map[string]bool)
 	for _, c := range h.calls {
@@ -208,7 +208,7 @@ func (s modelStep) nextStates(now keyState, unfenced bool) []any {
 	return nil
 }
 
-// statesAfterAcquire is nextStates for an Acquire or a Wait.
+// statesAfterAcquire returns the states that an Acquire or a Wait may lead to.
 func (s modelStep) statesAfterAcquire(now keyState, mine, free, unfenced bool) []any {
 	next, floor, got := now, s.asked.Token, s.got.Token
 	next.holder = s.asked.Owner
@@ -224,7 +224,7 @@ func (s modelStep) statesAfterAcquire(now keyState, mine, free, unfenced bool) [
 	case s.isOutcomeUnknown(), !s.granted() && !mine:
 		return []any{now}
 	case !s.granted():
-		// A repeat can lose a quorum's vote, and its owner is not used again.
+		// A quorum may reject a repeated Acquire. The owner is then never used again.
 		return []any{keyState{maxToken: now.maxToken, done: now.done}}
 	case !mine && !free:
 		return nil

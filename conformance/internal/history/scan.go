@@ -54,7 +54,8 @@ func (h *History) holds() []*hold {
 		case c.verb == "renew" && c.ended > 0 && c.err == nil:
 			a.extend(c.asked)
 		case c.verb == "release" && a.releaseEvent == 0 && !c.isInvalid(),
-			c.isAcquireOrWait() && a.releaseEvent == 0 && errors.Is(c.err, backend.ErrHeld): // ErrHeld ends the grant
+			// ErrHeld ends the grant too.
+			c.isAcquireOrWait() && a.releaseEvent == 0 && errors.Is(c.err, backend.ErrHeld):
 			a.releaseEvent = c.began
 		}
 	}
@@ -62,9 +63,8 @@ func (h *History) holds() []*hold {
 	return all
 }
 
-// mayBeNewHold reports whether others may have had the key between a hold and a later grant to its
-// owner: the answer came after the end of the validity, and no equal token shows that the lease
-// went on.
+// mayBeNewHold reports whether a repeated grant may be a new hold, with other holders in between.
+// That is so if it arrived after hold a expired, and no unchanged token proves the lease survived.
 func (h *History) mayBeNewHold(grant *Call, a *hold) bool {
 	lapsed := !h.timeOf(grant.ended).Before(a.until)
 	return lapsed && (grant.got.Token == 0 || grant.got.Token > a.lastToken)
@@ -85,8 +85,8 @@ type Violation struct {
 	call   *Call // the call with an impossible answer, if any
 }
 
-// Scan looks for holds that overlap and tokens that go back, and returns nil if there are none.
-// It makes one sweep over the events, so the history may be long.
+// Scan looks for overlapping holds and decreasing tokens, and returns nil if there are none. It
+// makes a single pass over the events, so it can handle a long history.
 func (h *History) Scan(unfenced bool) *Violation {
 	all := h.holds()
 	if v := h.findOverlap(all); v != nil || unfenced {
@@ -118,10 +118,10 @@ func (h *History) beforeEnd(event int, a *hold) bool {
 	return h.timeOf(event).Before(a.until) && (a.releaseEvent == 0 || event < a.releaseEvent)
 }
 
-// holdEvent is one of the three moments of a hold that matter for its token.
+// holdEvent is the request, the grant or the release of a hold.
 type holdEvent struct {
 	at   int
-	kind byte // 'a' for requestEvent, 't' for grantEvent, 'g' for releaseEvent
+	kind byte // 'a' for the request, 't' for the grant, 'g' for the release
 	hold *hold
 }
 
@@ -149,7 +149,7 @@ func withLargerToken(a, b *hold) *hold {
 // findTokenViolation looks for two holds that share a token, or a hold whose token is not above the
 // tokens of the holds that had ended, or were granted, before it was asked for.
 func findTokenViolation(all []*hold) *Violation {
-	var told, gave *hold            // the granted and the released hold with the largest token so far
+	var told, gave *hold            // the granted and the released hold with the top token so far
 	before := make(map[*hold]*hold) // the value of told when each hold was asked for
 	of := make(map[backend.Token]*hold)
 	for _, e := range eventsOf(all) {

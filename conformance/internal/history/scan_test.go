@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// An owner whose lease has run out gets the key again, after another has had it with token 5.
+// An owner's lease expires, and another gets token 5. The first owner's next token must be larger.
 func TestGrantAfterALapseBeginsANewHold(t *testing.T) {
 	for name, test := range map[string]struct {
 		token  backend.Token

@@ -40,8 +40,8 @@ func (h *History) callsToShow(v *Violation) (calls []*Call, out int) {
 	return calls, len(h.calls) - len(calls)
 }
 
-// relevantOwners returns the owners that got the key, or may have. An attempt that was undone
-// counts only if v is nil: the cause is then unknown, and may be something that the attempt left.
+// relevantOwners returns the owners that got the key, or may have. It includes abandoned attempts
+// only if v is nil: the failure's cause is then unknown, and may be an attempt's leftover state.
 func (h *History) relevantOwners(v *Violation) map[string]bool {
 	all := make(map[string]bool)
 	granted := make(map[string]bool)

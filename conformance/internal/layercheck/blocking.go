@@ -15,8 +15,8 @@ const CrowdSize = 128
 
 var errDeadlock = errors.New("a call blocks in the layer: check that it frees its locks and slots on every path, also after an error")
 
-// catchDeadlock abandons a check that has outlasted its context. It waits longer while calls still
-// reach the link.
+// catchDeadlock runs check, and returns errDeadlock if it hangs past checkTimeout. It allows more
+// time while the layer still sends calls to the store.
 func catchDeadlock(link *Link, check func() error) error {
 	answer := inBackground(check)
 	began := time.Now()
@@ -36,7 +36,7 @@ func catchDeadlock(link *Link, check func() error) error {
 	}
 }
 
-// crowdIndexes yields the numbers below CrowdSize. It stops early for a layer that paces its calls.
+// crowdIndexes yields the numbers below CrowdSize. It stops early if the layer throttles calls.
 func crowdIndexes(yield func(int) bool) {
 	began := time.Now()
 	for n := range CrowdSize {
@@ -46,7 +46,7 @@ func crowdIndexes(yield func(int) bool) {
 	}
 }
 
-// checkRefusalsDontBlock finds a layer that leaks a concurrency slot with each error.
+// checkRefusalsDontBlock checks that a layer does not leak a concurrency slot with each ErrHeld.
 func checkRefusalsDontBlock(t *trial) error {
 	for range crowdIndexes {
 		_, _ = t.b.Acquire(t.ctx, newLease(heldKey)) // checkRefusal judges the answer
@@ -57,8 +57,8 @@ func checkRefusalsDontBlock(t *trial) error {
 	return nil
 }
 
-// checkQueuedCallCancels cancels a call while another call waits for a silent store. A call that
-// queues behind a sync.Mutex can't return then.
+// checkQueuedCallCancels checks that a cancelled call returns while another call hangs in the
+// store. A layer that serializes calls with a sync.Mutex fails this check.
 func checkQueuedCallCancels(t *trial) error {
 	first, endFirst := context.WithCancel(t.ctx)
 	defer endFirst()
@@ -80,8 +80,8 @@ func checkQueuedCallCancels(t *trial) error {
 	return require(ended, nil, "it does not return when its context ends while another call is on its way")
 }
 
-// checkWaitsDontBlock renews a lease while other owners of the same process wait, for its key and
-// for others.
+// checkWaitsDontBlock checks that a Renew returns promptly while many Waits of the same process are
+// blocked, on the same key and on others.
 func checkWaitsDontBlock(t *trial) error {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()

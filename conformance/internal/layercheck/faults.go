@@ -17,7 +17,7 @@ type preparedCall struct {
 	undo       func() error // nil unless the call acquires a key
 }
 
-// checksUnderFaults returns the checks of a call under each fault of the link.
+// checksUnderFaults returns checks of a call under an outage, lost reply, cancellation and denial.
 func checksUnderFaults(prepare func(*trial) preparedCall) []checkFunc {
 	return []checkFunc{
 		func(t *trial) error { return checkOutcomeUnderFault(t, "during an outage", shortOutage(), prepare(t)) },
@@ -30,7 +30,7 @@ func checksUnderFaults(prepare func(*trial) preparedCall) []checkFunc {
 	}
 }
 
-// checkDenial checks that an error which somebody has to fix does not become an outage.
+// checkDenial checks that a layer does not turn a permanent error into ErrUnavailable.
 func checkDenial(t *trial, c preparedCall) error {
 	defer t.link.injectFault(denyFirstCall())()
 	err := c.send(t.ctx)
@@ -63,7 +63,7 @@ func checkOutcomeUnderFault(t *trial, when string, fault callHandler, c prepared
 	return nil
 }
 
-// checkCancellation cancels a call that has reached a silent store.
+// checkCancellation checks that a call that hangs in the store returns when it is cancelled.
 func checkCancellation(t *trial, c preparedCall) error {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
@@ -84,10 +84,10 @@ func checkCancellation(t *trial, c preparedCall) error {
 	return nil
 }
 
-// errWaitWithoutGrant stands for a Wait that has returned without a grant, as it always may.
+// errWaitWithoutGrant reports that Wait returned only a hint, which is always allowed.
 var errWaitWithoutGrant = errors.New("a hint")
 
-// acquiringCall asks for otherKey, which is free.
+// acquiringCall prepares a call that uses take to acquire otherKey, which is free.
 func acquiringCall(t *trial, take func(context.Context, backend.Lease) (backend.Lease, error)) preparedCall {
 	return preparedCall{
 		send: func(ctx context.Context) error {

@@ -37,7 +37,7 @@ func Run(layer backend.Middleware, refused []string) []Fault {
 	return faults
 }
 
-// WithoutReceipt says what a user loses if no receipt reaches the store.
+// WithoutReceipt describes the effect on users if a layer drops a Release's backend.Receipt.
 const WithoutReceipt = "Unlock and Do return nil if the store has lost the key since the last renewal"
 
 // methodChecks is a method of a backend with its checks.

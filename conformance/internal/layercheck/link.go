@@ -41,7 +41,7 @@ func (l *Link) LoseReply() (lost func() bool) {
 // Disconnect fails each call with backend.ErrUnavailable until reconnect is called.
 func (l *Link) Disconnect() (reconnect func()) { return l.injectFault(failEveryCall(errLinkDown)) }
 
-// Deny fails each call with an error that somebody has to fix, until allow is called.
+// Deny fails each call with a permanent error until allow is called.
 func (l *Link) Deny() (allow func()) { return l.injectFault(failEveryCall(errDenied)) }
 
 // Pause answers no call until resume is called.
@@ -65,7 +65,7 @@ var errLinkDown = backend.Unavailable(errors.New("the connection is broken"))
 var errDenied = errors.New("wrong password")
 
 // failEveryCall answers each call with err. It sleeps first, because a layer that retries without a
-// pause would otherwise stop a bubble's clock.
+// pause would otherwise keep synctest's clock from advancing.
 func failEveryCall(err error) callHandler {
 	return func(ctx context.Context, _ backend.Call) (backend.Reply, error) {
 		time.Sleep(time.Millisecond)

@@ -57,7 +57,7 @@ func checkRefusal(t *trial) error {
 	return t.checkTakesFreeKey(t.peer.Acquire, nil)
 }
 
-// checkNoRetryAfterErrHeld checks that a refusal is final. A later grant would count from the first attempt.
+// checkNoRetryAfterErrHeld checks that a refusal is final, since retrying would use up the TTL.
 func checkNoRetryAfterErrHeld(t *trial) error {
 	var refused, repeated atomic.Bool
 	defer t.link.injectFault(func(ctx context.Context, c backend.Call) (backend.Reply, error) {

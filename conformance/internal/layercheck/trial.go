@@ -81,7 +81,7 @@ func (t *trial) checkLockedFor(d time.Duration) error {
 		"it promises %v, but the store frees the key after %v, so two may hold the lock", d, left.Round(time.Second))
 }
 
-// require returns nil if ok is true and err is nil. It wraps err, so ErrUnsupported still matches.
+// require returns an error unless ok is true and err is nil. It wraps err, for errors.Is.
 func require(ok bool, err error, format string, args ...any) error {
 	switch {
 	case err != nil:
@@ -99,7 +99,7 @@ func (t *trial) checkTakesFreeKey(take func(context.Context, backend.Lease) (bac
 	}
 	want := newLease(heldKey)
 	got, err := take(t.ctx, want)
-	if err == nil && got.TTL == 0 { // a hint
+	if err == nil && got.TTL == 0 { // Wait returned without a grant
 		want.Ticket = got.Ticket
 		got, err = t.peer.Acquire(t.ctx, want)
 	}
@@ -114,7 +114,7 @@ func (t *trial) checkTakesFreeKey(take func(context.Context, backend.Lease) (bac
 	return nil
 }
 
-// checkNextGrant checks the peer's grant of heldKey, which follows t.held.
+// checkNextGrant checks the key, token and TTL that the peer got after t.held, then releases it.
 func (t *trial) checkNextGrant(got backend.Lease, err error) error {
 	switch locks := t.lockedKeys(); {
 	case err != nil:

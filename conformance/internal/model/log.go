@@ -18,12 +18,12 @@ type Fault struct {
 	Proven bool // no stall of the machine can cause the answer
 }
 
-// Faultf returns a fault that no request in flight can explain.
+// Faultf returns an ordinary fault, which is reported without retrying the call.
 func Faultf(law int, format string, args ...any) *Fault {
 	return &Fault{Law: law, Text: fmt.Sprintf(format, args...)}
 }
 
-// Provenf returns a fault that counts even after a stall.
+// Provenf returns a fault that is reported even if the test process has stalled.
 func Provenf(law int, format string, args ...any) *Fault {
 	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Proven: true}
 }
@@ -46,7 +46,7 @@ const (
 	Sharing    = 16
 )
 
-// Log is the record of one sequence. One goroutine writes it.
+// Log records the calls of one test sequence. Only one goroutine writes it.
 type Log struct {
 	Steps  int    // the number of steps begun
 	Judged int    // the number of answers judged
@@ -77,12 +77,12 @@ func (l *Log) Add(at time.Time, describe func() string) {
 	l.calls = append(l.calls, loggedCall{at, describe})
 }
 
-// Keep saves a part of the last answer, as look returns it. Review checks that it has not changed.
+// Keep snapshots part of the last answer with look, so that Review can detect a later change.
 func (l *Log) Keep(what string, look func() string) {
 	l.kept = append(l.kept, keptValue{len(l.calls), what, look(), look})
 }
 
-// KeepError is Keep for an error, which may be nil.
+// KeepError snapshots the text of a non-nil error, so that Review can detect a later change.
 func (l *Log) KeepError(err error) {
 	if err != nil {
 		l.Keep("error", err.Error)

@@ -19,7 +19,7 @@ type Search[S any] struct {
 	// ctx has ended.
 	Play func(ctx context.Context, steps []S) *Log
 
-	// Simplify returns the variants of a step that lack one of its options.
+	// Simplify returns copies of a step, each with one option reset to its default.
 	Simplify func(S) []S
 
 	Workers int // the number of sequences that are played at the same time
@@ -52,8 +52,8 @@ func (s Search[S]) Shrink(ctx context.Context, f *Failure[S]) *Failure[S] {
 	}
 }
 
-// shrinkCandidates returns the sequences that lack a run of steps or one option, the shortest
-// first.
+// shrinkCandidates returns copies of steps, each with a range of steps or one option removed. The
+// shortest come first.
 func (s Search[S]) shrinkCandidates(steps []S) (all [][]S) {
 	for size := len(steps) / 2; size > 0; size /= 2 {
 		for from := 0; from+size <= len(steps); from += size {

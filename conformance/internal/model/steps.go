@@ -50,6 +50,6 @@ func CallContext(ctx context.Context) (context.Context, context.CancelFunc) {
 // Overloaded reports whether err says that the store is full, throttles its clients or can't keep
 // up. That breaks no rule.
 func Overloaded(ctx context.Context, err error) bool {
-	marked := backend.WrapError(ctx, "", "", "", err) // a cas.Store need not mark the network's errors
+	marked := backend.WrapError(ctx, "", "", "", err) // a cas.Store need not mark network errors
 	return errors.Is(marked, backend.ErrUnavailable) || errors.Is(marked, backend.ErrFull)
 }

@@ -29,8 +29,8 @@ var subjects = []subject{
 	{"store", "../../../backend/cas/example_test.go", []string{"mapStore"}},
 }
 
-// The suite has to fail each mutant, unless that is listed as harmless. Each runs in a process of
-// its own, since it may hang or crash.
+// The suite must fail each mutant that is not listed as harmless. Each mutant runs in its own
+// process, since it may hang or crash.
 func TestTheSuiteNoticesMutants(t *testing.T) {
 	effort.Long(t, "the suite on mutants of the small backend and the small store")
 	for _, s := range subjects {
@@ -68,7 +68,7 @@ func TestTheSuiteNoticesMutants(t *testing.T) {
 	}
 }
 
-// failurePattern matches the line with which the suite, or the runtime, ends a faulty backend.
+// failurePattern matches the output line in which the suite or the runtime reports a failure.
 var failurePattern = regexp.MustCompile(`(broken rule|wrong harness|panic:|fatal error:).*`)
 
 // runSuite returns the first failure of the suite on a mutant, or "" if it passes.

@@ -14,9 +14,9 @@ type Collision struct {
 	A, B string
 }
 
-// knownPairs collide whatever follows them, since these functions carry no more state than their
-// value. The pairs of CRCs, checksums and polynomials also collide after any prefix that a backend
-// adds.
+// knownPairs are hash collisions that survive any common suffix, since these hashes keep no state
+// besides their value. The pairs for CRCs, checksums and polynomials also survive any prefix that a
+// backend adds.
 var knownPairs = []Collision{
 	{"CRC-32", "plumless", "buckeroo"},
 	{"CRC-32C", "mgdchjo", "ndcbdie"},

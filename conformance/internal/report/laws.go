@@ -4,13 +4,13 @@ package report
 type law struct {
 	name, text string
 
-	// whyNoCases is set for a law that no case can check, and says what keeps the law instead.
+	// whyNoCases is set if no case can check the law, and says what enforces it instead.
 	whyNoCases string
 
 	// feature is the optional feature without which a backend does not offer the law.
 	feature string
 
-	// blindSpot is a mistake against the law that no harness can reveal.
+	// blindSpot describes a violation of the law that no harness can detect.
 	blindSpot string
 }
 
@@ -24,7 +24,7 @@ const (
 
 const exclusionLaw = 1
 
-// PromptCancel is the law that a call breaks if it never returns.
+// PromptCancel is the number of the law that a call must return when its context ends.
 const PromptCancel = 8
 
 // laws are numbered from 1.
@@ -50,7 +50,7 @@ var laws = [...]law{
 	{name: "holders first", text: "Waiters and new locks cost a process none that it holds, and waiting is cheap.", whyNoCases: measuredOnlyReason},
 }
 
-// OnlyFoundBy maps a case to the mistake that only it finds. Most of these cases need a fault.
+// OnlyFoundBy maps a case's ID to the bug that no other case finds. Most need an injected fault.
 var OnlyFoundBy = map[string]string{
 	"late/own-reply": "a late reply that answers the next call",
 	"slow/repeat":    "a slow reply that shortens a lease",

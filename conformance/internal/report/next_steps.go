@@ -17,7 +17,7 @@ const (
 
 const mistakesPerStep = 3
 
-// stepFor returns the step that sets a field of the harness, or "".
+// stepFor returns the advice to print when the given harness field is unset, or "".
 func stepFor(field string) nextStep {
 	switch fault, isFault := strings.CutPrefix(field, "Faults."); {
 	case field == "Harness.Peer":
@@ -30,11 +30,12 @@ func stepFor(field string) nextStep {
 	return ""
 }
 
-// printNextSteps writes the steps that the harness lacks, each with mistakes that it would find.
+// printNextSteps suggests additions to the harness, with examples of the bugs each would find.
 func (r *Report) printNextSteps(p *page) {
 	for _, step := range []nextStep{addPeer, addNetworkFaults, addServerFaults} {
 		cases := slices.DeleteFunc(slices.Clone(r.outcomes), func(o *Outcome) bool { return stepFor(o.Needs) != step })
-		slices.SortStableFunc(cases, func(a, b *Outcome) int { return a.Law - b.Law }) // safety first
+		// List the safety laws first.
+		slices.SortStableFunc(cases, func(a, b *Outcome) int { return a.Law - b.Law })
 		faults := distinctTexts(cases, func(o *Outcome) string { return strings.TrimPrefix(o.Needs, "Faults.") })
 		mistakes := distinctTexts(cases, func(o *Outcome) string { return OnlyFoundBy[o.ID] })
 		text := fmt.Sprintf("%s %s.", step, strings.Join(faults, ", "))

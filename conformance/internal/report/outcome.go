@@ -12,7 +12,7 @@ const (
 	Held          Result = "held"
 	Broken        Result = "broken"
 	NotChecked    Result = "not checked"
-	NotApplicable Result = "not applicable" // the backend lacks the feature, or the fault can't happen to it
+	NotApplicable Result = "not applicable" // the feature is missing, or the fault can't happen
 	heldInPart    Result = "held in part"   // laws only: no case failed, but some were not checked
 	keptElsewhere Result = "elsewhere"      // laws only: no case of a backend can check it
 )
@@ -27,10 +27,10 @@ type Finding struct {
 	Aborted bool `json:"-"` // the case should have been judged, so the run fails
 }
 
-// Unchecked is the finding of a case that could not be judged, which is nobody's mistake.
+// Unchecked returns the finding for a case that was skipped without failing the run.
 func Unchecked(why string) Finding { return Finding{Result: NotChecked, Why: why} }
 
-// Aborted is the finding of a case that should have been judged.
+// Aborted returns the finding for a case that should have run but could not, which fails the run.
 func Aborted(why string) Finding { return Finding{Result: NotChecked, Why: why, Aborted: true} }
 
 // NotOffered is the finding of a case that needs a feature which the backend lacks.
@@ -38,7 +38,7 @@ func NotOffered(feature string) Finding {
 	return Finding{Result: NotApplicable, Why: "the backend has no " + feature, Lacks: feature}
 }
 
-// NeedsField is the finding of a case that the harness could make possible.
+// NeedsField returns the finding for a case that was skipped because a harness field is unset.
 func NeedsField(field string) Finding {
 	return Finding{Result: NotChecked, Why: "set " + field, Needs: field}
 }
@@ -52,10 +52,10 @@ const (
 	FailedOutside    = "a test failed outside the suite's checks, as in a fault or a cleanup of the harness"
 	CallHangs        = "a call of the backend hangs or spins"
 	AfterHang        = "an earlier case did not end"
-	BrokenStore      = "the store breaks a rule of package cas" // later cases would only repeat that
+	BrokenStore      = "the store breaks a rule of package cas" // later cases would only repeat it
 )
 
-// BrokenBasic is the reason for which no case runs after a basic one has failed.
+// BrokenBasic returns the reason for skipping all other cases after the basic case id has failed.
 func BrokenBasic(id string) string {
 	return "mend " + id + " first, since the other cases rely on its rule and their failures would follow from it"
 }
@@ -87,12 +87,12 @@ type Outcome struct {
 	Seen  Observations `json:"-"`
 }
 
-// Observations are what a case has seen besides its rule.
+// Observations are the measurements and notes that a case reports besides passing or failing.
 type Observations struct {
 	Works        string        // a feature that works, although the harness does not claim it
 	Advice       string        // a likely mistake of the harness
 	Warning      string        // behaviour that the contract advises against
-	WouldPass    string        // a mistake against the case's law that the case could not have found, and why
+	WouldPass    string        // a breach of its law that the case could not have found, and why
 	HandOver     time.Duration // the time from a Release to the waiter's grant, if measured
 	Progress     *LoadFigures
 	Term, Park   time.Duration // the longest term and park that were seen to last
@@ -117,11 +117,11 @@ func (o *Outcome) forLaw(law int) *Outcome {
 	return nil
 }
 
-// LoadFigures are the figures of progress under one load.
+// LoadFigures measure idle time, fairness and call rate under one workload.
 type LoadFigures struct {
 	Load  string  `json:"load"`
-	Idle  float64 `json:"idle"`             // from 0 to 1
-	Share float64 `json:"worst_share"`      // from 0 to 1
+	Idle  float64 `json:"idle"`             // a fraction from 0 to 1
+	Share float64 `json:"worst_share"`      // a fraction from 0 to 1
 	Calls float64 `json:"calls_per_second"` // backend calls, not network requests
 	Lost  int     `json:"lost_locks"`
 }

@@ -102,7 +102,7 @@ func (r *Report) printLaws(p *page) {
 
 func blindSpotOf(o *Outcome) string { return o.Seen.WouldPass }
 
-// printLimits writes what the backend lacks, and the gaps that no next step names.
+// printLimits writes what the backend lacks, and the coverage gaps that printNextSteps omits.
 func (r *Report) printLimits(p *page) {
 	p.writeFact("would pass", strings.Join(distinctTexts(r.outcomes, blindSpotOf), "; "))
 	p.writeFact("not checked", strings.Join(distinctTexts(r.outcomes, func(o *Outcome) string {
@@ -121,7 +121,7 @@ func (r *Report) printLimits(p *page) {
 	}
 }
 
-// appendix follows the stored report. It says what was tested, and how far the checks went.
+// appendix returns the stored report's last section: what was tested, and how thoroughly.
 func (r *Report) appendix() string {
 	p := new(page)
 	p.writeFact("backend", strings.TrimSpace(r.Package+" "+r.Version))
@@ -205,7 +205,7 @@ func (r *Report) keptText() string {
 	return text
 }
 
-// badge is an image for a README that leads to this page.
+// badge returns the Markdown for a README badge that links to the report.
 func (r *Report) badge() string {
 	says := r.keptText()
 	color := "brightgreen"

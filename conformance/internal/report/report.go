@@ -21,34 +21,39 @@ import (
 
 // Report is what a run has found. Its fields are those of the JSON file.
 type Report struct {
-	Test       string    `json:"test"`
-	Backend    string    `json:"backend"` // the backend's type
-	Package    string    `json:"package"` // the backend's import path
-	Version    string    `json:"version"` // the version of the backend's module
-	Server     string    `json:"server"`
-	Suite      string    `json:"suite"` // the version of this module
-	Term       string    `json:"term"`
-	Late       string    `json:"late"`
-	Observed   bool      `json:"observed_expiry"`
-	Faults     []string  `json:"faults"`            // the faults that the harness offers
-	Impossible []string  `json:"impossible_faults"` // faults that can't happen to the backend
-	HandOver   float64   `json:"hand_over"`         // seconds from a Release to the waiter's grant; zero: not measured
-	Began      time.Time `json:"began"`
-	Seconds    float64   `json:"seconds"`
-	Seed       uint64    `json:"seed"`
+	Test       string   `json:"test"`
+	Backend    string   `json:"backend"` // the backend's type
+	Package    string   `json:"package"` // the backend's import path
+	Version    string   `json:"version"` // the version of the backend's module
+	Server     string   `json:"server"`
+	Suite      string   `json:"suite"` // the version of this module
+	Term       string   `json:"term"`
+	Late       string   `json:"late"`
+	Observed   bool     `json:"observed_expiry"`
+	Faults     []string `json:"faults"`            // the faults that the harness offers
+	Impossible []string `json:"impossible_faults"` // faults that can't happen to the backend
+
+	// HandOver is the seconds from a Release to the waiter's grant, or zero if not measured.
+	HandOver float64 `json:"hand_over"`
+
+	Began   time.Time `json:"began"`
+	Seconds float64   `json:"seconds"`
+	Seed    uint64    `json:"seed"`
 	tally
 	Verdict    string       `json:"verdict"`              // kept, broken or incomplete
 	Incomplete string       `json:"incomplete,omitempty"` // the reason why too little was checked
 	Lacks      []string     `json:"features_not_offered"`
 	Needs      []string     `json:"harness_needs"` // the fields with which more would be checked
 	Laws       []lawVerdict `json:"laws"`
-	Unclaimed  []string     `json:"unclaimed"` // features that work, although the harness disclaims them
+	Unclaimed  []string     `json:"unclaimed"` // working features that the harness disclaims
 	Warnings   []string     `json:"warnings"`  // behaviour that the contract advises against
-	Badge      string       `json:"badge"`     // a line of Markdown; empty if the contract is broken, or nothing was checked
+	Badge      string       `json:"badge"`     // a Markdown line; empty if broken or unchecked
 
-	LongestTerm float64 `json:"longest_term"` // seconds that a lease was seen to last; zero: not checked beyond Term
+	// LongestTerm is how many seconds a lease was seen to last, or zero if not checked beyond Term.
+	LongestTerm float64 `json:"longest_term"`
+
 	LongestPark float64 `json:"longest_park"` // like LongestTerm, for a park
-	LostKey     string  `json:"lost_key"`     // how a Release reports a lost key; empty if not checked
+	LostKey     string  `json:"lost_key"`     // how Release reports it; empty if not checked
 
 	TwoClients bool `json:"two_clients"` // false: one client played all parts
 	Size       Size `json:"size"`
@@ -120,7 +125,7 @@ func (r *Report) End(t *testing.T) {
 const lockErrorWarning = "an error that would end a Lock came without any fault, in %s:\n%.200s\n" +
 	"Return ErrHeld to the loser of a race, and mark a temporary error with backend.Unavailable"
 
-// Sum fills in the results. all includes the cases that go test's flags have left out.
+// Sum computes the totals and verdicts. all lists every case, even those that -run excluded.
 func (r *Report) Sum(runs []*Outcome, all []Case) {
 	r.outcomes = runs
 	r.Seconds = time.Since(r.Began).Seconds()

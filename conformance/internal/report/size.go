@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Size records the load reached by the cases that scale with the store's speed. Zero is unchecked.
+// Size records how much load the time-limited cases reached. A zero field was not checked.
 type Size struct {
 	Keys     int  `json:"keys"`                   // keys held at once
 	Holds    int  `json:"holds"`                  // holds of one key
@@ -15,7 +15,7 @@ type Size struct {
 	Reads    int  `json:"reads_during_writes"`
 	Waits    int  `json:"waits"`           // concurrent Waits of a client that renews a lease
 	Cancels  int  `json:"cancelled_calls"` // cancelled calls of one client
-	Untried  int  `json:"untried_values"`  // hash collisions and long terms skipped for lack of time
+	Untried  int  `json:"untried_values"`  // hash collisions and long terms skipped to save time
 	MaxToken bool `json:"max_token"`       // a key has reached the largest token
 	Refused  bool `json:"refused"`         // a load ended early at an error of the store
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// What the report says of a law, or of the whole run.
+// These are the verdicts on a law, or on the whole run.
 const (
 	verdictKept       = "kept"
 	verdictBroken     = "broken"
@@ -62,12 +62,12 @@ type lawVerdict struct {
 	Says      string     `json:"verdict"`
 	Result    Result     `json:"result"`
 	Why       string     `json:"why,omitempty"`        // why the law was not fully checked
-	WouldPass []string   `json:"would_pass,omitempty"` // mistakes against the law that this run could not have found
+	WouldPass []string   `json:"would_pass,omitempty"` // breaches that this run could not find
 	Cases     []*Outcome `json:"cases"`
 	tally
 }
 
-// judge judges the law by its cases.
+// judge sets the law's verdict from the outcomes of its cases.
 func (v *lawVerdict) judge(l law) {
 	for _, o := range v.Cases {
 		v.count(o)
@@ -125,7 +125,7 @@ func (v *lawVerdict) result(l law) Result {
 	return Held
 }
 
-// reasons explains the unchecked cases or, if there are none, the inapplicable ones.
+// reasons says why cases were not checked or, if none was missed, why cases did not apply.
 func (v *lawVerdict) reasons() string {
 	explained := NotChecked
 	if v.missed() == 0 {
@@ -145,7 +145,7 @@ func (v *lawVerdict) reasons() string {
 
 const leftOutReason = "go test's flags left cases out"
 
-// distinctTexts returns each text of the outcomes once, except for the empty one.
+// distinctTexts applies text to each outcome, and returns the distinct non-empty results.
 func distinctTexts(outcomes []*Outcome, text func(*Outcome) string) []string {
 	all := []string{}
 	for _, o := range outcomes {

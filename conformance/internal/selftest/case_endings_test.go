@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/suite"
 )
 
-// A goroutine is no leak if it serves all clients, or if the next client's goroutine replaces it.
+// A goroutine that all clients share, or that the next client replaces, must not count as a leak.
 func TestSharedGoroutinesAreNoLeak(t *testing.T) {
 	for _, around := range []func(*testing.T, func(*testing.T)){nil, synctest.Test} {
 		stop := make(chan struct{})
@@ -78,7 +78,7 @@ func TestShortLivedClientsRunCleanupsInReverseOrder(t *testing.T) {
 	}
 }
 
-// A client that takes a while to close, in a store that others use, still counts as ended.
+// A client takes 20 s to close, and its goroutines end meanwhile. The suite must report no leak.
 func TestSlowCloseIsNoLeak(t *testing.T) {
 	h := faultyHarness(func(f *faultyBackend) {
 		f.onCancelledWait(func() { go time.Sleep(3 * time.Second) })

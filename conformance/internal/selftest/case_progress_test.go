@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// idleUnderLoad runs a guest harness, and returns the idle fraction from its JSON report.
+// idleUnderLoad runs a load on the named harness, and returns the lock's idle fraction of the time.
 func idleUnderLoad(t *testing.T, name string) float64 {
 	t.Helper()
 	dir := t.TempDir()
@@ -42,7 +42,7 @@ func TestProgressShowsAnIdleLock(t *testing.T) {
 	}
 }
 
-// newSlowGrantBackend tells each holder of its grant a second late.
+// newSlowGrantBackend returns a backend that delays each successful Acquire's reply by a second.
 func newSlowGrantBackend(testing.TB) backend.Backend {
 	return withAroundHook(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		reply, err := c.Next(ctx)

@@ -30,7 +30,7 @@ func slowWrites(f *faultyBackend) {
 	}
 }
 
-// pollsEvery is like slowWrites, with a Wait that only polls.
+// pollsEvery returns a fault that slows writes down, and makes Wait poll at the given interval.
 func pollsEvery(every time.Duration) func(*faultyBackend) {
 	return func(f *faultyBackend) {
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

@@ -17,7 +17,8 @@ import (
 func newMemory(testing.TB) backend.Backend { return memory.New(nil) }
 
 func TestMemory(t *testing.T) {
-	effort.Long(t, "the suite on the memory backend in real time") // backend/redis runs it in real time at every level
+	// The tests of backend/redis run the suite in real time at every level.
+	effort.Long(t, "the suite on the memory backend in real time")
 	suite.Run(t, suite.Harness{New: newMemory})
 }
 

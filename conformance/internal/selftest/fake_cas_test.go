@@ -38,7 +38,7 @@ type casServer struct {
 	scanMu sync.RWMutex
 }
 
-// casStore is a client with all optional interfaces, a millisecond from its server.
+// casStore is a fake cas.Store client with the optional interfaces and a latency of 1 ms.
 type casStore struct {
 	*casServer
 	mistake casMistake
@@ -57,7 +57,7 @@ func (s *casStore) withLock(f func()) {
 	f()
 }
 
-// sameRequestKey marks the context of a batch after its first key.
+// sameRequestKey is a context key that exempts all but a batch's first key from added latency.
 type sameRequestKey struct{}
 
 // send simulates a request, in which the server runs do.
@@ -76,7 +76,7 @@ func (s *casStore) send(ctx context.Context, method string, do func()) error {
 	if ctx.Value(sameRequestKey{}) == nil {
 		way += s.latency
 	}
-	if s.mistake == "has 65,536 versions" { // only a fast store gets that far
+	if s.mistake == "has 65,536 versions" { // speed up, so that versions wrap in time
 		way = time.Microsecond
 	}
 	for held = true; held; {
@@ -189,7 +189,7 @@ func (s *casStore) Get(ctx context.Context, key string) (e cas.Entry, err error)
 	return e, err
 }
 
-// sharedGet takes the answer of a Get that is on its way back, if there is one.
+// sharedGet is a buggy Get that reuses the possibly stale result of another Get in flight.
 func (s *casStore) sharedGet(ctx context.Context, key string) (e cas.Entry, err error) {
 	var shared bool
 	if s.withLock(func() { e, shared = s.cache[key] }); shared {
@@ -253,7 +253,7 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 		}
 	}
 	defer s.beginWrite(key, version, data)()
-	if s.mistake == "holds a mutex during Scan" { // a bubble allows no sleep under a mutex
+	if s.mistake == "holds a mutex during Scan" { // synctest hangs on a sleep under a mutex
 		s.withLock(write)
 	} else if err := s.send(ctx, "Swap", write); err != nil {
 		return "", err
@@ -269,8 +269,8 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 	return next, nil
 }
 
-// beginWrite takes the first step of a Swap whose mistake is to need two. Others see that step for
-// a moment. The Swap calls end when it has written.
+// beginWrite simulates the first half of a non-atomic Swap, if that is the store's planted bug.
+// Other clients see the half-written record until Swap calls end.
 func (s *casStore) beginWrite(key, version string, data []byte) (end func()) {
 	var old, halfway cas.Entry
 	s.withLock(func() { old = s.rows[key] })
@@ -483,7 +483,7 @@ func (s casPager) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 	return page, err
 }
 
-// casHarness makes stores with a mistake, and puts a layer over their backends.
+// casHarness returns a harness for cas backends, each behind a layer, whose store has the bug m.
 func casHarness(m casMistake) suite.Harness {
 	open := func(t testing.TB, server *casServer) backend.Backend {
 		s := &casStore{casServer: server, mistake: m, cache: make(map[string]cas.Entry)}

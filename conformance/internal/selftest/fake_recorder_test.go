@@ -34,7 +34,7 @@ func recordCase(t *testing.T, h suite.Harness, id string) *recorder {
 	return r
 }
 
-// check runs one case in a goroutine of its own, which Skip ends.
+// check runs one case in a new goroutine, because Skip exits the calling goroutine.
 func (r *recorder) check(h suite.Harness, id string) {
 	var wg sync.WaitGroup
 	wg.Go(func() { r.wouldPass = suite.Check(r, h, id) })

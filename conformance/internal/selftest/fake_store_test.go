@@ -27,7 +27,7 @@ type simStore struct {
 type simRow struct {
 	owner string
 	token backend.Token
-	began time.Time // by the store's clock
+	began time.Time // measured by the store's clock
 	ends  time.Time
 }
 
@@ -58,7 +58,7 @@ var errDown = errors.New("connection refused")
 
 func (s *simStore) now() time.Time { return time.Now().Add(s.skew) }
 
-// change applies verb to one row, unless the store is down or paused.
+// change applies verb to the key's row. It waits during a pause, and fails if the store is down.
 func (s *simStore) change(ctx context.Context, op string, l backend.Lease, verb func(e *simRow, now time.Time) error) error {
 	if err := l.Validate(); err != nil {
 		return err
@@ -214,7 +214,7 @@ func (s *simStore) deny() (allow func()) {
 	return func() { set(false) }
 }
 
-// reviveLeases locks every key that was ever granted again.
+// reviveLeases simulates released leases coming back: it locks every key that was ever granted.
 func (s *simStore) reviveLeases() {
 	for key, e := range s.rows {
 		e.owner, e.ends = "a ghost", s.now().Add(backend.MaxTTL)

@@ -81,8 +81,8 @@ func (b *twoStepBackend) store() *versionedStore { return b.records }
 
 var errConflict = errors.New("the version has changed")
 
-// change reads the record, lets step change it, and writes it, until no other write is in between.
-// step gets the store's time of the read, and says whether to write.
+// change reads the record, applies step, and writes the result, retrying after a conflict. step
+// gets the store's time of the read, and reports whether to write.
 func (b *twoStepBackend) change(ctx context.Context, op string, l backend.Lease, step func(r *versionedRow, read time.Time) (write bool, answer error)) error {
 	for {
 		got, read := new(versionedRow), new(time.Time)
@@ -249,7 +249,7 @@ func TestCorrectReadThenWriteBackendPasses(t *testing.T) {
 	suite.Run(t, twoStepHarness(twoStepFlaw{}))
 }
 
-// A harness without DelayAfter and Disconnect fails only for a real breach.
+// Without the faults DelayAfter and Disconnect, a case must fail only if it can prove a bug.
 func TestHarnessWithBasicFaultsFailsOnlyForABreach(t *testing.T) {
 	for _, c := range []struct {
 		flaw     twoStepFlaw
@@ -278,7 +278,8 @@ func TestObservedExpiryPassesOnlyIfTheHarnessSaysSo(t *testing.T) {
 	if !effort.IsLong() {
 		ids = []string{"renew/after-another", "term/again", "late/renew", "crash/client", "release/after-expiry"}
 	}
-	for _, term := range []time.Duration{0, 4 * time.Second} { // longer than the suite waits for a free key
+	// Four seconds is longer than the suite waits for a free key.
+	for _, term := range []time.Duration{0, 4 * time.Second} {
 		h.Term = term
 		for _, id := range ids {
 			if r := recordCase(t, h, id); r.failed {

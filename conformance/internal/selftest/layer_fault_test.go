@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// layerMistakes are ordinary mistakes of a layer, with what CheckLayer has to say first.
+// layerMistakes are layers with common bugs, each with text expected in CheckLayer's first fault.
 var layerMistakes = []struct {
 	says  string
 	layer backend.Middleware
@@ -209,7 +209,7 @@ func TestCheckLayerNamesADeadlock(t *testing.T) {
 						return backend.Reply{}, t.Context().Err()
 					}
 					reply, err := c.Next(ctx)
-					if err == nil { // the mistake
+					if err == nil { // the bug: an error leaks the slot
 						<-slots
 					}
 					return reply, err
@@ -251,7 +251,7 @@ func TestCheckLayerFindsOrdinaryMistakes(t *testing.T) {
 	}
 }
 
-// roundsTermsDown is wrong only for a term that is no whole number of minutes.
+// roundsTermsDown is a buggy layer that rounds the TTL of each Renew down to whole minutes.
 var roundsTermsDown = faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
 	if l.Validate() == nil {
 		l.TTL = max(l.TTL.Truncate(time.Minute), backend.MinTTL)
@@ -259,7 +259,7 @@ var roundsTermsDown = faultyLayer(func(ctx context.Context, l backend.Lease, nex
 	return next(ctx, l)
 }, backendtest.Renew)
 
-// guestLayers are the guests of TestGuest that are layers.
+// guestLayers are the layers that TestGuest can check in a child process, by name.
 var guestLayers = map[string]backend.Middleware{
 	"rounding layer": roundsTermsDown,
 	"wrong layer":    layerMistakes[0].layer,

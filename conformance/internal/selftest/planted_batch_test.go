@@ -80,7 +80,7 @@ var batchFaults = []plantedFault{
 	{fault: "a batch that meets no tombstone", id: "batch/overtaken", defect: &simDefect{noTombstones: true}},
 }
 
-// batchOf makes a batch of concurrent single calls.
+// batchOf returns an AcquireBatch that calls acquire concurrently for each lease.
 func batchOf(acquire func(context.Context, backend.Lease) (backend.Lease, error)) batchFunc {
 	return func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 		if err := backend.ValidateBatch(wants); err != nil {
@@ -201,7 +201,7 @@ func batchDefect(batch func(*simConn) batchFunc) *simDefect {
 	return &simDefect{client: func(c *simConn) backend.Backend { return &badBatcher{c, batch(c)} }}
 }
 
-// A Delay that knows no protocol hits the client's next request. That must not be its handshake.
+// A Delay fault may hit any next request. The case must delay the batch, not the handshake.
 func TestBatchCaseDelaysTheBatchAndNotTheHandshake(t *testing.T) {
 	d := batchDefect(func(c *simConn) batchFunc {
 		connected := false

@@ -40,8 +40,8 @@ func (f *faultyBackend) addLatency() {
 	f.renew, f.release = over(renew), over(release)
 }
 
-// holderAfterRead checks that l holds its key, and returns the lease that holds the key a round
-// trip later. It returns l if l did not hold the key, or no other owner has taken it since.
+// holderAfterRead simulates a check-then-act race. If l holds its key, it waits a round trip and
+// returns the lease of any owner that has taken the key meanwhile. Otherwise it returns l.
 func (f *faultyBackend) holderAfterRead(ctx context.Context, l backend.Lease) backend.Lease {
 	seen, err := f.Backend.Inspect(ctx, l.Key)
 	if err != nil || !seen.Held || f.latestGrant(l.Key).Owner != l.Owner {
@@ -69,7 +69,7 @@ func releasesInTwoSteps(f *faultyBackend) {
 	}
 }
 
-// readersInTwoSteps wraps call so that, for a reader, it first reads the holder and then writes.
+// readersInTwoSteps makes call non-atomic for shared leases: it checks the holder, then writes.
 func (f *faultyBackend) readersInTwoSteps(call func(context.Context, backend.Lease) error) func(context.Context, backend.Lease) error {
 	return func(ctx context.Context, l backend.Lease) error {
 		if l.Reader {
@@ -222,7 +222,7 @@ func (p connPool) use(ctx context.Context, call func() error) error {
 	return call()
 }
 
-// useFor is like use, but validates the lease and names the key in its errors.
+// useFor validates the lease, runs call on a pooled connection, and adds the key to any error.
 func (p connPool) useFor(ctx context.Context, op string, l backend.Lease, call func() error) error {
 	if err := l.Validate(); err != nil {
 		return err
@@ -244,7 +244,7 @@ func (p connPool) leakOnCancel(ctx context.Context, call func() error) error {
 	return err
 }
 
-// waitsExhaustPool lets each Wait keep one of the connections that Renew needs.
+// waitsExhaustPool plants a bug: each Wait occupies a connection of the pool that Renew uses.
 func waitsExhaustPool(f *faultyBackend) {
 	pool := make(connPool, 160)
 	f.renew = func(ctx context.Context, l backend.Lease) error {
@@ -267,7 +267,7 @@ func init() {
 	guestHarnesses["ignores the clock"] = deaf
 }
 
-// The laws have a verdict only after a whole run.
+// The report must name the bugs that the run could have missed. That takes a run of all cases.
 func TestReportListsBugsThatItCouldHaveMissed(t *testing.T) {
 	effort.Full(t, "the suite's report")
 	const (
@@ -309,7 +309,7 @@ func TestNonAtomicReleaseIsFoundOrNamedAsUnchecked(t *testing.T) {
 		t.Errorf("it passes in virtual time\n%s", r)
 	}
 
-	// In real time the rounds run out before they have found the end of a term.
+	// In real time the case ends before it finds the moment of expiry, so it must report the gap.
 	h = slowHarness(5*time.Millisecond, 10)
 	h.Term, h.Late = time.Second, 2*time.Second
 	var wouldPass string
@@ -364,7 +364,7 @@ func TestClockCaseAcceptsAStoreWithLateExpiry(t *testing.T) {
 	h.Late = 2 * time.Second
 	move := h.Faults.MoveClock
 	h.Faults.MoveClock = func(t testing.TB, b backend.Backend, by time.Duration) {
-		if by > 0 && by < time.Hour { // the next sweep is the first to see that time
+		if by > 0 && by < time.Hour { // the store notices only at its next sweep
 			time.AfterFunc(h.Late, func() { move(t, b, by) })
 			return
 		}

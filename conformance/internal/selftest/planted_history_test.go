@@ -7,8 +7,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Each of these breaks in a way that only shows when many calls are seen
-// together.
+// historyFaults are bugs that show only when the history of many calls is checked as a whole.
 var historyFaults = []plantedFault{
 	{fault: "a grant to two in one of two", id: "history/orders", plant: func(f *faultyBackend) {
 		f.onRefusal(func(_ context.Context, want backend.Lease, err error) (backend.Lease, error) {
@@ -30,7 +29,8 @@ var historyFaults = []plantedFault{
 	{fault: "an end a little before the end", id: "history/lapses", plant: func(f *faultyBackend) {
 		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration { return ttl * 9 / 10 })
 		renew := f.renew
-		f.renew = func(ctx context.Context, held backend.Lease) error { // a whole term would hide the fault
+		// Shorten renewals too, since a whole term would hide the fault.
+		f.renew = func(ctx context.Context, held backend.Lease) error {
 			held.TTL = held.TTL * 9 / 10
 			return renew(ctx, held)
 		}

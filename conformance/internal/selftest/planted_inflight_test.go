@@ -36,7 +36,7 @@ func ignoresCancel(op backend.Op) backend.Middleware {
 	})
 }
 
-// reusesConnection answers an Acquire with the unread grant of a call that failed with cause.
+// reusesConnection plants a bug: after an Acquire fails with cause, the next gets its stale reply.
 func reusesConnection(cause error) *simDefect {
 	return clientDefect(func(c *faultyClient) {
 		unread := false
@@ -77,8 +77,7 @@ var inFlightFaults = []plantedFault{
 	{fault: "a connection that is reused after a cancel", id: "pause/own-reply", defect: reusesConnection(context.Canceled)},
 }
 
-// breakerLayer refuses calls of op for the given pause, after the given number of failures in a
-// row.
+// breakerLayer is a circuit breaker: after that many failures in a row, it rejects op for pause.
 func breakerLayer(op backend.Op, failures int, pause time.Duration) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		var mu sync.Mutex // the cases that use it make one call at a time

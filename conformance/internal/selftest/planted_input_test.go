@@ -158,7 +158,7 @@ var cancelFaults = []plantedFault{
 			var got backend.Lease
 			time.AfterFunc(time.Millisecond, func() { // the request's travel time
 				late, err := want, error(nil)
-				late.Start = time.Now() // or the store would know that it is late
+				late.Start = time.Now() // hide from the store that the request is late
 				got, err = acquire(context.WithoutCancel(ctx), late)
 				done <- err
 			})

@@ -31,8 +31,7 @@ func (f *faultyBackend) renewsInTwoSteps() (between func() bool) {
 	return func() bool { return renewing.Load() > 0 }
 }
 
-// evictBeyond calls full with the first grant of the oldest key, for each new key after the first
-// n.
+// evictBeyond simulates a cache of n keys. Each further key calls full with the oldest key's lease.
 func (f *faultyBackend) evictBeyond(n int, full func(ctx context.Context, oldest backend.Lease)) {
 	var mu sync.Mutex
 	var order []backend.Lease
@@ -161,8 +160,7 @@ func TestLoadStopsAtTheStoreLimitAndReleasesItsKeys(t *testing.T) {
 	}
 }
 
-// limitsRows refuses every new key after the first n, like a store that keeps the row of a free
-// key.
+// limitsRows rejects every new key after the first n, like a full table that never deletes rows.
 func limitsRows(n int) func(*faultyBackend) {
 	return func(f *faultyBackend) {
 		var mu sync.Mutex

@@ -100,5 +100,5 @@ func TestARecordMustNotExpireByItsAge(t *testing.T) {
 	}
 }
 
-// simulateRealTime sleeps past a bubble's first year, so the suite takes its clock for real time.
+// simulateRealTime advances synctest's clock by over a year, so that the suite treats it as real.
 func simulateRealTime() { time.Sleep(400 * 24 * time.Hour) }

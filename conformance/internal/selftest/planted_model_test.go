@@ -17,7 +17,7 @@ import (
 
 const modelCase = "model/leases"
 
-// skipsEarlyRenewals writes nothing while more than half of the term is left.
+// skipsEarlyRenewals plants a bug: Renew does nothing while more than half of the TTL is left.
 func skipsEarlyRenewals(f *faultyBackend) {
 	f.renew = func(ctx context.Context, held backend.Lease) error {
 		seen, err := f.Backend.Inspect(ctx, held.Key)
@@ -83,7 +83,7 @@ func TestAFailedSequenceIsShrunkToAFewCalls(t *testing.T) {
 	}
 }
 
-// Each of these backends uses a freedom that the contract leaves.
+// Each of these backends is unusual but correct, so the model must accept it.
 func TestTheModelAllowsWhatTheContractAllows(t *testing.T) {
 	effort.Full(t, "the model on unusual backends")
 	const fixed = 700 * time.Millisecond

@@ -78,7 +78,7 @@ var lostFaults = []plantedFault{
 	})},
 }
 
-// overtakingRelease makes releases bypass the network, on a store that keeps no tombstones.
+// overtakingRelease plants a bug: a Release overtakes its Acquire, which the store then grants.
 func overtakingRelease() *simDefect {
 	d := clientDefect(func(c *faultyClient) {
 		c.OnRelease(func(ctx context.Context, l backend.Lease) error {
@@ -147,7 +147,7 @@ var outageFaults = []plantedFault{
 		c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := c.Link.Acquire(ctx, l)
 			if ctx.Err() != nil {
-				c.store.lockRow(l.Key, time.Hour) // without a COMMIT, until the connection times out
+				c.store.lockRow(l.Key, time.Hour) // no COMMIT comes; the connection must time out
 			}
 			return got, err
 		})

@@ -29,7 +29,7 @@ func (f *faultyBackend) overwriteExpiry(ctx context.Context, held backend.Lease,
 	token := held.Token
 	held.Start, held.Token = time.Now(), 0
 	_ = f.Backend.Release(ctx, held)
-	time.Sleep(time.Microsecond) // or the Acquire would count as older than the Release
+	time.Sleep(time.Microsecond) // make the Acquire count as newer than the Release
 	held.Start, held.TTL, held.Token = time.Now(), d, token
 	_, err := f.Backend.Acquire(ctx, held)
 	return err

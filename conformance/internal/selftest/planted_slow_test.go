@@ -21,12 +21,11 @@ func loadCaseIDs() []string {
 	})
 }
 
-// stallsOnce makes a sound backend whose nth call arrives only when the leases of a case have run
-// out.
+// stallsOnce returns a harness for a correct backend whose nth call stalls until leases expire.
 func stallsOnce(n int64) suite.Harness {
 	var calls atomic.Int64
 	stalling := hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
-		time.Sleep(50 * time.Millisecond) // so that a load has few rounds
+		time.Sleep(50 * time.Millisecond) // the delay limits a load to a few rounds
 		if calls.Add(1) == n {
 			time.Sleep(21 * time.Second)
 		}
@@ -46,13 +45,13 @@ func TestLoadCasesTolerateAnExpiredLease(t *testing.T) {
 	}
 }
 
-// The test measures virtual time, which the suite takes for real time.
+// Even on slow stores, the cases that share a time allowance must end within a simulated minute.
 func TestRationedCasesTakeAMinuteAtMost(t *testing.T) {
 	effort.Full(t, "the loads on slow stores")
 	const ms = time.Millisecond
 	for _, c := range []struct{ measured, latency time.Duration }{
 		{10 * ms, 10 * ms}, {100 * ms, 100 * ms}, {300 * ms, 300 * ms}, {time.Second, time.Second},
-		{10 * ms, time.Second}, // as if the store served one request at a time
+		{10 * ms, time.Second}, // like a store that serves one request at a time
 	} {
 		h := suite.WithStalls(slowStoreHarness(c.measured), func() time.Duration { return 0 })
 		recordRun(t, func(t testing.TB) {

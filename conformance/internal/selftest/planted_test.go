@@ -54,7 +54,8 @@ func faultyHarness(fault func(*faultyBackend)) suite.Harness {
 		}
 		return f
 	}
-	return suite.Harness{Around: synctest.Test, New: open, Wakes: true} // recordCase makes the bubbles
+	// The bubbles are made by recordCase.
+	return suite.Harness{Around: synctest.Test, New: open, Wakes: true}
 }
 
 func TestPlantedFaults(t *testing.T) {
@@ -122,7 +123,7 @@ func TestHarnessFaultsWithoutEffectFail(t *testing.T) {
 	}
 }
 
-// A backend that uses keys as file names, for example, fails only the cases about keys.
+// A backend that mishandles unusual keys must fail only the cases about keys.
 func TestKeyHandlingBugFailsOnlyTheKeyCases(t *testing.T) {
 	for _, id := range suite.IDs() {
 		if suite.NeedsFaults(id) {

@@ -131,7 +131,7 @@ var waitFaults = []plantedFault{
 	}},
 	{fault: "a queue entry that outlives its waiter", id: "line/cancelled-head", plant: func(f *faultyBackend) {
 		leakQueueEntry(f, func(l backend.Lease) backend.Lease {
-			l.Owner += "'" // so that the Release does not find it
+			l.Owner += "'" // hide the entry from the Release
 			return l
 		})
 	}},
@@ -143,7 +143,7 @@ var waitFaults = []plantedFault{
 	}},
 }
 
-// leakQueueEntry leaves a queue entry behind for each Wait that was cancelled.
+// leakQueueEntry plants a bug: a cancelled Wait stays in the queue of waiters.
 func leakQueueEntry(f *faultyBackend, ghost func(backend.Lease) backend.Lease) {
 	wait := f.wait
 	f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

@@ -149,13 +149,13 @@ func TestGuest(t *testing.T) {
 	suite.Run(t, h)
 }
 
-// runSuiteInChild runs the suite on a guest harness in a child process, as its author would.
+// runSuiteInChild runs the whole suite on the named test harness, in a child process.
 func runSuiteInChild(t *testing.T, name string, env ...string) (output string, passed bool) {
 	t.Helper()
 	return runCasesInChild(t, "", name, env...)
 }
 
-// runCasesInChild is like runSuiteInChild, for only the cases that match run.
+// runCasesInChild runs the cases that match run on the named test harness, in a child process.
 func runCasesInChild(t *testing.T, run, name string, env ...string) (output string, passed bool) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestGuest$"+run, "-test.v")
@@ -164,7 +164,7 @@ func runCasesInChild(t *testing.T, run, name string, env ...string) (output stri
 	return string(out), err == nil
 }
 
-// containsWords is strings.Contains for a text that may be wrapped at any space.
+// containsWords reports whether text contains the phrase words, ignoring line wrapping.
 func containsWords(text, words string) bool {
 	return regexp.MustCompile(strings.ReplaceAll(regexp.QuoteMeta(words), " ", `\s+`)).MatchString(text)
 }
@@ -289,7 +289,7 @@ func TestOutputEndsWithTheVerdict(t *testing.T) {
 	}
 }
 
-// With -json, a tool shows each case alone, and test/repo/testrun sorts skips by their reasons.
+// With -json, a skipped case must log its reason: tools show it alone, and testrun groups by it.
 func TestSkippedCaseGivesItsReasonInJSON(t *testing.T) {
 	cmd := exec.Command(os.Args[0], "-test.run=^TestGuest$/^crash$/^holds$", "-test.v=test2json")
 	cmd.Env = append(os.Environ(), guestEnv+"=sound")

@@ -29,7 +29,7 @@ var beginnerMistakes = []struct {
 	{"returns bare errors", "errors/text", "backend.WrapError"},
 }
 
-// beginnerBackend is a minimal backend that makes the mistakes in beginnerMistakes[mended:].
+// beginnerBackend is a minimal backend with the bugs in beginnerMistakes[fixedMistakes:].
 type beginnerBackend struct {
 	fixedMistakes int
 
@@ -151,7 +151,7 @@ func init() {
 	}
 }
 
-// An author who mends what the suite says, and runs it again, hears of one mistake at a time.
+// As an author fixes one mistake after another, each run must report just the next mistake.
 func TestFirstMessageNamesTheFirstMistake(t *testing.T) {
 	for mended, s := range beginnerMistakes {
 		out, passed := runSuiteInChild(t, beginnerGuest(mended))
@@ -170,7 +170,7 @@ func TestFirstMessageNamesTheFirstMistake(t *testing.T) {
 	}
 }
 
-// rejectsRenewInSameSecond takes "no row changed" for a loss, in a store of whole seconds.
+// rejectsRenewInSameSecond plants a bug: Renew returns ErrLost if the rounded expiry is unchanged.
 func rejectsRenewInSameSecond(f *faultyBackend) {
 	var ends sync.Map
 	f.renew = func(ctx context.Context, held backend.Lease) error {
@@ -183,7 +183,7 @@ func rejectsRenewInSameSecond(f *faultyBackend) {
 	}
 }
 
-// queuesReadersAsWriters lets a reader that has to wait in only when the key is free.
+// queuesReadersAsWriters plants a bug: a waiting reader gets the key only when nobody holds it.
 func queuesReadersAsWriters(f *faultyBackend) {
 	f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		reader := want.Reader
@@ -194,7 +194,7 @@ func queuesReadersAsWriters(f *faultyBackend) {
 	}
 }
 
-// subtleMistakes fail several cases, of which only one explains them.
+// subtleMistakes are bugs that fail several cases. Only one of those failures explains the cause.
 var subtleMistakes = map[string]struct {
 	plant     func(*faultyBackend)
 	run, says string

@@ -111,7 +111,7 @@ func withScaledTerms(factor time.Duration) suite.Harness {
 	return withTerms(func(ttl time.Duration) time.Duration { return min(factor*ttl, backend.MaxTTL) })
 }
 
-// newSlowWakeBackend has hand-overs that frequent polls could explain.
+// newSlowWakeBackend returns a backend whose Wait returns 2 ms late, as fast polling would.
 func newSlowWakeBackend(testing.TB) backend.Backend {
 	return withAroundHook(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Wait {
@@ -121,7 +121,7 @@ func newSlowWakeBackend(testing.TB) backend.Backend {
 	})
 }
 
-// misconfiguredGuest returns the harness of the guest "FIELD" or "FIELD mended".
+// misconfiguredGuest returns the named misconfigured harness, or its fixed form for "NAME mended".
 func misconfiguredGuest(name string) suite.Harness {
 	field, mended := strings.CutSuffix(name, " mended")
 	if mended {
@@ -130,7 +130,7 @@ func misconfiguredGuest(name string) suite.Harness {
 	return misconfiguredHarnesses[field].h
 }
 
-// reportText returns the report in the output of a guest, as one line.
+// reportText extracts the conformance report from a child process's output, as one line.
 func reportText(output string) string {
 	_, report, _ := strings.Cut(output, "conformance of ")
 	report, _, _ = strings.Cut(report, " cases kept, ")

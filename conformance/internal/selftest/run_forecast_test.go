@@ -35,7 +35,7 @@ func slowBackendHarness(latency time.Duration) suite.Harness {
 	}})
 }
 
-// The cases run in bubbles, but behave as they would in real time.
+// The predicted run time must be within 25 % of the time that the cases take on a simulated clock.
 func TestForecastMatchesTheActualRunTime(t *testing.T) {
 	for name, c := range map[string]struct {
 		h     suite.Harness
@@ -84,7 +84,7 @@ func timeOfCase(t *testing.T, h suite.Harness, id string) time.Duration {
 	return took
 }
 
-// runAndTimeCase runs a case that must not fail, in a bubble whose time the suite takes for real.
+// runAndTimeCase runs a case in simulated real time, and returns its duration. It must not fail.
 func runAndTimeCase(t *testing.T, h suite.Harness, id string) (took time.Duration, r *recorder) {
 	r = recordRun(t, func(t testing.TB) {
 		simulateRealTime()

@@ -20,7 +20,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// refusingHarness refuses a free key in the first trials. It calls before ahead of each refusal.
+// refusingHarness makes as many faulty clients as trials. They call before, then refuse Acquire.
 func refusingHarness(trials int, before func()) suite.Harness {
 	made := 0
 	return faultyHarness(func(f *faultyBackend) {
@@ -66,8 +66,8 @@ func TestStallAloneBreaksNoRule(t *testing.T) {
 	}
 }
 
-// A backend may give up a lease whose term has passed before the grant. The case then takes a
-// longer term.
+// A backend may reject a lease that expires during Acquire. The case must then retry with a longer
+// TTL, and pass.
 func TestReadLeaseMayExpireDuringAcquire(t *testing.T) {
 	h := faultyHarness(func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -85,7 +85,7 @@ func TestReadLeaseMayExpireDuringAcquire(t *testing.T) {
 	}
 }
 
-// The answer to a repeated Acquire may be the first event after the end of its own term.
+// On a slow backend, a lease may expire during a repeated Acquire. The case must still pass.
 func TestLeasesMayExpireDuringSlowCalls(t *testing.T) {
 	slow := hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		sleep.For(ctx, 100*time.Millisecond)
@@ -128,8 +128,7 @@ func TestStallExcusesNoTokenBelowItsFloor(t *testing.T) {
 	}
 }
 
-// A stall during any one Acquire lets the leases before it run out, so a second grant proves
-// nothing.
+// A long stall lets earlier leases expire, so a grant to another owner must not fail the case.
 func TestSecondGrantAfterAStallDoesNotFailTheCase(t *testing.T) {
 	for _, id := range []string{
 		"exclusion/one-holder", "raise/foreign", "renew/extends", "transfer/holder", "share/together", "share/tokens", "endings/nothing-stays",
@@ -152,7 +151,7 @@ func TestSecondGrantAfterAStallDoesNotFailTheCase(t *testing.T) {
 	}
 }
 
-// Every case lets a stall excuse its failure, unless the failure is proven.
+// On a stalling machine, a case must fail only for a result that no stall can cause.
 func TestEveryCaseAllowsForStalls(t *testing.T) {
 	effort.Full(t, "the suite on backends with planted faults")
 	final, seen := 0, make(map[string]bool)
@@ -176,7 +175,8 @@ func TestEveryCaseAllowsForStalls(t *testing.T) {
 
 // stopProcess stalls this process for a fifth of a second.
 func stopProcess() {
-	_ = exec.Command("sh", "-c", fmt.Sprintf("kill -STOP %d; sleep 0.2; kill -CONT %[1]d", os.Getpid())).Run() // the test notices an error
+	// The test notices if this command fails.
+	_ = exec.Command("sh", "-c", fmt.Sprintf("kill -STOP %d; sleep 0.2; kill -CONT %[1]d", os.Getpid())).Run()
 }
 
 func TestStoppedProcessIsNoticed(t *testing.T) {
@@ -198,7 +198,7 @@ func TestSuiteEndsBeforeGoTestsTimeOut(t *testing.T) {
 			return backend.Lease{}, ctx.Err()
 		}
 	}), time.Now().Add(50*time.Millisecond))
-	for _, id := range []string{"release/frees", "release/repeat"} { // the deadline passes in the first
+	for _, id := range []string{"release/frees", "release/repeat"} { // time runs out in the first
 		r := &recorder{TB: t}
 		r.check(h, id)
 		if r.failed || !r.skipped || !strings.Contains(r.String(), "not checked: go test's -timeout left no time") {

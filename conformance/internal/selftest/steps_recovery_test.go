@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/suite"
 )
 
-// backoffClient pauses renewals after one has failed, like a quorum that has set a node aside.
+// backoffClient rejects renewals for a while after one fails, as a quorum does with a failed node.
 type backoffClient struct {
 	*simConn
 	pause time.Duration
@@ -37,8 +37,8 @@ func TestRenewalsMayResumeAMomentAfterAFault(t *testing.T) {
 	}
 }
 
-// slotLimitLayer keeps a slot for each Acquire with an unknown outcome, until its owner asks again
-// or releases.
+// slotLimitLayer limits the number of Acquires with an unknown outcome. Each occupies a slot until
+// its owner retries or releases.
 func slotLimitLayer(slots int) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		return &slotLimitClient{Backend: b, slots: slots, open: make(map[string]bool)}

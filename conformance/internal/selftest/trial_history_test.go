@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// The harmful call often comes from an owner that never held the key.
+// A failure's history must show the harmful call, even if its owner never held the key.
 func TestHistoryShowsTheCallThatDidTheHarm(t *testing.T) {
-	t.Setenv("DISTMUTEX_CONFORMANCE_DIR", "") // or a line about a picture follows the history
+	t.Setenv("DISTMUTEX_CONFORMANCE_DIR", "") // keeps the line about a picture out of the output
 	for id, harm := range map[string]string{
 		"release/foreign": `client B +release +nil +A\n.*client C`,
 		"cancel/race":     `client (\S+) +acquire for 20s +unknown \(deadline\) *\n.*client \S+ +release +nil *\n.*acquire for 20s +held by another *$`,

@@ -12,7 +12,7 @@ import (
 const (
 	maxTrials = 3
 
-	// MinorStall is the shortest stall that earns another trial. No case has a shorter limit.
+	// MinorStall is the shortest stall after which a failed case is rerun. No time-out is shorter.
 	MinorStall = 50 * time.Millisecond
 
 	// majorStall is the shortest stall that may explain a failure in every trial. The cases' limits
@@ -33,8 +33,8 @@ const (
 	TimeIsUp                      // the case is not checked
 )
 
-// ExcuseFor judges a failure in the nth trial of a case, counted from 1. stall is the longest stall
-// in this trial, and earlier is the longest stall in the trials before it.
+// ExcuseFor decides whether a case that failed its nth trial (from 1) fails, reruns or is skipped.
+// stall is the longest stall in this trial, and earlier is the longest in the previous trials.
 func ExcuseFor(n int, stall, earlier time.Duration) Excuse {
 	switch {
 	case stall < MinorStall:
@@ -47,8 +47,8 @@ func ExcuseFor(n int, stall, earlier time.Duration) Excuse {
 	return NoExcuse
 }
 
-// Watch measures how late a goroutine is woken, until stop is called. longest includes a stall
-// that has only just ended, since the caller may be woken before the watcher.
+// Watch detects stalls by measuring how late a ticker fires, until stop is called. longest returns
+// the longest stall so far, even one that the watching goroutine has not noticed yet.
 func Watch() (longest func() time.Duration, stop func()) {
 	const interval = 10 * time.Millisecond
 	var (

@@ -34,7 +34,8 @@ func acquireGrant(t *trial) {
 			t.Errorf("granted token %d with Unfenced = %v", got.Token, t.unfenced)
 		}
 		err := t.tryRelease(t.b, got)
-		ranOut := errors.Is(err, backend.ErrLost) && !time.Now().Before(got.Until()) // the machine stalled
+		// The term can run out if the machine stalls.
+		ranOut := errors.Is(err, backend.ErrLost) && !time.Now().Before(got.Until())
 		if err != nil && !ranOut {
 			t.Fatalf("Release by the holder: %v, want nil", err)
 		}
@@ -65,7 +66,7 @@ func acquireStart(t *trial) {
 func acquireRepeat(t *trial) {
 	want := t.newLease(longTTL)
 	first := t.mustAcquire(t.b, want)
-	want.Owner = first.Owner // the owner changes after a split vote
+	want.Owner = first.Owner // a quorum's split vote changes the owner
 	for range 3 {
 		switch again, err := t.tryAcquire(t.b, want); {
 		case err != nil:
@@ -144,7 +145,8 @@ func acquireRefusedTerm(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.relyOn(held)
 	for _, b := range []backend.Backend{t.peer, t.b} {
-		if _, err := acquireOnce(t, b, t.key, t.shortTTL); err == nil { // so short a term may end in any error
+		// With so short a term, any error is acceptable.
+		if _, err := acquireOnce(t, b, t.key, t.shortTTL); err == nil {
 			t.Fatalf("Acquire of a key that another holds: granted, want ErrHeld")
 		}
 	}

@@ -18,16 +18,16 @@ var busyChecks = []check{
 	{"busy/list", lawOwnership, "List returns each described hold once while its holder renews it, and while other keys come and go.", needLister | needDescriber | runWithinAllowance, busyList},
 }
 
-// The size of a load in which some callers read while others write.
+// These limit the rounds and the duration of a load with concurrent reads and writes.
 const (
 	busyRounds    = 600
 	busyTimeLimit = time.Second
 )
 
-// busyHolder keeps writing to its lease, in each way that does not change its token.
+// busyHolder is a lock holder that keeps renewing and reacquiring its lease, with the same token.
 type busyHolder struct {
 	*loadLoop
-	held  backend.Lease // as it was granted
+	held  backend.Lease // the lease as it was granted
 	reads atomic.Int64
 
 	otherKeyCycles int

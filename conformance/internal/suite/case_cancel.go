@@ -93,13 +93,13 @@ func cancelRace(t *trial) {
 	t.wantKeyFree()
 }
 
-// cancelAbandoned spreads its cancels over the time of a grant, so that some come between two of
-// its requests. Only a lasting refusal fails the case, since a cancelled request may arrive late.
+// cancelAbandoned checks that the keys of cancelled Acquires expire. It cancels at varying points
+// in the call. A key must stay locked to fail the case, since a request may arrive late.
 func cancelAbandoned(t *trial) {
 	abandoned := t.batches.newLeases(16)
 	grantTime := promptCallLimit
 	for i, want := range abandoned {
-		// An ordinary hold replaces the connection that the last cancel may have closed.
+		// Lock once normally, to reopen the connection that the last cancel may have closed.
 		began := time.Now()
 		if held, err := acquireOnce(t, t.b, t.key, longTTL); err == nil {
 			grantTime = min(grantTime, time.Since(began))

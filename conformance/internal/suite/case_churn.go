@@ -76,11 +76,11 @@ func churnRenewals(t *trial) {
 	t.markAllReleased()
 }
 
-// The size of churn/cancels.
+// These set the size of the load in the case churn/cancels.
 const (
 	cancelKeyCount = 16 // few, since a store may be full after hundreds
 
-	// uncancelledRenewals per hold keep cancels to a third of all calls, so no breaker opens.
+	// uncancelledRenewals keeps cancels to a third of all calls, so no circuit breaker opens.
 	uncancelledRenewals = 4
 )
 
@@ -101,7 +101,7 @@ func churnCancels(t *trial) {
 		err := call(ctx)
 		return err == nil || backend.IsDefinite(err)
 	}
-	// cancelsIn cuts off each call of a hold, and reports whether the client still answers.
+	// cancelsIn cancels an Acquire, Renew and Release, and reports whether the client still works.
 	cancelsIn := func(key string) bool {
 		held := t.newLease(longTTL)
 		held.Key = key

@@ -112,13 +112,14 @@ func crashHolds(t *trial) {
 	t.wantKeyFree()
 }
 
-// A release need not be on disk: losing it only keeps the key locked for its term.
+// crashReleased lets a crash undo a Release, but checks that the key is free after its TTL.
 func crashReleased(t *trial) {
 	held, err := t.tryAcquire(t.b, t.newLease(t.shortTTL))
 	if err == nil {
 		err = t.tryRelease(t.b, held)
 	}
-	if err != nil && !errors.Is(err, backend.ErrLost) && !t.isOutcomeUnknown(err) { // a stall can cause these
+	// A stall can cause ErrLost or an unknown outcome.
+	if err != nil && !errors.Is(err, backend.ErrLost) && !t.isOutcomeUnknown(err) {
 		t.Fatalf("Acquire and Release of a free key: %v, want nil", err)
 	}
 	t.faults.crash()()

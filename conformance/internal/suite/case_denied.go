@@ -13,7 +13,7 @@ var deniedChecks = []check{
 }
 
 func deniedUnmarked(t *trial) {
-	t.faults.wantClientsRecover() // so that no earlier outage is still remembered
+	t.faults.wantClientsRecover() // let the clients forget any earlier outage
 	t.faults.start("the store denies the client's requests", t.h.Faults.Deny, t.b)
 	for _, verb := range []string{"Acquire", "Wait"} {
 		call := verbsOf(t.b)[verb]
@@ -21,8 +21,8 @@ func deniedUnmarked(t *trial) {
 			continue
 		}
 		err := deniedCall(t, call)
-		// A client may doubt a sudden denial for a while, since some servers deny everything while
-		// they start.
+		// A client may treat a denial as an outage at first, since some servers deny everything
+		// while they start.
 		for end := time.Now().Add(recoveryTimeout); errors.Is(err, backend.ErrUnavailable) && time.Now().Before(end); {
 			time.Sleep(10 * briefWait)
 			err = deniedCall(t, call)

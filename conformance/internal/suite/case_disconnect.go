@@ -13,8 +13,8 @@ var disconnectChecks = []check{
 	{"disconnect/recovers", lawErrors, "A client works again after an outage in which many of its calls have failed.", needDisconnect, disconnectRecovers},
 }
 
-// disconnectRecovers leaves the verdict to wantClientsRecover, which follows every case with a
-// fault.
+// disconnectRecovers makes many calls fail in an outage. wantClientsRecover, which runs after every
+// case with a fault, then checks that the client works again.
 func disconnectRecovers(t *trial) {
 	reconnect := disconnectClient(t)
 	length := time.Second
@@ -24,7 +24,7 @@ func disconnectRecovers(t *trial) {
 	end := time.Now().Add(length)
 	var asked []backend.Lease
 	for len(asked) < layercheck.CrowdSize && time.Now().Before(end) {
-		want := t.newLease(t.shortTTL) // so that it ends soon if its Release fails
+		want := t.newLease(t.shortTTL) // a short lease ends soon if its Release fails
 		asked = append(asked, want)
 		ctx, cancel := context.WithTimeout(t.ctx, briefWait)
 		_ = t.faults.wantReturn("Acquire", func() error { return errorOf(t.b.Acquire(ctx, want)) }, reconnect)

@@ -98,7 +98,7 @@ func edgeToken(t *trial) {
 	}
 	want = t.newLease(longTTL)
 	t.releaseAtEnd(want)
-	if got, err := t.b.Acquire(t.ctx, want); err == nil { // an error is the right answer, so the call is not repeated
+	if got, err := t.b.Acquire(t.ctx, want); err == nil { // an error is expected, so don't retry
 		t.Fatalf("Acquire of a key whose last token was MaxToken (%d): granted with token %d, want an error, since no valid token is larger", last, got.Token)
 	}
 	t.seen.Size.MaxToken = true
@@ -117,7 +117,7 @@ func hasPrivateTokens(t *trial) bool {
 	return err == nil && got.Token < want.Token
 }
 
-// edgeKey finds a backend that appends to the key for its queue, its park or a description.
+// edgeKey checks that the longest key works in every call, even if the backend appends a suffix.
 func edgeKey(t *trial) {
 	t.key += strings.Repeat("k", backend.MaxKey-len(t.key))
 	t.relyOn(t.newLease(longTTL)) // the attempt may run out too
@@ -147,8 +147,8 @@ func edgeKey(t *trial) {
 	t.markAllReleased()
 }
 
-// edgeOwner uses six random letters: on a store that remembers owners, a shorter one might have
-// been used before.
+// edgeOwner checks that a short owner works. It uses six random letters, since a store that
+// remembers owners might have seen a shorter one before.
 func edgeOwner(t *trial) {
 	want := t.newLease(longTTL)
 	want.Owner = want.Owner[:6]

@@ -15,8 +15,8 @@ var endingsChecks = []check{
 	{"endings/cut-off", lawEndings, "A client that is closed with requests in flight ends once they have arrived, and leaves no goroutine.", needHold, endingsCutOff},
 }
 
-// leakCheckClientCount is how many clients must leave the same goroutine behind for it to count as a leak. A
-// goroutine that is started once, or kept in a shared pool, is not a leak.
+// leakCheckClientCount is how many clients must leave the same goroutine behind for it to count as
+// a leak. A goroutine that is started once, or kept in a shared pool, is not a leak.
 const leakCheckClientCount = 4
 
 func endingsNothingStays(t *trial) {
@@ -30,7 +30,7 @@ func endingsNothingStays(t *trial) {
 	wantNoLeaks(t, all)
 }
 
-// exerciseClient ends each kind of call in each way that a caller can, and leaves one lease held.
+// exerciseClient makes calls that succeed, fail and time out, and leaves one lease held.
 func exerciseClient(t *trial, b backend.Backend) {
 	t.Helper()
 	t.mustRelease(b, t.mustAcquire(b, t.newLease(longTTL)))
@@ -59,8 +59,8 @@ func exerciseClient(t *trial, b backend.Backend) {
 	t.mustAcquire(b, t.newLease(longTTL))
 }
 
-// endingsCutOff ends clients that have requests in flight. It does not demand that they end before
-// those arrive, since a client decides how long it waits for an answer.
+// endingsCutOff checks that clients closed with requests in flight leak no goroutines. Closing may
+// block until the requests arrive, since a client decides how long it waits for an answer.
 func endingsCutOff(t *trial) {
 	var all []*shortLivedClient
 	var deliver []func()

@@ -49,10 +49,10 @@ func exclusionSimultaneous(t *trial) {
 	}
 }
 
-// maxCollisions is how often callers that ask at the same time may get in each other's way.
+// maxCollisions limits how often each concurrent caller tries Acquire while it gets ErrSplit.
 const maxCollisions = 6
 
-// Callers that collide may all be refused, so they try again until one of them has the key.
+// exclusionSomebody checks that one of several racing callers wins, if all retry after ErrSplit.
 func exclusionSomebody(t *trial) {
 	for range scaledRounds(t, 10) {
 		t.key += "'"
@@ -132,7 +132,7 @@ func exclusionAbandoned(t *trial) {
 					continue // abandon the lease
 				}
 				time.Sleep(rand.N(t.shortTTL / 4))
-				_ = b.Release(t.ctx, got) // lost, if the machine stalled
+				_ = b.Release(t.ctx, got) // may return ErrLost after a stall
 			}
 		})
 	}

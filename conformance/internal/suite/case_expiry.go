@@ -19,12 +19,12 @@ var expiryChecks = []check{
 	{"expiry/retaken", lawExclusion, "A key that is taken again after its lease has expired stays locked for the new term.", needExpiry | needVirtualTime, expiryRetaken},
 }
 
-// The size of expiry/calls.
+// These set the size of the load in the case expiry/calls.
 const (
 	maxRaceLanes       = 64               // a lane is a goroutine with one key at a time
 	raceRounds         = 10               // per lane, after it has found the moment of expiry
 	raceTimeLimit      = 30 * time.Second // real time; only a slow or late store needs it all
-	minCallsNearExpiry = 5                // calls near the expiry for a method to count as checked
+	minCallsNearExpiry = 5                // for a method to count as checked
 	maxRivalAttempts   = 32               // per round
 )
 
@@ -34,7 +34,7 @@ type racingCall struct {
 	nearCalls atomic.Int64 // calls seen to arrive just before the expiry, where two steps do harm
 }
 
-// racePlan is the plan of expiry/calls.
+// racePlan holds the timing and concurrency with which calls are raced against lease expiry.
 type racePlan struct {
 	*trial
 	failedKeyTracker
@@ -61,7 +61,7 @@ func expiryCalls(t *trial) {
 		racers[i].leaseCall = call
 	}
 	for i := range a.lanesPerCall * len(calls) {
-		// The lanes take turns, so that their calls don't wait for each other.
+		// Stagger the goroutines, so that their calls don't wait for each other.
 		first := begin.Add(a.term * time.Duration(i) / time.Duration(a.lanesPerCall*len(calls)))
 		lanes = append(lanes, func() { a.runLane(l, &racers[i%len(calls)], first) })
 	}
@@ -94,10 +94,10 @@ func planRaces(t *trial, calls int) *racePlan {
 	return a
 }
 
-// roundsOfLane returns how many rounds a lane plays within limit, and the time between rounds.
+// roundsOfLane returns how many races one goroutine runs within limit, and the time between them.
 func roundsOfLane(term, late, roundTrip, limit time.Duration) (rounds int, period time.Duration) {
-	// A store that sweeps, or counts in seconds, should end a lane's terms equally late in each
-	// round.
+	// Round the period, so that a store with periodic or whole-second expiry is equally late in
+	// each round.
 	unit := 100 * time.Millisecond
 	if late >= time.Second/2 {
 		unit = time.Second
@@ -109,7 +109,7 @@ func roundsOfLane(term, late, roundTrip, limit time.Duration) (rounds int, perio
 	return min(raceRounds+bits.Len64(uint64(late/roundTrip)), int(limit/period)), period
 }
 
-// runLane finds the moment at which the store ends a term, and keeps calling near it. It calls
+// runLane repeatedly races a call against a lease's expiry, homing in on the exact moment. It calls
 // later after a call that came in time, and earlier after a call that came too late.
 func (a *racePlan) runLane(l *loadLoop, s *racingCall, first time.Time) {
 	offset := a.allowedLate / 2                  // counted from the end of the term
@@ -203,7 +203,7 @@ func (d *expiryRace) play(offset time.Duration) {
 
 // keepAsking repeats the rival's Acquire until it is granted, or refused after the holder's call.
 func (d *expiryRace) keepAsking(returned <-chan struct{}) {
-	pause := max(d.roundTrip/8, 50*time.Microsecond) // so that a virtual clock moves
+	pause := max(d.roundTrip/8, 50*time.Microsecond) // the minimum keeps a virtual clock moving
 	last := false
 	for n := 0; n < maxRivalAttempts && !last && !d.rivalWon() && !d.unanswered; n++ {
 		select {
@@ -236,13 +236,13 @@ func (d *expiryRace) cameLate() bool {
 	return d.callErr != nil || d.rivalWon() && d.rivalGrant.Start.Before(d.calledAt)
 }
 
-// justMissedExpiry reports whether the term was seen to end shortly before the holder's call arrived.
+// justMissedExpiry reports whether the lease expired shortly before the holder's call arrived.
 func (d *expiryRace) justMissedExpiry() bool {
 	return d.cameLate() && d.rivalWon() && d.roundTrip > 0 && d.calledAt.Sub(d.rivalRefusedAt) < 2*d.roundTrip
 }
 
-// justBefore reports whether the holder's call came in time, but at most a round trip before the
-// expiry. Such a call hides the expiry, so its time comes from other, whose call just missed it.
+// justBefore reports whether the holder's call arrived at most a round trip before the expiry. The
+// moment of expiry is estimated from other, a round whose call arrived just too late.
 func (d *expiryRace) justBefore(other *expiryRace) bool {
 	return !d.cameLate() && other.justMissedExpiry() && other.offset-d.offset <= d.roundTrip
 }
@@ -275,12 +275,12 @@ func (d *expiryRace) judge() {
 	}
 }
 
-// The size of expiry/retaken. A cleaner needs a round trip for each expired key, so with many keys
-// it is still at work when one of them is taken again.
+// These set the size of the case expiry/retaken. With many keys, a store's cleanup job, which needs
+// a round trip per expired key, is still running when one of the keys is acquired again.
 const (
 	retakenKeyCount = 200
 	maxRetakenPause = 6 * time.Second  // the longest gap between two leases of a key
-	retakenTime     = 65 * time.Second // so that a cleaner which runs once a minute is seen
+	retakenTime     = 65 * time.Second // long enough to catch a cleaner that runs once a minute
 )
 
 func expiryRetaken(t *trial) {

@@ -27,7 +27,7 @@ func historyLossy(t *trial) {
 	checkRandomHistories(t, randomClient{rounds: 10, term: longTTL, lossy: true})
 }
 
-// checkRandomHistories runs four copies of p and judges their history, several times with new keys.
+// checkRandomHistories checks that the calls of four random clients like p are linearizable.
 func checkRandomHistories(t *trial, p randomClient) {
 	t.Helper()
 	for round := range scaledRounds(t, 3) {
@@ -81,7 +81,7 @@ type randomClient struct {
 	*rand.Rand
 }
 
-// runRandomClients runs several copies of p concurrently. Each round has its own random numbers.
+// runRandomClients runs copies of p concurrently. Each round has its own random numbers.
 func runRandomClients(t *trial, round, players int, p randomClient) {
 	var wg sync.WaitGroup
 	p.stop = time.Now().Add(promptCallLimit + 10*t.shortTTL)
@@ -106,7 +106,7 @@ func (p *randomClient) play() {
 		case err == nil:
 			n++
 			p.useAndRelease(want, got, p.abandons && n%2 == 0)
-		case !errors.Is(err, backend.ErrHeld), want.Ticket != "": // a queue entry has to be released too
+		case !errors.Is(err, backend.ErrHeld), want.Ticket != "": // release a queue entry too
 			p.t.undo(p.b, want)
 		}
 	}
@@ -167,7 +167,7 @@ func (p *randomClient) useAndRelease(want, got backend.Lease, forgets bool) {
 		}
 	}
 	if forgets {
-		sleepUntil(got.Start.Add(got.TTL + p.t.allowedLate + briefWait)) // by then another owner has the key
+		sleepUntil(got.Start.Add(got.TTL + p.t.allowedLate + briefWait)) // let a rival take the key
 		_ = p.b.Renew(p.t.ctx, got)
 		return
 	}

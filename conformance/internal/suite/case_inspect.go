@@ -56,7 +56,7 @@ func inspectHolder(t *trial) {
 	t.mustRelease(t.peer, next)
 }
 
-// inspectWaiting checks what mutex.Hold.Wanted relies on.
+// inspectWaiting checks that Inspect reports waiters, which mutex.Hold.Wanted relies on.
 func inspectWaiting(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.operator.wantWaiters(0, "before anybody came")

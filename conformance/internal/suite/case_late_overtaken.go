@@ -19,8 +19,8 @@ type lateAcquire struct {
 	deliver       func() bool
 }
 
-// An Acquire can be late by as long as a connection takes to notice that it is dead. By then its
-// caller has given up, or has got the key by a repeated call and released it.
+// lateOvertaken checks that an Acquire that arrives after its owner's Release locks nothing. A
+// request can linger on a dead connection while its caller gives up, or retries and releases.
 func lateOvertaken(t *trial) {
 	key := t.key
 	all := []*lateAcquire{
@@ -29,8 +29,8 @@ func lateOvertaken(t *trial) {
 	}
 	var wg sync.WaitGroup
 	for i, s := range all {
-		// A Delay that knows no protocol hits the client's next request. That has to be the
-		// Acquire, and not the handshake of a new connection.
+		// Connect first. A Delay fault may hit any next request, and that must be the Acquire, not
+		// the handshake of a new connection.
 		t.key = key + "-connect"
 		t.mustRelease(t.b, t.mustAcquire(t.b, t.newLease(longTTL)))
 

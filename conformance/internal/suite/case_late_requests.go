@@ -54,8 +54,8 @@ func lateEveryRequest(t *trial) {
 	}
 }
 
-// runLateScenario plays a scenario, and delays the request that follows the given number of answers. It
-// reports whether there was such a request.
+// runLateScenario plays a scenario, and delays the request that follows the given number of
+// answers. It reports whether there was such a request.
 func runLateScenario(t *trial, scene lateScenario, answers int) (hit bool) {
 	t.Helper()
 	if scene.used {
@@ -83,7 +83,7 @@ func runLateScenario(t *trial, scene lateScenario, answers int) (hit bool) {
 	if scene.repeat && t.isOutcomeUnknown(err) {
 		verb()
 	}
-	if !retryReleaseUntilAnswered(t, held) { // it may wait for the late request, which is right too
+	if !retryReleaseUntilAnswered(t, held) { // Release may wait for the delayed request
 		deliver()
 		t.notChecked(fmt.Sprintf("no Release was answered for %v while a request of its owner was on its way", wakeUpTimeout))
 	}
@@ -133,7 +133,7 @@ func delayDuring(t *trial, verb func(), l backend.Lease, answers int) (deliver f
 	return deliver
 }
 
-// retryReleaseUntilAnswered repeats a Release until it is answered, and reports whether it was in time.
+// retryReleaseUntilAnswered reports whether a Release got a definite answer before the time-out.
 func retryReleaseUntilAnswered(t *trial, held backend.Lease) bool {
 	patient, cancel := context.WithTimeout(t.ctx, wakeUpTimeout)
 	defer cancel()

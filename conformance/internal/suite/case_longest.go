@@ -31,7 +31,7 @@ func longestPark(t *trial) {
 	t.seen.Park = wantPromisesKept(t, c, []lockPromise{{"Park", t.key, backend.MaxPark, until}})
 }
 
-// The limits of longestHold. Short terms use up the renewals first, and a slow backend the time.
+// These limit longestHold: by renewals if TTLs are short, and by time if the backend is slow.
 const (
 	longestHoldRenewals = 500
 	longestHoldTime     = 2 * time.Second

@@ -93,7 +93,7 @@ func lostUnavailable(t *trial) {
 	for verb, call := range verbsOf(t.b) {
 		ctx, cancel := context.WithTimeout(t.ctx, time.Second)
 		err := t.faults.wantReturn(verb, func() error { return call(ctx, leases[verb]) }, reconnect)
-		waitedOut := ctx.Err() != nil && errors.Is(err, ctx.Err()) // a backend may wait for its server itself
+		waitedOut := ctx.Err() != nil && errors.Is(err, ctx.Err()) // a backend may await its server
 		cancel()
 		switch {
 		case err == nil && verb == "Wait": // a hint
@@ -111,8 +111,8 @@ func lostUnavailable(t *trial) {
 	}
 }
 
-// guessUnavailable reports what a lost reply shows, and ends the case. It fails nothing: the
-// error may be the harness's own, and the first release of the contract had no ErrUnavailable.
+// guessUnavailable skips the case, with a note if a lost reply's error lacks ErrUnavailable. That
+// is no failure: the error may be the harness's, and early versions had no ErrUnavailable.
 func guessUnavailable(t *trial) {
 	t.Helper()
 	want := t.newLease(longTTL)
@@ -126,8 +126,8 @@ func guessUnavailable(t *trial) {
 	t.end(f)
 }
 
-// lostEveryRequest loses the first reply, then the second, and so on until it hits none. A verb may
-// be several requests, such as a read and a conditional write.
+// lostEveryRequest checks that calls survive the loss of any one reply, trying each in turn. A call
+// may consist of several requests, such as a read and a conditional write.
 func lostEveryRequest(t *trial) {
 	key := t.key
 	for i, play := range []func(){

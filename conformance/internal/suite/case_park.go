@@ -241,7 +241,7 @@ func parkWaiter(t *trial) {
 }
 
 func parkInput(t *trial) {
-	p, _ := backend.As[backend.Parker](unrecorded(t.b)) // a backend.Stack would refuse the times itself
+	p, _ := backend.As[backend.Parker](unrecorded(t.b)) // bypass backend.Stack's own input checks
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
 		for _, d := range []time.Duration{0, -time.Hour, time.Hour + time.Microsecond, backend.MaxPark + time.Millisecond} {
 			if err := p.Park(t.ctx, held, d, parkingHolder); !errors.As(err, new(*backend.InvalidError)) {

@@ -35,7 +35,7 @@ func pauseTerm(t *trial) {
 	time.Sleep(t.shortTTL + backend.Drift(t.shortTTL))
 	resume()
 	t.faults.awaitRecovery()
-	time.Sleep(t.shortTTL + t.allowedLate) // in case its clock was paused too
+	time.Sleep(t.shortTTL + t.allowedLate) // the server's clock may have been paused too
 	token, err := t.cycleWhenFree()
 	if err != nil {
 		t.Fatalf("a lease goes on though its term has passed twice: %v", err)

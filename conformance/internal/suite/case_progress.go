@@ -41,7 +41,8 @@ func measureProgress(t *trial, load progress.Load) {
 		if t.h.Peer != nil {
 			client = t.h.Peer(t.TB, client)
 		}
-		return backend.Wrap(p.Remote(client), counted, backend.Prefix(t.key)), nil // others may use the store too
+		// Use a prefix, since others may use the store too.
+		return backend.Wrap(p.Remote(client), counted, backend.Prefix(t.key)), nil
 	})
 	if errors.Is(err, progress.ErrOverlap) {
 		t.Fatalf("%v", err)

@@ -63,7 +63,7 @@ func raiseFirst(t *trial) {
 		wantTokenRange(t, raised, held.Token)
 		t.mustRelease(t.peer, raised)
 
-		held.Token, held.TTL = raised.Token+100, t.longTTL // so that no answer comes too late
+		held.Token, held.TTL = raised.Token+100, t.longTTL // with a long TTL, no answer is too late
 		if again, err := t.tryAcquire(t.b, held); err == nil {
 			wantTokenRange(t, again, raised.Token)
 		}

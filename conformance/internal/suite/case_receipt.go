@@ -59,16 +59,16 @@ func receiptLostReply(t *trial) {
 	}
 }
 
-// releaseReportsGone releases a lease, and reports whether the receipt tells of a loss within its
-// validity.
+// releaseReportsGone releases a lease, and reports whether its backend.Receipt says that the store
+// lost the key before it expired.
 func releaseReportsGone(t *trial, held backend.Lease) bool {
 	ctx, r := backend.WithReceipt(t.ctx)
-	_ = t.retryUnknown(func() error { return t.b.Release(ctx, held) }) // the cases of Release judge that
+	_ = t.retryUnknown(func() error { return t.b.Release(ctx, held) }) // other cases judge errors
 	return r.Gone() && time.Now().Before(held.Until())
 }
 
-// requireReceipts ends the case unless a receipt reaches the backend, and names a layer that hides
-// it.
+// requireReceipts skips the case unless a backend.Receipt reaches the backend. If a layer drops the
+// receipt, the report names that layer.
 func requireReceipts(t *trial) {
 	layer := unrecorded(t.b)
 	if usesReceipt(t.ctx, layer, t.newLease(longTTL)) {
@@ -86,7 +86,7 @@ func requireReceipts(t *trial) {
 	}
 }
 
-// usesReceipt releases a lease that was never granted, and reports whether b has counted the call.
+// usesReceipt reports whether b's Release uses the backend.Receipt in its context.
 func usesReceipt(ctx context.Context, b backend.Backend, unused backend.Lease) bool {
 	ctx, _ = backend.WithReceipt(ctx)
 	for range 3 {

@@ -26,8 +26,8 @@ func releaseFrees(t *trial) {
 func releaseRepeat(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	for range 3 {
-		// Nobody else asks for the key, so a request that the backend has sent again excuses no
-		// ErrLost.
+		// No other owner wants the key, so ErrLost is wrong even if the backend resends the
+		// request.
 		if err := t.settleRelease(t.b, held, t.b.Release(t.ctx, held)); err != nil {
 			t.Fatalf("Release by the holder: %v, want nil", err)
 		}
@@ -58,8 +58,8 @@ func releaseForeign(t *trial) {
 	t.mustRelease(t.b, held)
 }
 
-// hidesLosses reports whether every Release of a key that another holds says that it may have freed
-// the key. A slow answer can make a backend repeat some of them.
+// hidesLosses reports whether the backend marks every ErrLost of Release as SentAgain, so that
+// Unlock never reports a loss. It tries ten times, since a slow reply may cause a real retry.
 func hidesLosses(t *trial, token backend.Token) bool {
 	for range 10 {
 		other := t.newLease(longTTL)

@@ -56,7 +56,8 @@ func renewLonger(t *trial) {
 
 func renewEnds(t *trial) {
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
-		for range 5 + (promptCallLimit+t.allowedLate)/term { // if terms add up, the sum exceeds any allowed lateness
+		// Renew so often that terms which add up would exceed any allowed lateness.
+		for range 5 + (promptCallLimit+t.allowedLate)/term {
 			if !t.terms.renewInTime(&held) {
 				return machineStalled
 			}

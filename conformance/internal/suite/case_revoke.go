@@ -16,7 +16,7 @@ var revokeChecks = []check{
 func revokeHolder(t *trial) {
 	want := t.newLease(longTTL)
 	held := t.mustAcquire(t.b, want)
-	for range 2 { // as after a lost reply
+	for range 2 { // repeat the call, as after a lost reply
 		if _, err := t.operator.revoke(held.Token); err != nil {
 			t.Fatalf("Revoke of a hold that lasts: %v, want nil", err)
 		}

@@ -64,7 +64,7 @@ func shareOwnLease(t *trial) {
 	if got := t.mustAcquire(t.peer, again); !got.Shared {
 		t.Errorf("a reader's repeated Acquire is not Shared, want the answer of the first")
 	}
-	for range 2 { // as after a lost reply
+	for range 2 { // repeat the call, as after a lost reply
 		t.mustRelease(t.peer, leaves)
 	}
 	t.wantErrLost("Renew by a reader that has left", func() error { return t.peer.Renew(t.ctx, leaves) })
@@ -99,7 +99,7 @@ func shareDeadReader(t *trial) {
 		}
 		t.wantReleaseFrees(t.peer, live)
 
-		// The key does not keep the term of a reader that has left.
+		// After the long-lived reader releases, the key must expire with the short lease.
 		live = t.readers.mustRead(t.peer, longTTL)
 		if _, ok := t.readers.readShort(t.b, term); !ok {
 			return machineStalled
@@ -254,7 +254,7 @@ func shareRevoke(t *trial) {
 	t.wantStillHeld(first)
 	token := t.operator.inspect().Token
 	second := t.readers.mustRead(t.b, longTTL)
-	for range 2 { // as after a lost reply
+	for range 2 { // repeat the call, as after a lost reply
 		left, err := t.operator.revoke(token)
 		if relies := time.Until(second.Until()); err != nil || left < relies {
 			t.Fatalf("Revoke of readers, of which one may rely on its lease for %v: %v and %v, want that time at least", relies, left, err)

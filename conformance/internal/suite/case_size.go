@@ -20,8 +20,8 @@ var sizeChecks = []check{
 	{"size/waits", lawWaking, "A client that waits for hundreds of held keys gets none of them, and keeps the lease that it holds.", needWaiter | runExclusively, sizeWaits},
 }
 
-// fillTimeLimit limits the acquiring of keys, and again their checking. Releasing them takes about as
-// long.
+// fillTimeLimit is the time limit for acquiring the keys in size/keys, and also for checking them.
+// Releasing them takes about as long.
 const fillTimeLimit = 3 * time.Second
 
 // sampledKeyCount is how many free keys, and how many held keys, have their tokens compared.
@@ -56,7 +56,7 @@ type manyLeases struct {
 	released bool
 }
 
-// idleKeys returns the released leases of a few keys.
+// idleKeys acquires and releases a few keys, and returns those leases.
 func (c *manyLeases) idleKeys() []backend.Lease {
 	t := c.t
 	idle := make([]backend.Lease, sampledKeyCount)
@@ -105,7 +105,7 @@ func (c *manyLeases) fill() {
 	}
 }
 
-// verify asks for each key, the oldest first, since a cache drops those.
+// verify checks that each key is still locked. It starts with the oldest, which a cache evicts.
 func (c *manyLeases) verify() {
 	t := c.t
 	when := fmt.Sprintf("with %d keys held", len(c.held))

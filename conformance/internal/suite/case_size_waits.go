@@ -11,16 +11,16 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// waitingCallers exceeds the size of typical pools. go-redis has ten connections for each core.
+// waitingCallers is enough Waits to exhaust a typical connection pool (go-redis: ten per core).
 const waitingCallers = 300
 
-// waitsSetupLimit limits the acquiring of the keys for which size/waits waits.
+// waitsSetupLimit is the time allowed for locking the keys that the case size/waits waits for.
 const waitsSetupLimit = time.Second
 
 // waitsPause is the time before each renewal, and between two Waits for a key.
 const waitsPause = 200 * time.Millisecond
 
-// sizeWaits only warns if Waits keep a renewal from the store, since the contract allows that.
+// sizeWaits renews a lease during many Waits. A blocked Renew is allowed, but earns a warning.
 func sizeWaits(t *trial) {
 	trip := roundTrip(t)
 	mine, err := t.acquireWhenFree(t.b, t.key)
@@ -115,7 +115,7 @@ func waitForHeldKey(ctx context.Context, t *trial, held backend.Lease) {
 	defer func() { releaseQuietly(t.ctx, t.b, want) }()
 	for {
 		got, err := waiterOf(t.b).Wait(ctx, want)
-		if err == nil && got.TTL == 0 { // a hint
+		if err == nil && got.TTL == 0 { // Wait returned without a grant
 			want.Ticket, want.Start = got.Ticket, time.Now()
 			_, err = t.b.Acquire(ctx, want)
 		}

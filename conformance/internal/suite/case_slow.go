@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A backend that reads a lease, works out the rest of its term and writes that back loses the time
-// that the reply took.
+// slowChecks catch a backend that reads a lease's remaining time and writes it back, and thereby
+// shortens the lease by the reply's latency.
 var slowChecks = []check{
 	{"slow/repeat", lawExclusion, "A repeated Acquire with a shorter term never shortens the lease, however slow its replies are.", needSlow | needExpiry, slowRepeat},
 	{"slow/park", lawExclusion, "A Renew never shortens a park, however slow its replies are.", needSlow | needParker | needExpiry, slowPark},

@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// clockReading is the store's clock, with the local times between which it was read. A stall only
-// moves those apart, so it can't make a sound clock look wrong.
+// clockReading is a reading of the store's clock, with the local times before and after the call. A
+// stall only widens that interval, so it can't make a correct clock look wrong.
 type clockReading struct {
 	cas.Entry
 	asked, answered time.Time
@@ -30,7 +30,7 @@ func (r clockReading) since(earlier clockReading) (least, most time.Duration) {
 func storeClockBounds(t *storeTrial) {
 	t.mustCreate(t.key)
 	var all []clockReading
-	for i := range 12 { // for longer than a second, the tick of a coarse clock
+	for i := range 12 { // read for more than a second, which is the tick of a coarse clock
 		r := t.readClock([]cas.Store{t.mine, t.other}[i%2], []string{t.key, t.key, t.key + "'"}[i%3])
 		all = append(all, r)
 		switch {
@@ -52,8 +52,8 @@ func storeClockBounds(t *storeTrial) {
 	}
 }
 
-// storeClockSource delays the request of one Get, and then the answer of another. A store reads its
-// clock between request and answer. A client's clock would be read before or after them.
+// storeClockSource checks that Get reports the store's clock, not the client's. It delays one
+// request and then one reply: only the store can read its clock between request and reply.
 func storeClockSource(t *storeTrial) {
 	before := t.readClock(t.other, t.key)
 	delay := 400 * time.Millisecond

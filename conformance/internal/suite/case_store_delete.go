@@ -67,7 +67,7 @@ func storeDeleteBatch(t *storeTrial) {
 		case 1:
 			old := t.mustCreate(key)
 			versions[key], want[key] = old.Version, t.mustPut(t.mine, key, old, t.newRecord(""))
-		default: // as if another sweep had removed the record
+		default: // pretend that another sweep has removed the record
 			versions[key] = gone.Version
 		}
 	}

@@ -71,7 +71,7 @@ func storeCancel(t *storeTrial) {
 	}
 }
 
-// storeOwnReply abandons the read of one record, and then reads another.
+// storeOwnReply checks that the late reply to an abandoned Get does not answer the next Get.
 func storeOwnReply(t *storeTrial) {
 	t.mustCreate(t.key + "a")
 	want := t.mustCreate(t.key)

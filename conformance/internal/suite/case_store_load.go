@@ -16,7 +16,7 @@ import (
 // writesToWrap16Bits is enough writes to make a 16-bit version repeat.
 const writesToWrap16Bits = 1<<16 + 100
 
-// longChurnTime limits the writes after the first largeLoadSize.
+// longChurnTime is the time limit for the extra writes that try to wrap a 16-bit version.
 const longChurnTime = 2 * churnTimeLimit
 
 func storeManyWrites(t *storeTrial) {
@@ -26,7 +26,8 @@ func storeManyWrites(t *storeTrial) {
 	took := max(time.Since(began), t.h.watchdog.elapsed())
 	if fastEnough := took*writesToWrap16Bits/largeLoadSize < longChurnTime; fastEnough && r.confirmed() == largeLoadSize {
 		r.load = newLoad(t.trial, writesToWrap16Bits-largeLoadSize, longChurnTime)
-		r.load.outOfTime = t.realTimeLimit(bubbleTimeDivisor * longChurnTime) // half of these writes would show nothing
+		// Allow more time, since half of these writes would show nothing.
+		r.load.outOfTime = t.realTimeLimit(bubbleTimeDivisor * longChurnTime)
 		r.churn()
 	}
 	t.seen.Size.Writes = r.confirmed() + 1
@@ -48,9 +49,8 @@ func (r *busyRecord) churn() {
 
 func storeBusyGet(t *storeTrial) {
 	l := newLoad(t.trial, busyRounds, busyTimeLimit)
-	a, b := newBusyRecord(t, l, t.key+"a"), newBusyRecord(t, l, t.key+"b") // a store may keep both in one file
-	// A Get that begins during another Get of its client and key must not share the answer of that
-	// one.
+	a, b := newBusyRecord(t, l, t.key+"a"), newBusyRecord(t, l, t.key+"b") // they may share a file
+	// Overlap the Gets of one client: a later Get must not reuse the result of a Get in flight.
 	staggered := func(s cas.Store) func() {
 		return func() {
 			pauseBriefly()
@@ -59,7 +59,7 @@ func storeBusyGet(t *storeTrial) {
 	}
 	l.overlap(
 		func(round int) {
-			if t.virtual && round%4 == 0 { // or else all writes might happen at one instant, during one read
+			if t.virtual && round%4 == 0 { // keep the writes from all happening during one read
 				pauseBriefly()
 			}
 			a.write(t.mine)
@@ -74,7 +74,7 @@ func storeBusyGet(t *storeTrial) {
 	t.seen.Size.Reads = int(a.reads.Load() + b.reads.Load())
 }
 
-// pauseBriefly keeps goroutines from falling into step.
+// pauseBriefly sleeps for a short random time, so that goroutines don't run in lockstep.
 func pauseBriefly() { time.Sleep(rand.N(time.Millisecond)) }
 
 func storeBusyScan(t *storeTrial) {
@@ -107,9 +107,9 @@ type busyRecord struct {
 	reads atomic.Int64
 
 	mu             sync.Mutex
-	writes         []cas.Entry    // in order; the last has no Version while it is on its way
+	writes         []cas.Entry    // oldest first; the last has no Version while it is on its way
 	writeByData    map[string]int // indexes into writes
-	writeByVersion map[string]int // has the versions that Swap or a read has shown
+	writeByVersion map[string]int // only the versions that Swap or a read has shown
 	newest         int            // the latest write that was confirmed, or that a Get has returned
 }
 
@@ -123,14 +123,14 @@ func newBusyRecord(t *storeTrial, l *loadLoop, key string) *busyRecord {
 	}
 }
 
-// confirmed returns the number of the latest write that a Get has to show, from 0.
+// confirmed returns the index of the latest confirmed write. No later Get may return an older one.
 func (r *busyRecord) confirmed() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.newest
 }
 
-// write replaces the record by one of another length.
+// write replaces the record with new data of a different length.
 func (r *busyRecord) write(s cas.Store) {
 	t := r.t
 	t.Helper()
@@ -144,7 +144,8 @@ func (r *busyRecord) write(s cas.Store) {
 
 	var next string
 	var err error
-	stall.Eventually(promptCallLimit, func() bool { // a store may refuse all Swaps that collide, also with a stale one
+	// A store may refuse all Swaps that collide, even if the other Swap is stale.
+	stall.Eventually(promptCallLimit, func() bool {
 		next, err = t.swap(s, r.key, last.Version, data)
 		return !errors.Is(err, cas.ErrConflict) || !r.get(s)
 	})

@@ -46,7 +46,7 @@ func storeSelfTest(t *storeTrial) {
 
 func storeAtomic(t *storeTrial) {
 	for round := range 10 {
-		key := t.key + strconv.Itoa(round/2) // so every other round creates the record
+		key := t.key + strconv.Itoa(round/2) // every other round creates the record
 		before := t.mustGet(t.mine, key)
 		var written [6]cas.Entry
 		var errs [len(written)]error

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// enumerator is one of the store's ways to read many records. It passes them on in batches.
+// enumerator wraps the store's Page or Scan method. Its read passes records to visit in batches.
 type enumerator struct {
 	name string
 	read func(prefix string, visit func(map[string]cas.Entry) error) error
@@ -69,13 +69,13 @@ func (t *storeTrial) readPages(q cas.PageQuery, visit func(map[string]cas.Entry)
 func (t *storeTrial) collect(e enumerator, prefix string) map[string]cas.Entry {
 	t.Helper()
 	found, err := t.tryCollect(e, prefix)
-	if err != nil && !errors.Is(err, cas.ErrBadRecord) { // a store that others use too may have damaged records
+	if err != nil && !errors.Is(err, cas.ErrBadRecord) { // a shared store may have damaged records
 		t.Fatalf("%s of the prefix %s: %v", e.name, t.keyLabel(prefix), err)
 	}
 	return found
 }
 
-// tryCollect reads the records with a prefix. Without a prefix it keeps only the trial's.
+// tryCollect returns the records with a prefix. If that is empty, it omits other cases' records.
 func (t *storeTrial) tryCollect(e enumerator, prefix string) (map[string]cas.Entry, error) {
 	found := make(map[string]cas.Entry)
 	_, err := t.retryOutage(func() error {
@@ -207,8 +207,8 @@ func stackDump(all bool) []byte {
 	return text[:runtime.Stack(text, all)]
 }
 
-// waitsForMutex reports whether a goroutine, named as in its stack, stays blocked on a mutex. That
-// stops the clock of a bubble, so no time-out would end the case.
+// waitsForMutex reports whether the goroutine with that stack header stays blocked on a mutex. Such
+// a goroutine stops synctest's clock, so no time-out would end the case.
 func waitsForMutex(goroutine []byte) bool {
 	for seen := 0; seen < 100; runtime.Gosched() {
 		_, rest, found := bytes.Cut(stackDump(true), append(goroutine, '['))

@@ -10,13 +10,13 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// recordWithTurn returns a record for which cas.Turn returns waiter.
+// recordWithTurn returns a record in which waiter is next to get the lock.
 func (t *storeTrial) recordWithTurn(waiter string) []byte {
 	return t.newRecord(fmt.Sprintf(`,"queue":[%q],"turn":%s`, waiter, t.periodJSON()))
 }
 
-// storeWatchWakes lets Watch fail, as before a listener is ready, or miss a change, since the
-// contract allows both. But a Watch that does so every time is useless.
+// storeWatchWakes checks that Watch wakes a waiter in at least one of several tries. The contract
+// lets a single Watch miss a change, or fail, for example before a listener is ready.
 func storeWatchWakes(t *storeTrial) {
 	const tries = 3
 	last, missed := t.mustCreate(t.key), 0
@@ -49,7 +49,7 @@ func storeWatchContext(t *storeTrial) {
 		ctx, cancel := contextEndings[n%len(contextEndings)].begin(t.ctx)
 		defer cancel()
 		if running, _ := stillRunningAfter(promptCallLimit, func() error { return t.mine.(cas.Watcher).Watch(ctx, t.key, last.Version, waiter) }); running {
-			t.mustPut(t.other, t.key, last, t.recordWithTurn(waiter)) // to end that call
+			t.mustPut(t.other, t.key, last, t.recordWithTurn(waiter)) // make the Watch return
 			t.Fatalf("Watch did not return with its context, nor for %v", promptCallLimit)
 		}
 		<-ctx.Done()

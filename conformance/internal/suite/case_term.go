@@ -14,8 +14,8 @@ var termChecks = []check{
 	{"term/default", lawValidity, "A lease with the default term of a session lasts to the end of its validity, whichever call began that term.", needExpiry | runInBackground, termDefault},
 }
 
-// termLasts starts terms at two points within a second, and one term has a fractional length, since
-// a store may round times or durations to whole seconds.
+// termLasts checks that leases don't expire early. It varies their start within a second and their
+// TTL, since a store may round times or durations to whole seconds.
 func termLasts(t *trial) {
 	for _, c := range []struct {
 		begin   time.Duration
@@ -40,8 +40,8 @@ func termEnds(t *trial) {
 }
 
 func termShortest(t *trial) {
-	// On a busy machine so short a term may be over before the answer comes,
-	// which is reported as an error: the outcome is unknown, the input valid.
+	// On a busy machine, such a short lease may expire before the reply arrives. So accept an error
+	// with an unknown outcome, but no rejection of the TTL.
 	_, err := t.b.Acquire(t.ctx, t.newLease(backend.MinTTL))
 	if err != nil && !t.isOutcomeUnknown(err) {
 		t.Errorf("Acquire for %v: %v, want a grant", backend.MinTTL, err)
@@ -66,6 +66,7 @@ func termAgain(t *trial) {
 const defaultTerm = 10 * time.Second
 
 func termDefault(t *trial) {
-	term := max(defaultTerm, (80 * t.h.pace.callTime).Truncate(time.Second)) // so that a slow store can answer in time
+	// Choose a term within which even a slow store can answer.
+	term := max(defaultTerm, (80 * t.h.pace.callTime).Truncate(time.Second))
 	t.seen.Term = wantPromisesKept(t, localClock{t}, beginTerms(t, term))
 }

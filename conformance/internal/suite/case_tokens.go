@@ -71,8 +71,8 @@ func tokensFloor(t *trial) {
 	}
 }
 
-// A double keeps 53 bits, and Lua's tostring only fourteen digits. The floor is above all tokens
-// that come from clocks, and leaves room for other users of the store.
+// tokensExact checks that large tokens lose no precision: a double keeps 53 bits, Lua's tostring 14
+// digits. The floor exceeds all clock-based tokens, but leaves room for the store's other users.
 func tokensExact(t *trial) {
 	last := wantHigherToken(t, t.b, t.newLease(longTTL), 0)
 	want := t.newLease(longTTL)

@@ -13,18 +13,18 @@ import (
 
 const wakeUpsFeature = "wake-ups"
 
-// onlyPollsFormat describes a Waiter that no Release wakes.
+// onlyPollsFormat is the message for a Waiter that polls instead of being woken by a Release.
 const onlyPollsFormat = "a Waiter that only polls: a Release wakes nobody, and the waiter has the key %v later. " +
 	"If the Release sends a notification, it does not arrive where Wait listens"
 
-// waitWoken measures how long after the start of a Release the waiter has the key, and what calls
-// take meanwhile. If the machine stalls, one of three rounds is still quick.
+// waitWoken checks that a Release wakes a waiter, by comparing the hand-over time with the time of
+// ordinary calls. It tries up to three rounds, in case the machine stalls.
 func waitWoken(t *trial) {
 	slowWrites := false
 	for range 3 {
 		hands, cycles, refusal := measureHandOvers(t)
 		if median := hands[len(hands)/2]; t.seen.HandOver == 0 || median < t.seen.HandOver {
-			t.seen.HandOver = max(median, 1) // in a bubble it takes no time
+			t.seen.HandOver = max(median, 1) // a hand-over in a bubble takes no time
 		}
 		slow := hands[len(hands)-2] // the second slowest, since a poll may be just in time
 		slack := 10*refusal + handOverSlack
@@ -32,8 +32,8 @@ func waitWoken(t *trial) {
 			ruleOutPolling(t, slow)
 			return
 		}
-		// A hand-over writes twice, and may wait for a disk where a refusal only reads. It then
-		// varies as the writes do, whereas a poller's varies by the interval between its polls.
+		// Slow disk writes can also explain a slow hand-over, which writes twice while a refusal
+		// only reads. Its time then varies as much as the writes do, and not by a polling interval.
 		slowWrites = slowWrites || slow < 3*cycles[len(cycles)-2]+handOverSlack && slow-hands[0] < 3*(cycles[len(cycles)-1]-cycles[0])+slack
 	}
 	if slowWrites {
@@ -65,7 +65,7 @@ func ruleOutPolling(t *trial, handOver time.Duration) {
 	}
 }
 
-// maxWaiterAnswers is the most answers that a non-polling waiter needs during 50 hand-overs.
+// maxWaiterAnswers is how many replies a non-polling waiter may get in the time of 50 hand-overs.
 const maxWaiterAnswers = 10
 
 // pollsOften reports whether a blocked waiter gets more than maxWaiterAnswers answers in window.
@@ -93,12 +93,12 @@ func pollsOften(t *trial, window time.Duration) bool {
 	return cut()
 }
 
-// measureHandOvers returns the times of some hand-overs and of as many cycles of Acquire and
-// Release, the quickest first, and the usual time of a refusal. The Releases come at random, or a
-// poll might be just in time for each.
+// measureHandOvers returns the sorted durations of several hand-overs and Acquire-Release cycles,
+// and the median duration of a refusal. It releases at random times, so that a polling waiter can't
+// be just in time for each release.
 func measureHandOvers(t *trial) (hands, cycles []time.Duration, refusal time.Duration) {
 	t.Helper()
-	// A quorum answers before its last node has. If the holder misses that node, it wakes the
+	// Let a quorum's slowest node catch up. If that node lacks the holder's lease, it wakes the
 	// waiter too early.
 	settle := func() { time.Sleep(handOverSlack) }
 	var refusals []time.Duration

@@ -13,7 +13,7 @@ func backendChecks() []check {
 		modelChecks, revokeChecks, transferChecks, parkChecks, listChecks, batchChecks, shareChecks, lostChecks, lateChecks,
 		slowChecks, crashChecks, endingsChecks, receiptChecks, deniedChecks, pauseChecks, disconnectChecks,
 		minorityChecks, forgetChecks, clockChecks,
-		expiryChecks, busyChecks, churnChecks, // together, since only these expect an overloaded store
+		expiryChecks, busyChecks, churnChecks, // grouped, as only these expect an overloaded store
 		longestChecks, // late: a clock that is weeks ahead ends all other leases
 		sizeChecks,    // last: it may fill the store
 	)

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// The package's doc promises that an id leads to its source.
+// Each case's file and function must be named after its id, as the package's doc promises.
 func TestCasesAreInTheFilesOfTheirGroups(t *testing.T) {
 	spelling := strings.NewReplacer("line/", "queue", "/", "", "-", "")
 	for _, g := range groupsOf(append(storeChecks(), backendChecks()...)) {

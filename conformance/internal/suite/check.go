@@ -33,7 +33,7 @@ const (
 	lawSharing      = 16
 )
 
-// heading is the first message of a case that has seen a law broken.
+// heading returns the first message that a failed case prints: its rule, law and seed.
 func (c check) heading(law int, seed uint64) string {
 	return fmt.Sprintf("broken rule %s: %s\npart of law %d, %s; seed %d\n"+
 		"the seed does not repeat the timing of calls: to see a rare failure again, use -count=20",

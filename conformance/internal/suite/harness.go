@@ -28,7 +28,7 @@ type Harness struct {
 	Progress       bool
 
 	terse           bool                 // a skipped case leaves its reason to the report
-	sawEndlessLease bool                 // in an earlier group, a lease did not expire
+	sawEndlessLease bool                 // a lease of an earlier group did not expire
 	deadline        time.Time            // no case is judged after it; zero: none
 	stall           func() time.Duration // replaces the measurement of stalls, in tests
 
@@ -62,6 +62,6 @@ type measuredPace struct {
 
 func (h Harness) pastDeadline() bool { return !h.deadline.IsZero() && !time.Now().Before(h.deadline) }
 
-// trialTimeout returns the time after which the context of a trial ends. No case makes a thousand
-// calls in a row.
+// trialTimeout returns the time limit for one run of a case. It allows for a thousand sequential
+// calls, which is more than any case makes.
 func (h Harness) trialTimeout() time.Duration { return caseTimeout + 100*h.Term + 1000*h.pace.callTime }

@@ -17,8 +17,7 @@ func IDs() []string {
 	return ids
 }
 
-// AllowanceIDs returns the ids of the cases that share the allowance, in the order in which they
-// run.
+// AllowanceIDs returns the ids of the cases that share one time allowance, in running order.
 func AllowanceIDs() []string {
 	var ids []string
 	for _, c := range append(storeChecks(), backendChecks()...) {
@@ -55,7 +54,7 @@ func Law(id string) int { return checkByID(id).law }
 // NeedsFaults reports whether a case needs faults of the harness.
 func NeedsFaults(id string) bool { return checkByID(id).needs&needAnyFault != 0 }
 
-// WithStalls replaces the measurement of the machine's stalls.
+// WithStalls returns a harness that calls longest instead of measuring the machine's stalls.
 func WithStalls(h Harness, longest func() time.Duration) Harness {
 	h.stall = longest
 	return h
@@ -83,7 +82,7 @@ func Forecast(tb testing.TB, h Harness) (Harness, time.Duration) {
 	return h, h.estimate(append(storeChecks(), backendChecks()...), 1)
 }
 
-// TimeOf returns the forecast of one case. The harness is one that Forecast has returned.
+// TimeOf returns the estimated duration of one case. h must come from Forecast.
 func TimeOf(h Harness, id string) time.Duration { return h.timeOf(checkByID(id)) }
 
 // RunCutOff is like Run, but simulates a time-out after the case named last. h needs an Around.

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/layercheck"
 )
 
-// LayerHarness returns a layer's harness. Its cases run in turn, with one store at a time. Its
-// faults hit both clients, which it can't tell apart since a layer need not be comparable.
+// LayerHarness returns a harness that tests a layer over the memory backend, one case at a time.
+// Its faults affect both clients, since a layer's values need not be comparable.
 func LayerHarness(layer backend.Middleware) Harness {
 	link := new(layercheck.Link)
 	store := link.To(memory.New(nil))
@@ -30,8 +30,7 @@ func LayerHarness(layer backend.Middleware) Harness {
 			Disconnect: func(testing.TB, backend.Backend) func() { return link.Disconnect() },
 			Deny:       func(testing.TB, backend.Backend) func() { return link.Deny() },
 			Pause:      func(testing.TB, backend.Backend) func() { return link.Pause() },
-			// These hit the requests and the servers of the backend below, which hides them from a
-			// layer.
+			// These faults occur inside the wrapped backend, where a layer can't see them.
 			NotApplicable: []string{"LoseReplyAfter", "Hold", "Delay", "CutOff", "Minority", "Crash", "Forget", "MoveClock"},
 		},
 	}

@@ -17,7 +17,7 @@ type runner struct {
 	report     *report.Report
 	haltReason string // if set, no further case runs
 
-	outcomes        []*outcome      // in the order of the table, whichever ends first
+	outcomes        []*outcome      // ordered like the table, whichever case ends first
 	backgroundCases []chan *outcome // each gets its case's outcome, or nil if -run left it out
 }
 
@@ -93,8 +93,8 @@ func (h Harness) around(t *testing.T, run func(*testing.T)) {
 	h.Around(t, run)
 }
 
-// setUp makes the first client, and halts the run if that fails, since each case would say the
-// same. It reports whether the backend may be one of package cas: -run or the harness may skip it.
+// setUp makes the first client, and halts the run if that fails, since every case would fail too.
+// It reports whether the backend may have a cas.Store, which it assumes if this step is skipped.
 func (r *runner) setUp(t *testing.T) (mayHaveStore bool) {
 	mayHaveStore = true
 	look := func(t *testing.T) {
@@ -131,7 +131,7 @@ func (r *runner) announce(t *testing.T) {
 	t.Log(r.h.forecast(all))
 }
 
-// checkHarness halts the run if the harness does not fit, since the cases would blame the backend.
+// checkHarness halts the run if the harness is misconfigured, as cases would blame the backend.
 func (r *runner) checkHarness(t *testing.T) {
 	var o outcome
 	if !t.Run(fitCheck.id, func(t *testing.T) { r.runCase(t, fitCheck, &o) }) {
@@ -204,7 +204,7 @@ func (r *runner) runCase(t *testing.T, c check, o *outcome) {
 	}
 }
 
-// omit notes cases that are not run after a halt.
+// omit records the given cases as not checked, because the run has halted.
 func (r *runner) omit(cases ...check) {
 	for _, c := range cases {
 		o := newOutcome(c)

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// allowanceTime is the real time that the runWithinAllowance cases of a run share. The rest of a
-// minute is for the clean-up of a case that is cut off.
+// allowanceTime is the real-time budget that all runWithinAllowance cases share. It is under a
+// minute, to leave time for cleaning up after a case that is cut off.
 const allowanceTime = 50 * time.Second
 
-// minCallsPerCase is about how many calls such a case needs to set up, play a round and clean up.
+// minCallsPerCase is about how many calls a load case needs for setup, one round and cleanup.
 const minCallsPerCase = 16
 
 const timeUsedUpReason = "the store is so slow that the random sequences and the checks of size have used up their minute"
@@ -24,7 +24,7 @@ type timeAllowance struct {
 	spent   time.Duration // valid while no case runs
 }
 
-// enter counts time until leave is called. It returns the time at which the allowance runs out.
+// enter spends the time allowance until leave is called. end is when the allowance will run out.
 func (a *timeAllowance) enter() (end time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -42,13 +42,13 @@ func (a *timeAllowance) leave() {
 	a.spent = allowanceTime - time.Until(a.end)
 }
 
-// allowanceUsedUp reports whether the current case has run past the end of the allowance.
+// allowanceUsedUp reports whether the current case has exhausted the shared time allowance.
 func (h Harness) allowanceUsedUp() bool {
 	return !h.allowanceEnd.IsZero() && !time.Now().Before(h.allowanceEnd)
 }
 
-// applyAllowance skips a runWithinAllowance case if too little time is left, and otherwise ends its
-// context with the allowance. A case for a missing feature goes on, to report that instead.
+// applyAllowance makes the end of the shared time allowance the case's deadline, or skips the case
+// if too little time is left. A case for a missing feature continues, to report that instead.
 func (t *trial) applyAllowance() {
 	if t.h.allowanceEnd.IsZero() || t.needs&t.h.pace.lacks != 0 {
 		return
@@ -61,8 +61,8 @@ func (t *trial) applyAllowance() {
 	t.Cleanup(cancel)
 }
 
-// capByAllowance returns how long a loop may run: limit, or less if the allowance is nearly used
-// up. It leaves most of the remaining allowance for the rest of the case.
+// capByAllowance returns how long a loop may run: limit, or less if the shared time allowance is
+// nearly used up. It leaves most of the remaining time for the rest of the case.
 func (t *trial) capByAllowance(limit time.Duration) time.Duration {
 	if t.h.allowanceEnd.IsZero() {
 		return limit

@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// fitCheck compares the harness with its backend before the cases run. It fails only where many
-// cases would, and names the field to set. It leaves every other mistake to the case of its rule.
+// fitCheck verifies that the harness's settings match the backend, before the cases run. It fails
+// only for a mismatch that would fail many cases, and names the Harness field to set.
 var fitCheck = check{"harness", 1, "The harness describes its backend.", 0, func(t *trial) {
 	checkGrantSettings(t)
 	if !t.h.NoExpiry {
@@ -17,14 +17,15 @@ var fitCheck = check{"harness", 1, "The harness describes its backend.", 0, func
 	}
 }}
 
-// maxLateness is the time after the end of a term at which a lease is taken to be endless.
+// maxLateness is how long a lease may outlive its TTL before the suite assumes it never expires.
 const maxLateness = 20 * time.Second
 
 func checkGrantSettings(t *trial) {
 	want := t.newLease(longTTL)
 	want.Key += ":held"
 	got, err := t.tryAcquire(t.b, want)
-	for t.isOutcomeUnknown(err) && time.Since(want.Start) < promptCallLimit { // the server may still be starting
+	// The server may still be starting.
+	for t.isOutcomeUnknown(err) && time.Since(want.Start) < promptCallLimit {
 		time.Sleep(briefWait)
 		got, err = t.tryAcquire(t.b, want)
 	}
@@ -43,8 +44,8 @@ func checkGrantSettings(t *trial) {
 	}
 }
 
-// checkExpirySettings lets three leases expire. The peer polls only the last one, so it has not seen the
-// other two by the time that lease ends.
+// checkExpirySettings checks that leases expire as the harness says. The peer polls only one of
+// three leases, so the other two show whether a lease expires without being watched.
 func checkExpirySettings(t *trial) {
 	if err := backend.ValidateTTL(t.shortTTL); err != nil {
 		t.harnessFailed("set Harness.Term to a valid term: %v", err)
@@ -73,12 +74,12 @@ func checkExpirySettings(t *trial) {
 	checkLatenessSettings(t, over)
 }
 
-// multipliesTerms reports whether the shortest term ends far less late than the watched one, as
-// when milliseconds are taken for seconds. No field of the harness describes that.
+// multipliesTerms reports whether lateness grows with the TTL, as when the store takes milliseconds
+// for seconds. That is a backend bug, which no field of the harness describes.
 func multipliesTerms(t *trial, watchedOver time.Duration, watchedEnded bool) bool {
 	want := t.newLease(backend.MinTTL)
 	want.Key += ":shortest"
-	if _, err := t.tryAcquire(t.b, want); err != nil { // the term may be over before the answer comes
+	if _, err := t.tryAcquire(t.b, want); err != nil { // the term may end before the answer comes
 		return false
 	}
 	over, ended := awaitEnd(t, ":shortest", want.TTL)
@@ -88,7 +89,7 @@ func multipliesTerms(t *trial, watchedOver time.Duration, watchedEnded bool) boo
 	return ended && !peerGets(t, ":watched") // a store that sweeps now and then has ended both
 }
 
-// checkLatenessSettings tells a store that has a shortest term from one that ends every term late.
+// checkLatenessSettings advises raising Harness.Term or Harness.Late if a lease expired too late.
 func checkLatenessSettings(t *trial, over time.Duration) {
 	if over <= t.allowedLate+t.shortTTL {
 		return
@@ -105,14 +106,14 @@ func checkLatenessSettings(t *trial, over time.Duration) {
 	t.harnessFailed("set Harness.Late to %v: %s, which is safe", enough, seen)
 }
 
-// measureLateness takes a key, and returns the time from the end of its term to the last request
-// that was refused. A stall can only shorten that time.
+// measureLateness acquires a key, and returns how long it was seen to stay locked past its TTL. A
+// stall can only shorten that time.
 func measureLateness(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
 	tryKey(t, t.b, suffix, term)
 	return awaitEnd(t, suffix, term)
 }
 
-// awaitEnd is like measureLateness, for a key that was just taken.
+// awaitEnd polls a newly acquired key until it is free, and returns how long it outlived its TTL.
 func awaitEnd(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
 	end := time.Now().Add(term)
 	for over <= maxLateness+t.allowedLate {

@@ -61,7 +61,7 @@ func (h Harness) forecast(all []check) string {
 	if h.Faults.Crash != nil || h.Faults.Forget != nil {
 		text += ", plus the store's restarts"
 	}
-	// Twice the estimate, rounded up, and the minute that deadlineOf keeps back.
+	// Suggest twice the estimate, rounded up, plus the minute that is reserved for cleanup.
 	text += fmt.Sprintf("; give go test -timeout %dm or more", 2*estimate/time.Minute+2)
 	if !h.deadline.IsZero() {
 		text += fmt.Sprintf(". This run fails as incomplete if any are left after %v", time.Until(h.deadline).Round(time.Second))
@@ -69,15 +69,15 @@ func (h Harness) forecast(all []check) string {
 	return text
 }
 
-// virtualForecast says how long the cases will take in virtual time. Each timer that fires costs
-// real time there, so localClock ends a case that lets days pass after wakeUpTimeout.
+// virtualForecast returns the message on how long the cases take under synctest. Firing timers
+// costs real time, so each case that simulates days may take up to wakeUpTimeout.
 func virtualForecast(all []check) string {
 	limit := time.Duration(len(longestChecks)) * wakeUpTimeout
 	return fmt.Sprintf("%d cases take a few seconds if Harness.Around runs them in virtual time, "+
 		"plus up to %v if the backend has a ticker or polls, since the cases longest/… let weeks pass", len(all), limit)
 }
 
-// estimate adds up the cases as the runner schedules them.
+// estimate returns the expected total duration of the cases, allowing for parallel execution.
 func (h Harness) estimate(all []check, parallel int) (total time.Duration) {
 	var lengthyEnd time.Duration // when the background case ends
 	for _, g := range groupsOf(all) {

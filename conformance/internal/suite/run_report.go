@@ -26,7 +26,7 @@ func newReport(t *testing.T, h Harness) *report.Report {
 	return r
 }
 
-// writeUnfinished replaces the report of an earlier run, which would outlive a panic of this one.
+// writeUnfinished writes a placeholder report, so that a panic leaves no stale report behind.
 func writeUnfinished(t *testing.T, h Harness) {
 	t.Helper()
 	r := &runner{h: h, report: newReport(t, h), haltReason: report.Unfinished}
@@ -45,7 +45,7 @@ func (r *runner) end(t *testing.T) {
 	}
 	r.report.End(t)
 	if testing.Verbose() && !writesJSON() && !t.Failed() {
-		// go test -v lists all subtests after the report, so only a name can come last.
+		// go test -v ends with the list of subtests, so print the verdict as a subtest's name.
 		t.Run(r.report.Pointer(), func(*testing.T) {})
 	}
 }
@@ -57,7 +57,7 @@ func writesJSON() bool {
 	return f != nil && f.Value.String() == "test2json"
 }
 
-// sum gives the report the outcomes, and the cases that a whole run would have.
+// sum passes the outcomes and the list of all cases to the report, which computes the verdicts.
 func (r *runner) sum() {
 	var runs []*report.Outcome
 	for _, o := range r.outcomes {

@@ -148,7 +148,7 @@ func (t *trial) play() {
 	wg.Wait()
 }
 
-// conclude ends the faults and the waiters. An excuse stands only if the history proves no breach.
+// conclude stops faults and waiters. After an excused failure, it still checks the call history.
 func (t *trial) conclude() {
 	for _, end := range slices.Backward(t.atEnd) {
 		end()

@@ -24,7 +24,7 @@ type watchdog struct {
 	abandoned atomic.Bool           // the test is over, so the case must not use it any more
 
 	// A case hangs if its oldest call does not return, or it makes no calls. A slow case goes on.
-	progress   trialProgress // as seen at the last tick
+	progress   trialProgress // the progress at the last tick
 	stuckTicks int64         // ticks since progress last changed
 }
 

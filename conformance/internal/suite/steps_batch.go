@@ -11,10 +11,10 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/history"
 )
 
-// batchSteps call the Batcher of a backend.
+// batchSteps are the test helpers for AcquireBatch and Probe.
 type batchSteps struct{ *trial }
 
-// newLeases returns attempts at n keys that the case has not used yet.
+// newLeases returns lease requests for n keys that the case has not used yet.
 func (t batchSteps) newLeases(n int) []backend.Lease {
 	wants := make([]backend.Lease, n)
 	for i := range wants {
@@ -24,7 +24,7 @@ func (t batchSteps) newLeases(n int) []backend.Lease {
 	return wants
 }
 
-// rivalLease returns another owner's attempt at the key of l.
+// rivalLease returns a lease request for l.Key with a new owner.
 func (t batchSteps) rivalLease(l backend.Lease) backend.Lease {
 	want := t.newLease(longTTL)
 	want.Key = l.Key
@@ -140,7 +140,7 @@ func (t batchSteps) warmUp() {
 	}
 }
 
-// probeUntil returns as soon as the stamps are right. A quorum takes a moment to settle.
+// probeUntil polls Probe until right accepts its result, since a quorum takes a moment to settle.
 func (t batchSteps) probeUntil(keys []string, want string, right func([]backend.Stamp) bool) {
 	t.Helper()
 	for deadline := time.Now().Add(promptCallLimit); ; time.Sleep(10 * time.Millisecond) {

@@ -6,7 +6,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// caseClock is the time that has passed for the store, on the scale of the client's clock.
+// caseClock lets a case read and advance the store's time, expressed in the client's time.
 type caseClock interface {
 	now() time.Time
 	advanceTo(time.Time) // does nothing if that time has passed
@@ -64,8 +64,8 @@ func (c *movedClock) restore() {
 	}
 }
 
-// expiresLeases reports whether moving the clock ends terms, allowing sweep for the store's next sweep.
-// It is false if the store uses a monotonic clock, or only a minority of nodes is hit.
+// expiresLeases reports whether advancing the clock expires a lease, allowing sweep for the store
+// to notice. It is false with a monotonic clock, or if only a minority of nodes is affected.
 func (c *movedClock) expiresLeases(sweep time.Duration) bool {
 	t := c.t
 	t.faults.awaitRecovery()

@@ -35,8 +35,8 @@ func (t *faultSteps) loseReply(b backend.Backend, l backend.Lease) {
 	t.losses = append(t.losses, lost)
 }
 
-// lossesArmed returns how many replies the case has asked to lose. A network that can't tell leases
-// apart may lose them all for one caller.
+// lossesArmed returns how many lost replies the case has requested. A single caller may suffer all
+// of them, if the faulty network can't tell leases apart.
 func (t *faultSteps) lossesArmed() int {
 	t.lossMu.Lock()
 	defer t.lossMu.Unlock()
@@ -102,9 +102,8 @@ func (t *faultSteps) awaitRecovery(before ...backend.Lease) bool {
 	return true
 }
 
-// wantSurvived checks that a lease from before a fault still holds its key. Its renewal may go
-// unanswered for a moment: a quorum that grants new leases again may still have set aside a node
-// that it needs.
+// wantSurvived checks that a lease from before a fault still holds its key. It retries the renewal
+// briefly, since a recovered quorum may still be avoiding a node that this lease needs.
 func (t *faultSteps) wantSurvived(held backend.Lease) {
 	t.Helper()
 	t.wantErrHeld(t.peer)
@@ -120,8 +119,8 @@ func (t *faultSteps) wantSurvived(held backend.Lease) {
 	}
 }
 
-// wantReturn makes a call that has to end with its context despite a fault. If the call goes on,
-// wantReturn fails the case, ends the fault and waits for the call.
+// wantReturn checks that call returns promptly despite a fault, and returns its error. If the call
+// hangs, wantReturn fails the case, ends the fault and waits for the call.
 func (t *faultSteps) wantReturn(what string, call func() error, end func()) error {
 	t.Helper()
 	answer := make(chan error, 1)
@@ -148,8 +147,8 @@ func (t *faultSteps) wantTimedOut(what string, b backend.Backend, err error) {
 	}
 }
 
-// wantRequestsBlocked fails a case whose fault lets requests through, since it would show nothing. A grant
-// that the peer sees proves that a request reached the store.
+// wantRequestsBlocked checks that the active fault really blocks b's requests, or blames the
+// harness. A grant that the peer sees proves that a request reached the store.
 func (t *faultSteps) wantRequestsBlocked(b backend.Backend) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.ctx, promptCallLimit)
@@ -217,7 +216,7 @@ func (t *faultSteps) moveClock(by time.Duration) {
 	t.h.Faults.MoveClock(t.TB, unrecorded(t.b), by)
 }
 
-// maxAnswersPerCall is more answers than any backend call needs from its store.
+// maxAnswersPerCall is an upper bound on the round trips that one backend call needs.
 const maxAnswersPerCall = 20
 
 func holdRequests(t *trial) func() { return t.faults.holdBack(t.b) }

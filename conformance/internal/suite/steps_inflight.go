@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// These steps end calls that are on their way. Many client libraries watch only a context's
-// deadline, and a connection that is reused after such a call delivers its reply to the next one.
+// These steps cancel calls in flight. They catch client libraries that watch only a context's
+// deadline, and reused connections that deliver an abandoned call's reply to the next call.
 
 // namedCall is one call of a backend or a store, which has to reach the server.
 type namedCall struct {
@@ -25,7 +25,7 @@ type outageFunc func(*trial) (end func())
 // and pauses, whose end could otherwise be mistaken for a reaction to the cancel.
 const cancelLimit = 700 * time.Millisecond
 
-// contextEnding is a way in which a context ends after a moment.
+// contextEnding creates a context that ends soon, either by its deadline or by cancellation.
 type contextEnding struct {
 	name  string
 	begin func(context.Context) (context.Context, context.CancelFunc)
@@ -43,7 +43,7 @@ func withCancelSoon(ctx context.Context) (context.Context, context.CancelFunc) {
 	return ctx, cancel
 }
 
-// cancelInFlight cancels a running call, and returns its error. A call that goes on fails the case.
+// cancelInFlight cancels a running call, and returns its error. If the call hangs, the case fails.
 func (t *faultSteps) cancelInFlight(m namedCall) error {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.ctx)
@@ -121,7 +121,7 @@ const callsUntilReuse = 4
 
 const staleReplyAdvice = "close a connection whose call has ended before its reply"
 
-// wantNoStaleReply abandons a request that the store grants, and then asks for a key that is held.
+// wantNoStaleReply checks that an abandoned Acquire's late reply does not answer a later Acquire.
 func wantNoStaleReply(t *trial, begin outageFunc) {
 	for _, e := range contextEndings {
 		t.key += "'"

@@ -12,7 +12,7 @@ type leaseCall struct {
 	verb   string
 	reader bool // the lease is a reader's
 
-	// make returns the lease that keeps others out if the call succeeds, or the zero lease.
+	// make sends the call. kept is the lease that locks the key if the call succeeds, or zero.
 	make func(t *trial, held backend.Lease) (kept backend.Lease, err error)
 }
 
@@ -48,7 +48,8 @@ func leaseCalls(t *trial) (offered []leaseCall) {
 	return offered
 }
 
-// mayShare is like offersReaders, but returns true after an error: any backend accepts readers.
+// mayShare reports whether the backend grants shared leases. After an error it returns true, which
+// is safe since any backend accepts readers.
 func mayShare(t *trial) bool {
 	want := t.readers.newAttempt(longTTL)
 	want.Key = newKey(t)

@@ -42,7 +42,7 @@ func newLoad(t *trial, rounds int, limit time.Duration) *loadLoop {
 	return &loadLoop{t: t, rounds: int64(rounds), end: time.Now().Add(lasts), outOfTime: t.realTimeLimit(limit)}
 }
 
-// tableTimeLimit limits a case that goes through a table of values.
+// tableTimeLimit is the time limit for a case that iterates over a table of values.
 const tableTimeLimit = 1500 * time.Millisecond
 
 // asFarAsTimeAllows yields the first values of a table: all of them, unless the store is slow.
@@ -154,9 +154,8 @@ func (l *loadLoop) runAll(all ...func()) {
 	}
 }
 
-// overlap calls write in each round of the load, while the others are called again and again. Each
-// round allows them a few calls, since a goroutine that never waits would stop the clock of a
-// bubble.
+// overlap calls write once per round, while the other functions run repeatedly in goroutines. They
+// get a few calls per round, since a goroutine that never blocks would stop synctest's clock.
 func (l *loadLoop) overlap(write func(round int), others ...func()) {
 	callsPerRound := 2 * len(others)
 	turns := make(chan struct{}, 4*callsPerRound)
@@ -166,7 +165,7 @@ func (l *loadLoop) overlap(write func(round int), others ...func()) {
 		for round, ok := l.next(); ok; round, ok = l.next() {
 			topUp(turns, callsPerRound)
 			write(round)
-			runtime.Gosched() // on one processor, the others would not run otherwise
+			runtime.Gosched() // let the others run even on a single processor
 		}
 	}}
 	for _, call := range others {
@@ -181,7 +180,7 @@ func (l *loadLoop) overlap(write func(round int), others ...func()) {
 	l.runAll(all...)
 }
 
-// topUp adds n turns, as far as there is room for them.
+// topUp sends up to n values on turns without blocking.
 func topUp(turns chan<- struct{}, n int) {
 	for range n {
 		select {
@@ -202,7 +201,7 @@ func (l *loadLoop) reportOverload() bool {
 	return err != nil
 }
 
-// finish waits until an overloaded store serves again, so that the load fails no later case.
+// finish waits until an overloaded store recovers, so that later cases don't fail because of it.
 func (l *loadLoop) finish() {
 	l.t.Helper()
 	if l.reportOverload() {

@@ -18,7 +18,7 @@ type lockPromise struct {
 	until  time.Time
 }
 
-// beginTerms begins a term in each way that the backend offers, each on a key of its own.
+// beginTerms locks one key with each call that can start a TTL, and returns the promised expiries.
 func beginTerms(t *trial, term time.Duration) (all []lockPromise) {
 	term = min(term, backend.MaxTTLOf(t.b))
 	// A restarted term has to outlast the first term, which would otherwise hide an early end.
@@ -74,7 +74,7 @@ func transferFor(t *trial, held backend.Lease, term time.Duration) backend.Lease
 	return got
 }
 
-// wantNilWhileValid ends the case after an error, and fails it if the lease was still valid.
+// wantNilWhileValid fails the case if err is not nil, or skips it if the lease has expired.
 func wantNilWhileValid(t *trial, verb string, held backend.Lease, err error) {
 	t.Helper()
 	switch {
@@ -86,7 +86,7 @@ func wantNilWhileValid(t *trial, verb string, held backend.Lease, err error) {
 	}
 }
 
-// acquireInBatch takes a free key in a batch or, if that does not grant it, alone.
+// acquireInBatch acquires a free key with AcquireBatch, and falls back on Acquire if that fails.
 func acquireInBatch(t *trial, want backend.Lease) backend.Lease {
 	t.Helper()
 	results, err := t.batches.send(t.ctx, append(t.batches.newLeases(1), want))

@@ -22,8 +22,8 @@ const searchRealTimeLimit = 3 * time.Second
 func compareWithModel[S any](t *trial, size searchSize, search model.Search[S]) {
 	t.Helper()
 	if t.virtual {
-		// A sequence may end with a cancelled call whose work goes on. A bubble's time stops when
-		// the case ends.
+		// Let the background work of cancelled calls finish, since synctest's clock stops when the
+		// case ends.
 		defer time.Sleep(promptCallLimit)
 	}
 	search.Workers = size.workers

@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// operatorSteps describe, inspect, list and revoke holds.
+// operatorSteps are the test helpers for Describe, Inspect, List and Revoke.
 type operatorSteps struct{ *trial }
 
 // inspect calls Inspect through the peer, not the holder's client.
@@ -74,7 +74,7 @@ func (t operatorSteps) byKey(prefix string, all []backend.Listing, err error) ma
 	return byKey
 }
 
-// describe describes a hold with its key as the label, so that a result shows whose it is.
+// describe calls Describe with the key as the label, so that a description identifies its lease.
 func (t operatorSteps) describe(held backend.Lease) error {
 	return t.retryUnknown(func() error { return backend.Resolve(unrecorded(t.b)).Describe(t.ctx, held, holderOf(held)) })
 }

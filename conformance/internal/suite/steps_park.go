@@ -6,13 +6,13 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// longPark is a park that does not end while a case runs.
+// longPark is a duration for Park that keeps a key locked for longer than any case runs.
 const longPark = time.Hour
 
 // parkingHolder is the description that the cases pass to Park.
 var parkingHolder = backend.Holder{Host: "host", PID: 7, Process: "program", Label: "parked", Since: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)}
 
-// parkSteps call the Parker of a backend.
+// parkSteps are the test helpers for Park, which keeps a key locked without renewals.
 type parkSteps struct{ *trial }
 
 // tryPark parks a lease, and returns until when the key is certain to stay locked.
@@ -82,13 +82,13 @@ func (t parkSteps) mustRestartTerm(r termRestart, held backend.Lease) (backend.L
 	return got, true
 }
 
-// termRestart is a verb that starts the holder's term anew. It returns the lease with that term.
+// termRestart is a call, Renew or Acquire, that restarts the holder's TTL and returns the lease.
 type termRestart struct {
 	verb string
 	call func(t *trial, held backend.Lease) (backend.Lease, error)
 }
 
-// isParked reports whether seen describes held, parked for longPark some minutes ago at most.
+// isParked reports whether the inspection shows held as parked, with about longPark left.
 func isParked(seen backend.Inspection, held backend.Lease) bool {
 	return seen.Held && seen.Parked && !seen.Revoked && !seen.Endless && (seen.Left-longPark).Abs() < 10*time.Minute &&
 		seen.Token == held.Token && seen.Holder != nil && *seen.Holder == parkingHolder

@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// readerSteps ask for shared leases.
+// readerSteps are the test helpers for shared leases.
 type readerSteps struct{ *trial }
 
 // newAttempt returns a reader's lease for the trial's key, with a new owner.
@@ -25,8 +25,8 @@ func (t readerSteps) mustRead(b backend.Backend, ttl time.Duration) backend.Leas
 	return got
 }
 
-// readShort is like mustRead, for a term that has to expire. It returns false if the call failed
-// after taking half of that term, since a backend may find the rest too short to grant.
+// readShort acquires a shared lease with a short TTL. It returns false if the call failed after
+// using up half of the TTL, since a backend may reject a lease that has nearly expired.
 func (t readerSteps) readShort(b backend.Backend, ttl time.Duration) (backend.Lease, bool) {
 	t.Helper()
 	for deadline := time.Now().Add(wakeUpTimeout); ; time.Sleep(20 * time.Millisecond) {
@@ -53,8 +53,8 @@ func (t readerSteps) wantKeptOut(holder string) {
 	}
 }
 
-// awaitKeptOut waits until a writer that has begun to wait keeps new readers out. A gap for writers
-// is no proof of that, so they have to stay out for a while.
+// awaitKeptOut waits until a waiting writer blocks new readers. Readers must be refused for a
+// while, since a backend may also refuse them briefly when no writer waits.
 func (t readerSteps) awaitKeptOut() {
 	t.Helper()
 	const stay = 1500 * time.Millisecond

@@ -42,9 +42,11 @@ func (t *faultSteps) recoveryLimit() time.Duration {
 
 // awaitClient waits until a client answers correctly. On a time-out it returns the first error.
 func (t *faultSteps) awaitClient(b backend.Backend) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), t.recoveryLimit()) // t.ctx may have timed out
+	// Detach from t.ctx, which may have timed out.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), t.recoveryLimit())
 	defer cancel()
-	mayLoseLeases := t.needs&(needCrash|needForget|needMoveClock) != 0 // such a fault may still be taking effect
+	// These faults may still be taking effect.
+	mayLoseLeases := t.needs&(needCrash|needForget|needMoveClock) != 0
 	first := t.cycle(ctx, b)
 	for err, pause := first, 10*time.Millisecond; err != nil; pause = min(2*pause, time.Second) {
 		if errors.Is(err, errTwoHolders) && !mayLoseLeases {
@@ -63,8 +65,8 @@ const callsInCycle = 4
 
 var errTwoHolders = errors.New("two held the key at once")
 
-// cycle makes each call of a hold on a new key, and returns the first answer that is not the right
-// one.
+// cycle acquires a new key, checks that a rival is refused, and renews and releases the key. It
+// returns an error for the first wrong answer.
 func (t *faultSteps) cycle(ctx context.Context, b backend.Backend) error {
 	want := t.newLease(longTTL)
 	want.Key += "~" + crand.Text()[:8]

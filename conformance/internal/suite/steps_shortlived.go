@@ -40,7 +40,7 @@ func newShortLived(t *trial) *shortLivedClient {
 	m := &shortLivedClient{TB: t.TB, trial: t, name: crand.Text()}
 	t.key += "." + m.name
 	m.ctx, m.cancel = context.WithCancel(bypass.Trust(t.TB.Context()))
-	t.atEnd = append(t.atEnd, func() { m.endAndWait() }) // in case the trial ends early
+	t.atEnd = append(t.atEnd, func() { m.endAndWait() }) // clean up even if the trial ends early
 	m.run(func() { m.b = t.history.Record("short-lived", t.h.New(m)) })
 	return m
 }
@@ -60,7 +60,7 @@ func (m *shortLivedClient) run(f func()) {
 	pprof.Do(m.trial.ctx, pprof.Labels(clientLabel, m.name), func(context.Context) { f() })
 }
 
-// startClosing begins to end the client, once.
+// startClosing starts the client's cleanups in the background, unless they have started already.
 func (m *shortLivedClient) startClosing() {
 	if m.ended == nil {
 		m.ended = make(chan struct{})
@@ -84,8 +84,8 @@ func (m *shortLivedClient) cleanUp() {
 	f()
 }
 
-// end ends the client. The contract sets no limit for that, so it allows as long as a store may
-// take to recover.
+// end closes the client, and fails the case if that takes longer than recoveryTimeout. The contract
+// itself sets no limit.
 func (m *shortLivedClient) end() {
 	m.trial.Helper()
 	if !m.endAndWait() {
@@ -122,7 +122,7 @@ func wantNoLeaks(t *trial, all []*shortLivedClient) {
 func leakedStacks(all []*shortLivedClient) []string {
 	var text strings.Builder
 	_ = pprof.Lookup("goroutine").WriteTo(&text, 1) // a Builder never fails
-	stacks := make(map[string]map[string]string)    // by function and client
+	stacks := make(map[string]map[string]string)    // indexed by function, then by client
 	for record := range strings.SplitSeq(text.String(), "\n\n") {
 		head, stack, _ := strings.Cut(record, "\n#\t")
 		for _, m := range all {

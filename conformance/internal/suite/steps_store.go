@@ -75,7 +75,7 @@ func (t *storeTrial) mustGet(s cas.Store, key string) (e cas.Entry) {
 	return e
 }
 
-// swap is Swap, except that a conflict with a copy of the same write counts as its success.
+// swap calls Swap with retries. It ignores ErrConflict if the write has in fact been stored.
 func (t *storeTrial) swap(s cas.Store, key, version string, data []byte) (next string, err error) {
 	_, err = t.retryOutage(func() (err error) {
 		next, err = s.Swap(t.ctx, key, version, data)
@@ -178,8 +178,8 @@ func (t *storeTrial) recordParts(fields string) [][]byte {
 	}
 }
 
-// remover is one of the store's ways to delete a record. claimed is true if the store's answer
-// reports a removal.
+// remover wraps the store's Delete or DeleteBatch. claimed is true if the store reports that it
+// removed the record.
 type remover struct {
 	name   string
 	remove func(key, version string) (claimed bool, err error)

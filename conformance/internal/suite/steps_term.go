@@ -8,10 +8,10 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// termSteps let terms pass, and check that they last and end.
+// termSteps are the test helpers that check that leases last for their TTL and then expire.
 type termSteps struct{ *trial }
 
-// A timed scenario returns scenarioJudged, or the reason why it could judge nothing.
+// A timed scenario returns scenarioJudged, or the reason why it was inconclusive.
 const (
 	scenarioJudged = ""
 	machineStalled = "the machine stalled"
@@ -19,16 +19,16 @@ const (
 	clientGaveUp   = "the client gives up a call that takes half of the term"
 )
 
-// lateExpiryAdvice is what to do about a server that frees keys late, which breaks no rule.
+// lateExpiryAdvice is the hint for a server that frees keys late, which the contract allows.
 const lateExpiryAdvice = "it is safe to free a key late: then Harness.Late has to say by how much"
 
-// runTimed runs a scenario with a term that ends while it runs. A scenario that misses its timing
-// returns the reason and judges nothing. It is then repeated with twice the term, and the server
-// may be late by the previous term.
+// runTimed runs a scenario in which a lease expires. If the scenario is inconclusive because of
+// timing, it returns the reason. runTimed then retries with twice the TTL, and lets the server
+// expire leases late by up to the previous TTL.
 func (t termSteps) runTimed(scenario func(term time.Duration) string) {
 	t.Helper()
 	if t.virtual {
-		sleepUntilFraction(lateInSecond) // a bubble begins at a whole second, where rounding does no harm
+		sleepUntilFraction(lateInSecond) // a bubble starts at a whole second, which hides rounding
 	}
 	key := t.key
 	t.slack = 0
@@ -86,8 +86,8 @@ func (t termSteps) renewInTime(held *backend.Lease) bool {
 	return left > 0
 }
 
-// wantExpired expects ErrLost from a call after the end of the term. A server may end a term late,
-// but not every time.
+// wantExpired expects ErrLost from a call on an expired lease. If the call succeeds, it returns a
+// reason to retry the scenario, since a server may occasionally expire a lease late.
 func (t termSteps) wantExpired(what string, call func() error) string {
 	t.Helper()
 	err := t.retryUnknown(call)
@@ -100,8 +100,8 @@ func (t termSteps) wantExpired(what string, call func() error) string {
 	return scenarioJudged
 }
 
-// acquireShort takes the key for a term that has to pass. It returns false if so much
-// of it has passed already that nothing can be judged.
+// acquireShort acquires a lease that is meant to expire during the case. It returns false if the
+// call used up more than half of the TTL, which leaves too little time for a check.
 func (t termSteps) acquireShort(b backend.Backend, want backend.Lease) (backend.Lease, bool) {
 	t.Helper()
 	got, err := t.tryAcquire(b, want)
@@ -114,7 +114,7 @@ func (t termSteps) acquireShort(b backend.Backend, want backend.Lease) (backend.
 	return got, true
 }
 
-// acquireAndLapse takes the key and lets the term pass.
+// acquireAndLapse acquires the key, and sleeps until the lease has expired.
 func (t termSteps) acquireAndLapse(term time.Duration) (backend.Lease, bool) {
 	t.Helper()
 	held, ok := t.acquireShort(t.b, t.newLease(term))
@@ -124,7 +124,7 @@ func (t termSteps) acquireAndLapse(term time.Duration) (backend.Lease, bool) {
 	return held, ok
 }
 
-// sleepPastExpiry sleeps until a term that began before now is over for both clients.
+// sleepPastExpiry sleeps until a current lease with the given TTL has expired for both clients.
 func (t termSteps) sleepPastExpiry(term time.Duration) {
 	t.observe()
 	sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate))

@@ -2,7 +2,7 @@ package suite
 
 import "github.com/distmutex/distmutex/backend"
 
-// wantLaterToken checks the token of a hold that was asked for after the grant of another.
+// wantLaterToken checks that token is larger than earlier, unless the backend has no tokens.
 func (t *trial) wantLaterToken(token, earlier backend.Token) {
 	t.Helper()
 	if !t.unfenced && token <= earlier {
@@ -41,7 +41,7 @@ func wantHigherToken(t *trial, b backend.Backend, want backend.Lease, last backe
 	return got.Token
 }
 
-// wantHigherTokenWhenFree is like wantHigherToken, but retries refusals, as after an outage.
+// wantHigherTokenWhenFree retries Acquire until the key is free, and wants a token above last.
 func wantHigherTokenWhenFree(t *trial, b backend.Backend, last backend.Token) backend.Token {
 	t.Helper()
 	got := t.mustAcquireWhenFree(b)

@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// waiterSteps take the key through the Waiter of a backend.
+// waiterSteps are the test helpers that acquire the key through Wait.
 type waiterSteps struct{ *trial }
 
 // lock takes the key as package mutex does. It alternates Wait and Acquire, uses a new owner after
@@ -23,7 +23,7 @@ func (t waiterSteps) lock(ctx context.Context, b backend.Backend, ttl time.Durat
 	})
 }
 
-// lockAs is like lock, but gets each lease from attempt.
+// lockAs waits for the key and acquires it, calling attempt for each new lease request.
 func (t waiterSteps) lockAs(ctx context.Context, b backend.Backend, attempt func() backend.Lease) (backend.Lease, error) {
 	var ticket string
 	for {
@@ -52,12 +52,12 @@ func (t waiterSteps) lockAs(ctx context.Context, b backend.Backend, attempt func
 		case ctx.Err() != nil:
 			return backend.Lease{}, err
 		}
-		// Hints may come for no reason at all.
+		// Avoid a busy loop, since Wait may return at once for no reason.
 		time.Sleep(time.Millisecond + rand.N(4*time.Millisecond))
 	}
 }
 
-// mustLock is like lock, but fails the case unless it gets the key.
+// mustLock waits for the key and acquires it, or fails the case after wakeUpTimeout.
 func (t waiterSteps) mustLock(b backend.Backend, ttl time.Duration, floor backend.Token) backend.Lease {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.ctx, wakeUpTimeout)
@@ -75,7 +75,7 @@ func (t waiterSteps) enqueue(b backend.Backend, ttl time.Duration, floor backend
 	return t.inBackground(func() (backend.Lease, error) { return t.lock(t.ctx, b, ttl, floor) })
 }
 
-// enqueueReader is like enqueue, for a reader.
+// enqueueReader starts a goroutine that waits for a shared lease, and sends it on the channel.
 func (t waiterSteps) enqueueReader(b backend.Backend) <-chan backend.Lease {
 	return t.inBackground(func() (backend.Lease, error) {
 		return t.lockAs(t.ctx, b, func() backend.Lease { return t.readers.newAttempt(longTTL) })
@@ -109,7 +109,7 @@ func (t waiterSteps) wantServed(got <-chan backend.Lease, within time.Duration) 
 	return backend.Lease{}
 }
 
-// waitAndCancel waits for the held key, again after each hint, and checks that a cancel ends that.
+// waitAndCancel blocks in Wait for the held key, cancels, and expects context.Canceled.
 func (t waiterSteps) waitAndCancel(b backend.Backend) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
@@ -119,7 +119,7 @@ func (t waiterSteps) waitAndCancel(b backend.Backend) {
 	}
 }
 
-// wakesUnsetFinding returns the finding for behaviour that is correct only if the Waiter polls.
+// wakesUnsetFinding returns a "not checked" finding that asks the author to set Harness.Wakes.
 func wakesUnsetFinding(seen string) report.Finding {
 	f := report.NeedsField("Harness.Wakes")
 	f.Why += " if a Release wakes the waiters: " + seen

@@ -20,7 +20,7 @@ package suite
 
 import "testing"
 
-// Run is conformance.Run.
+// Run implements conformance.Run: it runs all cases and prints the report.
 func Run(t *testing.T, h Harness) {
 	if h.New == nil {
 		t.Fatal("Harness.New is nil, want a function that makes a client of the backend")

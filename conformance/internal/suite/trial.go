@@ -25,7 +25,7 @@ type trial struct {
 	key     string    // unique to this run; only the cases about keys use odd characters
 	began   time.Time // taken before the clients were made
 
-	// The steps of the cases that need more than the basic contract.
+	// These group the test helpers for expiry, faults and the optional interfaces.
 	terms    termSteps
 	faults   *faultSteps
 	waiters  waiterSteps
@@ -99,14 +99,14 @@ func (t *trial) newLease(ttl time.Duration) backend.Lease {
 // bubbleTimeDivisor shortens real-time limits in virtual time, where users expect a quick run.
 const bubbleTimeDivisor = 6
 
-// realTimeLimit returns a function that reports whether a loop in a bubble has used up its part of
-// limit. The bubble's clock can't tell, since it stands still during real work such as file I/O.
+// realTimeLimit returns a function that reports whether a synctest case has used up its share of
+// limit in real time. The virtual clock stands still during real work such as file I/O.
 func (t *trial) realTimeLimit(limit time.Duration) (passed func() bool) {
 	end := t.h.watchdog.elapsed() + limit/bubbleTimeDivisor
 	return func() bool { return t.virtual && t.h.watchdog.elapsed() > end }
 }
 
-// scaledRounds returns n where waiting costs no time, and fewer in real time.
+// scaledRounds returns n in virtual time, and about a third of n in real time.
 func scaledRounds(t *trial, n int) int {
 	if t.h.Around == nil {
 		return (n + 2) / 3

@@ -87,7 +87,7 @@ func (t *trial) tryRelease(b backend.Backend, held backend.Lease) error {
 	return t.settleRelease(b, held, err)
 }
 
-// mayHaveFreed reports whether err is the ErrLost of a Release that the backend has sent again.
+// mayHaveFreed reports whether err is ErrLost from a Release that the backend retried.
 func mayHaveFreed(err error) bool {
 	return backend.SentAgain(err) && errors.Is(err, backend.ErrLost)
 }
@@ -268,8 +268,8 @@ func tryTransfer(t *trial, from, to backend.Lease) (got backend.Lease, err error
 	return got, err
 }
 
-// tryKey asks for the trial's key with a suffix. After an error other than ErrHeld it ends the
-// check.
+// tryKey tries to acquire t.key+suffix, and reports whether it did. Any error other than ErrHeld
+// skips the case.
 func tryKey(t *trial, b backend.Backend, suffix string, ttl time.Duration) (got backend.Lease, granted bool) {
 	want := t.newLease(ttl)
 	want.Key += suffix
@@ -280,7 +280,7 @@ func tryKey(t *trial, b backend.Backend, suffix string, ttl time.Duration) (got 
 	return got, err == nil
 }
 
-// peerGets reports whether the peer gets the trial's key with a suffix, and releases it if so.
+// peerGets reports whether the second client can acquire t.key+suffix, and releases it if so.
 func peerGets(t *trial, suffix string) bool {
 	got, granted := tryKey(t, t.peer, suffix, longTTL)
 	if granted {

@@ -21,10 +21,10 @@ const (
 		"backend.ReleaseAnswer(held, taken), where taken says that another owner has the key"
 )
 
-// returnWantHint is for an Acquire that builds its result from scratch.
+// returnWantHint is the advice for an Acquire that builds its result from scratch.
 const returnWantHint = "Acquire has to return its argument want with only TTL and Token changed, so that Key, Owner and Start stay"
 
-// readersTogetherHint is for a queue that lets one reader in at a time.
+// readersTogetherHint is the advice for a queue that admits only one reader at a time.
 const readersTogetherHint = "a reader at the head of the queue has to get the key while other readers hold it, without waiting for their Release"
 
 // hintByCase gives the usual fix for the failure of a case.

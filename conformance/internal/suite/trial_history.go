@@ -6,7 +6,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// judgeHistory ends the case if the trial's key has had two holders, or a token that went back.
+// judgeHistory fails the case if the recorded calls show two holders or a decreasing token.
 func judgeHistory(t *trial) {
 	t.Helper()
 	if v := t.history.Of(t.key).Scan(t.unfenced); v != nil {

@@ -8,7 +8,7 @@ import (
 
 // Output is limited, since a broken backend can fail in each round of a loop, with any text.
 const (
-	maxMessagesPerFormat = 5 // in one trial
+	maxMessagesPerFormat = 5 // counted per trial
 	maxMessageBytes      = 8 << 10
 )
 
@@ -34,8 +34,8 @@ func (o *trialOutput) log(format string, args ...any) {
 	}
 }
 
-// fail fails the test. The first failure prints its heading, which no other failure can overtake,
-// and its hint unless that is empty.
+// fail fails the test with a message. For the first failure, it also prints the heading before the
+// message, and any hint after it.
 func (o *trialOutput) fail(heading, hint, format string, args ...any) {
 	o.tb.Helper()
 	o.mu.Lock()
@@ -59,7 +59,7 @@ func (o *trialOutput) failed() bool {
 	return o.headingPrinted
 }
 
-// admit returns the text of a message, or false if there were enough like it. o.mu is held.
+// admit formats a message, or returns false if its format was printed too often. o.mu is held.
 func (o *trialOutput) admit(format string, args ...any) (string, bool) {
 	o.countByFormat[format]++
 	n := o.countByFormat[format]

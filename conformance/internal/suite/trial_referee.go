@@ -31,7 +31,7 @@ type referee struct {
 	excuse       stall.Excuse // decided at the first failure
 
 	leaseEnd      atomic.Pointer[time.Time] // the end of the lease passed to relyOn, if any
-	tooSlowReason string                    // the reason why the first failure came too late to prove anything
+	tooSlowReason string                    // why the first failure came too late to prove anything
 
 	violation        *history.Violation // what the history shows to be wrong
 	uncheckedFinding report.Finding     // the reason why the case could not be judged
@@ -57,8 +57,8 @@ func (r *referee) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// provenFatalf is Fatalf for a failure that no stall can cause, such as two holders within their
-// validity. It counts even if an earlier failure of the trial was excused.
+// provenFatalf fails the case even if the machine stalled or an earlier failure was excused. Use it
+// for results that no stall can cause, such as two valid holders at once.
 func (r *referee) provenFatalf(format string, args ...any) {
 	r.Helper()
 	r.countFailure(format, args...)
@@ -80,11 +80,11 @@ func (r *referee) countFailure(format string, args ...any) {
 	}
 }
 
-// relyOn says that the following steps expect a lease to hold. A failure after the end of its
-// validity proves nothing, and leaves the case unchecked. Each call replaces the one before.
+// relyOn declares that the following steps assume held is still valid. A failure after it expires
+// proves nothing, so the case is then skipped. Each call replaces the previous lease.
 func (r *referee) relyOn(held backend.Lease) { r.leaseEnd.Store(new(held.Until())) }
 
-// tooLateReason returns the reason why it is too late to judge a failure, or "".
+// tooLateReason says why a failure now is inconclusive (lease or time ran out), or returns "".
 func (r *referee) tooLateReason() string {
 	if end := r.leaseEnd.Load(); end != nil && !time.Now().Before(*end) {
 		return "the calls were so slow that a term ended"
@@ -108,7 +108,7 @@ func (r *referee) harnessOrBackendFailed(format string, args ...any) {
 	r.abort("wrong harness or backend: " + fmt.Sprintf(format, args...))
 }
 
-// abort fails the test without a broken rule.
+// abort fails the test without blaming the backend for breaking a rule.
 func (r *referee) abort(why string) {
 	r.Helper()
 	if !r.logIfExcused("%s", why) {
@@ -117,10 +117,10 @@ func (r *referee) abort(why string) {
 	r.end(report.Aborted(why))
 }
 
-// notChecked ends a case that can't be judged, which is nobody's mistake.
+// notChecked skips the rest of an inconclusive case, without failing the test.
 func (r *referee) notChecked(why string) { r.end(report.Unchecked(why)) }
 
-// end ends the case before it is judged.
+// end stops the case early, and records f as the reason why it was not checked.
 func (r *referee) end(f report.Finding) {
 	r.uncheckedFinding = f
 	runtime.Goexit()
@@ -143,7 +143,7 @@ func (r *referee) finalFinding() report.Finding {
 	return cmp.Or(r.uncheckedFinding, report.Finding{Result: report.Held})
 }
 
-// logIfExcused reports whether a failure is excused, and logs it if so.
+// logIfExcused logs a failure and returns true if a stall or slow calls may have caused it.
 func (r *referee) logIfExcused(format string, args ...any) bool {
 	r.Helper()
 	if r.h.watchdog.abandoned.Load() {

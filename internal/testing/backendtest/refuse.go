@@ -7,8 +7,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// RefuseUntil returns a layer that acts as a quarantine does. Before the time that end returns, it
-// refuses each acquisition and says for how long. Other calls pass.
+// RefuseUntil returns a layer that simulates a server's quarantine after a restart. Until the time
+// that end returns, each acquisition fails with ErrUnavailable and the time that is left. Other
+// calls pass through.
 func RefuseUntil(end func() time.Time) backend.Middleware {
 	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if left := time.Until(end()); c.Op == backend.OpAcquire && left > 0 {

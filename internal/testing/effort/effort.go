@@ -16,8 +16,9 @@ const (
 // IsLong reports whether this is a run of make long.
 func IsLong() bool { return os.Getenv("DISTMUTEX_LONG") != "" }
 
-// Rounds returns n in make long, and a tenth of it otherwise. If a flag sets the number, make this
-// the flag's default, so that a number that is asked for is run in full.
+// Rounds scales an iteration count: it returns n in make long, and a tenth of n otherwise. If a
+// flag sets the count, apply Rounds only to the flag's default, so that an explicit count is run in
+// full.
 func Rounds[N ~int | ~int64](n N) N {
 	if IsLong() {
 		return n

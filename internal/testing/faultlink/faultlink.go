@@ -27,11 +27,11 @@ type Link struct {
 	*backendtest.Double
 
 	mu               sync.Mutex
-	lastCallDone     map[string]<-chan struct{} // by owner, closed when its last call has ended
-	loseNextReply    map[string]*atomic.Bool    // by owner, set when the reply is lost
-	delayNextRequest map[string]*heldRequest    // by owner, set by Delay
+	lastCallDone     map[string]<-chan struct{} // closed when the owner's last call has ended
+	loseNextReply    map[string]*atomic.Bool    // set when the owner's reply is lost
+	delayNextRequest map[string]*heldRequest    // keyed by owner; set by Delay
 	gate             chan struct{}              // requests wait until this channel is closed
-	answersLeft      int                        // answers before the cut-off; negative if none is planned
+	answersLeft      int                        // answers until the cut-off; negative if unplanned
 	wasCutOff        bool
 
 	replyLoss    *countdownFault // set by LoseReplyAfter
@@ -40,8 +40,8 @@ type Link struct {
 	disconnected bool
 }
 
-// countdownFault is a fault that hits any owner's call, once the client has had a number of
-// answers.
+// countdownFault is a fault that fires after the client has received a given number of answers,
+// whichever owner makes the next call.
 type countdownFault struct {
 	answers     int
 	heldRequest // its caught field says that the fault has hit
@@ -235,7 +235,8 @@ func (l *Link) roundTrip(ctx context.Context, c backendtest.Call, call backendte
 		return backend.Lease{}, callError(op, lease, ctx.Err())
 	}
 	if l.breaksConnection(lease, call) {
-		time.Sleep(time.Millisecond) // package memory assumes that no caller gives a request up sooner
+		// Package memory assumes that no caller gives up a request sooner.
+		time.Sleep(time.Millisecond)
 		return backend.Lease{}, callError(op, lease, backend.Unavailable(ErrConnection))
 	}
 	if l.isCutOff() || l.holdIfDelayed(lease, call) {

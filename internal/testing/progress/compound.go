@@ -2,11 +2,11 @@ package progress
 
 import "time"
 
-// CompoundLoads returns the loads on semaphores and groups. A session builds both from single
-// locks, so these loads ask no more of a backend than [Loads] do.
+// CompoundLoads returns the workloads for semaphores and multi-key locks. A session builds both
+// from single locks, so these workloads need no more from a backend than [Loads] do.
 //
-// In each load, two locks change hands in turn, and one process has deadlines that are much shorter
-// than the time between two releases.
+// In each workload, two locks change hands alternately, and one process has deadlines that are much
+// shorter than the time between two releases.
 func CompoundLoads() []Load {
 	const work, deadline = 400 * ms, 40 * ms
 	var (

@@ -30,8 +30,9 @@ func (p *Process) RemoteDialer(dial func() (net.Conn, error)) (remote func() (ne
 	}, l.connections
 }
 
-// CountRequests returns a function that counts one request of the process. The process's earlier
-// links no longer count. It is for a client whose Writes are not requests.
+// CountRequests switches the process to manual request counting, and returns the function to call
+// for each request. Traffic on the process's earlier links is no longer counted. Use it for a
+// client whose Writes don't correspond to requests.
 func (p *Process) CountRequests() (count func()) {
 	p.links = nil
 	l := p.newLink()
@@ -46,8 +47,8 @@ type packet struct {
 
 // forward copies one direction of a connection, until that is closed or the process is killed.
 func (l *link) forward(from, to net.Conn, delay func() time.Duration) {
-	// In a bubble no time passes while a goroutine waits for a mutex, and clients hold one while
-	// they write. So a Write must not block.
+	// Buffer the packets, so that a Write never blocks. Clients hold a mutex while they write, and
+	// synctest's fake clock does not advance while a goroutine waits for a mutex.
 	packets := make(chan packet, 4096)
 	go readPackets(from, packets, delay)
 	defer from.Close()
@@ -68,8 +69,9 @@ func (l *link) forward(from, to net.Conn, delay func() time.Duration) {
 	}
 }
 
-// readPackets reads packets until from is closed. The first is due at once, since a client may hold
-// a mutex during its handshake too.
+// readPackets reads packets until from is closed, and gives each a delivery time. The first packet
+// is not delayed, since a client may hold a mutex during its handshake, which would stall
+// synctest's fake clock.
 func readPackets(from net.Conn, packets chan<- packet, delay func() time.Duration) {
 	defer close(packets)
 	defer from.Close()

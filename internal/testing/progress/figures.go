@@ -9,9 +9,9 @@ type Figures struct {
 	// figure. A semaphore is idle while any slot is idle.
 	Idle float64
 
-	// Share is the number of turns that the worst-served caller got, as a fraction (0 to 1) of the
-	// turns that it was due. A caller in a loop is due the mean of all such callers. Any other
-	// caller is due a turn for each call that has returned.
+	// Share measures fairness: how often the worst-served caller got the lock, as a fraction (0 to
+	// 1) of how often it should have. A caller in a loop should get it as often as the mean of all
+	// such callers. Any other caller should get it once for each call that has returned.
 	Share float64
 
 	// Requests is how many requests one caller sends to one store in a second, in the process that
@@ -50,7 +50,7 @@ const (
 	Sharing                    // readers of different processes hold a key together
 )
 
-// Miss is a figure on the wrong side of its bound.
+// Miss is a measurement that violates its bound.
 type Miss struct {
 	Figure     Figure
 	Got, Bound float64

@@ -11,12 +11,14 @@ type Load struct {
 	Name  string
 	Heavy bool // the load takes many times the CPU of other loads
 
-	MaxInFlight map[int]int // by Process.Index; the other sessions have the default
+	MaxInFlight map[int]int // keyed by Process.Index; the other sessions have the default
 
 	groups         []processGroup
 	warmUp, length time.Duration // the run warms up, and then measures for length
 	bounds         Figures
-	fairnessTraits Traits // without these, bounds.Share does not apply
+
+	// fairnessTraits are the guarantees that a backend must have for bounds.Share to apply.
+	fairnessTraits Traits
 }
 
 // MaxInFlight computes the limit that doc/limits.md recommends for each of several processes that
@@ -37,14 +39,17 @@ type processGroup struct {
 
 // caller is a source of calls for one lock.
 type caller struct {
-	key       string
-	isReader  bool
-	onlyTries bool // the caller does not wait, and is due no turns
-	pace      pace
-	interval  time.Duration // the time between calls, for paceStream
-	start     time.Duration // the delay before the first call
-	deadline  time.Duration // each call's time-out; zero for none
-	holdTime  time.Duration
+	key      string
+	isReader bool
+
+	// onlyTries is set if the caller never waits for the lock, and so is not owed a fair share.
+	onlyTries bool
+
+	pace     pace
+	interval time.Duration // the time between calls, for paceStream
+	start    time.Duration // the delay before the first call
+	deadline time.Duration // each call's time-out; zero for none
+	holdTime time.Duration
 
 	secondKey string // if set, the lock is the group of both keys
 	slots     int    // if set, the lock is a semaphore
@@ -75,18 +80,22 @@ const (
 
 // The bounds that most loads share.
 const (
-	// With holds of 50 ms, a hand-over may take 25 ms: a few round trips and a short poll.
+	// maxContendedIdleFraction limits the fraction of the time for which a contended lock is
+	// unused. With holds of 50 ms, it allows 25 ms for a hand-over: a few round trips and a short
+	// poll.
 	maxContendedIdleFraction = 1.0 / 3
 
-	// In a queue all callers get the same share. Callers that give up lose their places, so their
-	// turns are a matter of luck, and only starvation is wrong.
+	// These are lower bounds for Figures.Share. fairShare applies to callers that stay in a queue,
+	// which serves all equally. Callers that time out lose their places and depend on luck, so
+	// nonStarvingShare only rules out starvation.
 	fairShare, nonStarvingShare = 0.5, 0.1
 
-	// A stream that asks for little should have nearly all of its calls served.
+	// streamShare is the fraction of calls that must succeed for a caller that takes the lock
+	// briefly at fixed intervals.
 	streamShare = 0.9
 
-	// A caller that asks without pause sends 1,000 requests a second. One that waits for a long
-	// hold should send about one.
+	// These limit one caller's requests per second, on a busy lock and while it waits for a long
+	// hold. A caller that spins would send 1,000, and an idle waiter should send about one.
 	maxBusyRequestRate, maxIdleRequestRate = 200, 2
 )
 
@@ -198,7 +207,8 @@ func Loads() []Load {
 		warmUp: 10 * time.Second, length: 15 * time.Second,
 		bounds: Figures{Share: 1, Requests: maxIdleRequestRate},
 	}, {
-		// Each call that gives up leaves a request in doubt or a queue entry, and releases it.
+		// Each call that times out has to send a release, to undo its queue entry or a request
+		// whose outcome is unknown.
 		Name:  "1000 waiters that give up",
 		Heavy: true,
 		groups: []processGroup{

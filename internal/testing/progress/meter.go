@@ -180,7 +180,8 @@ func (m *meter) worstShare() float64 {
 			worst = min(worst, ratio(a.acquisitions, a.acquisitions+a.failures))
 		}
 	}
-	// Turns that go to callers that only try count as missed by the callers that wait.
+	// Include the acquisitions of callers that never wait, since the waiting callers missed those
+	// chances.
 	loopTurns += triedTurns
 	for _, a := range loops {
 		worst = min(worst, ratio(a.acquisitions*len(loops), loopTurns))

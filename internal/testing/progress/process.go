@@ -24,10 +24,13 @@ type network struct {
 type Process struct {
 	Index int // counts from zero, in the order of the calls of Open
 
-	network      network
-	links        []*link
-	hasStoreDown bool // if set, the process is due no turns
-	killed       chan struct{}
+	network network
+	links   []*link
+
+	// hasStoreDown is set by Down. The process is then not expected to get any lock.
+	hasStoreDown bool
+
+	killed chan struct{}
 }
 
 // NewProcess returns a process for a test without a load. Its round trips take a millisecond.

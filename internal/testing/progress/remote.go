@@ -35,8 +35,8 @@ func kindOf(c backend.Call) requestKind {
 
 var errDown = backend.Unavailable(errors.New("connection refused"))
 
-// Down returns b as a server that refuses all connections. The process is then due no turns, so the
-// figures show what it costs the other processes and stores.
+// Down wraps b as a server that refuses all connections. The process is then not expected to get
+// any lock, so the figures show only its effect on the other processes and stores.
 func (p *Process) Down(b backend.Backend) backend.Backend {
 	p.hasStoreDown = true
 	return backend.Wrap(b, backend.NewLayer(backend.Hooks{

@@ -38,7 +38,8 @@ func Run(ctx context.Context, load Load, open Open) (Figures, error) {
 	return RunInRealTime(ctx, load, open)
 }
 
-// RunInRealTime is Run for real servers. It takes up to a minute.
+// RunInRealTime measures one load as Run does, but on the real clock, for use with real servers. It
+// takes up to a minute.
 func RunInRealTime(ctx context.Context, load Load, open Open) (Figures, error) {
 	r := &loadRun{meter: newMeter()}
 	running, stop := context.WithCancel(ctx)
@@ -76,7 +77,8 @@ func (r *loadRun) addClient(g processGroup, maxInFlight map[int]int, open Open) 
 	if err != nil {
 		return fmt.Errorf("opening the backend of process %d: %w", p.Index, err)
 	}
-	// The meter counts lost locks, and other reports are expected of a process that was killed.
+	// Discard the session's error reports. The meter already counts lost locks, and other errors
+	// are expected in a killed process.
 	session, err := mutex.NewSession(b, &mutex.Options{MaxInFlight: maxInFlight[p.Index], Report: func(string, error) {}})
 	if err != nil {
 		return fmt.Errorf("opening the session of process %d: %w", p.Index, err)
@@ -96,7 +98,7 @@ func (r *loadRun) close(ctx context.Context) {
 	r.goroutines.Wait()
 }
 
-// client is the program of one process.
+// client runs the callers of one simulated process, on that process's session.
 type client struct {
 	*loadRun
 	group   processGroup

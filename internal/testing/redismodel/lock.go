@@ -44,7 +44,8 @@ type entry[O comparable] struct {
 	ends  time.Duration
 }
 
-// Term is what a grant or a renewal starts. The counter outlives it by CounterLife.
+// Term holds the timing of a grant or renewal: it starts at Now and lasts for TTL. The token
+// counter is kept for CounterLife longer.
 type Term struct {
 	Now, TTL, CounterLife time.Duration
 }
@@ -156,9 +157,10 @@ func (l *Lock[O]) Release(o O) Outcome {
 	return outcome
 }
 
-// ShortenCounter makes the counter expire when the server's clock has passed the counter's token by
-// keep, unless it expires earlier. clock is the current time as a token. Call it only after a
-// Release that has freed the lock.
+// ShortenCounter makes the token counter expire early. Tokens are timestamps, and the counter now
+// expires the duration keep after the server's clock reaches the last token, unless it would expire
+// sooner anyway. clock is the current time as a token. Call it only after a Release that has freed
+// the lock.
 func (l *Lock[O]) ShortenCounter(now time.Duration, clock backend.Token, keep time.Duration) {
 	ahead := time.Duration(max(l.Counter-clock, 0)) * time.Microsecond
 	l.CounterEnds = min(l.CounterEnds, now+ahead+keep)
@@ -166,7 +168,8 @@ func (l *Lock[O]) ShortenCounter(now time.Duration, clock backend.Token, keep ti
 
 // AddTombstone makes acquires of the owner fail until the given time.
 func (l *Lock[O]) AddTombstone(o O, until time.Duration) {
-	l.tombstones = append(slices.Clip(l.tombstones), entry[O]{o, until}) // Clip keeps snapshots unchanged
+	// Clip keeps snapshots unchanged.
+	l.tombstones = append(slices.Clip(l.tombstones), entry[O]{o, until})
 }
 
 // HasTombstone reports whether acquires of the owner are refused since it was released.

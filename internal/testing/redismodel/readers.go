@@ -93,8 +93,8 @@ func (l *Lock[O]) dropReaders(is func(entry[O]) bool) {
 	}
 }
 
-// readersExcept returns the readers for which is reports false. It makes a copy, so that snapshots
-// stay unchanged.
+// readersExcept returns the readers that don't satisfy the predicate. It makes a copy, so that
+// snapshots stay unchanged.
 func (l *Lock[O]) readersExcept(is func(entry[O]) bool) []entry[O] {
 	return slices.DeleteFunc(slices.Clone(l.readers), is)
 }

@@ -101,8 +101,9 @@ const (
 	clockCacheTime = 2 * time.Millisecond
 )
 
-// setClock writes in place and in one step, so that no reading mixes two values. Requests that
-// reach the server afterwards see the new time.
+// setClock writes the clock offset to the file that the server reads. It uses a single in-place
+// write, so that the server never reads a partial value. Requests that reach the server afterwards
+// see the new time.
 func (p *process) setClock(ahead time.Duration) error {
 	file, err := os.OpenFile(filepath.Join(p.dir, clockFile), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {

@@ -94,7 +94,8 @@ func (c *Cluster) meet(all []*Server) {
 	}
 }
 
-// Hurry makes the running servers suspect a silent one sooner, which a failover needs.
+// Hurry shortens the cluster's node timeout, so that a failed server is detected quickly and a
+// failover can begin.
 func (c *Cluster) Hurry() { c.setNodeTimeout(1000) }
 
 func (c *Cluster) setNodeTimeout(milliseconds int) {

@@ -67,7 +67,8 @@ func (inv *inventory) String() string {
 // found earlier wins.
 func (inv *inventory) scanDir(dir string) {
 	for _, pattern := range []string{"redis*-server", "valkey*-server"} {
-		paths, _ := filepath.Glob(filepath.Join(dir, pattern)) // Glob fails only if dir is a bad pattern; treat it as empty
+		// Glob fails only if dir is a bad pattern. Treat such a folder as empty.
+		paths, _ := filepath.Glob(filepath.Join(dir, pattern))
 		for _, path := range paths {
 			f, err := flavourOfBinary(path)
 			if err != nil {

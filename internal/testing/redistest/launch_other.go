@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// launch starts a command. Only the test's cleanup ends it here.
+// launch starts a command. On this platform only the test's cleanup kills it.
 func launch(cmd *exec.Cmd) error { return cmd.Start() }
 
 func suspend(pid int) error { return exec.Command("kill", "-STOP", strconv.Itoa(pid)).Run() }

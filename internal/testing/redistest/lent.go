@@ -36,7 +36,8 @@ func (inv *inventory) addRunningServers(addrs []string) {
 }
 
 func flavourAt(addr string) (Flavour, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second) // a container may still be starting
+	// Allow time for a container that is still starting.
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	c := newClient(addr)
 	defer c.Close()

@@ -27,11 +27,10 @@ func startMiniredis(tb testing.TB, n int) []*Server {
 	return all
 }
 
-// ExpiryHook returns a hook that, before each command, sets the server's time from clock and ages
-// all keys by the time that has passed. A key then ages from no earlier than the arrival of the
-// command that sets it, so however the machine stalls, it never expires before its term has passed
-// for the sender. With a ticker instead, a key that was set during a stall would age by the whole
-// stall.
+// ExpiryHook returns a hook that makes keys expire in miniredis. Before each command, it sets the
+// server's time from clock, and reduces all TTLs by the time that has passed. So a key never
+// expires early, even if the machine stalls. With a ticker instead, a key that was set during a
+// stall would lose the whole stall from its TTL.
 func ExpiryHook(m *miniredis.Miniredis, clock func() time.Time) server.Hook {
 	var mu sync.Mutex
 	var conns sync.Map // the keys are *server.Peer

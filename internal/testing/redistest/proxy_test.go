@@ -116,7 +116,7 @@ func TestProxyWithholdsOneReply(t *testing.T) {
 			t.Errorf("a request whose reply was kept ended with %v", err)
 		default:
 		}
-		mustSet(t, c, "k", "v") // on another connection
+		mustSet(t, c, "k", "v") // this uses another connection
 		cancel()
 		p.Cut()
 		if err := <-done; err == nil {

@@ -37,7 +37,8 @@ func Dir(t *testing.T, name string) string {
 // store, so the manual leaves it out.
 var durationAndSeed = regexp.MustCompile(`; [\d.]+ s, seed \d+`)
 
-// copyIfPassed copies the page from.txt if from.json says that the contract is kept.
+// copyIfPassed copies the report from+".txt" to the path to, if from+".json" says that the backend
+// passed the suite.
 func copyIfPassed(from, to string) error {
 	data, err := os.ReadFile(from + ".json")
 	if err != nil {
@@ -52,7 +53,7 @@ func copyIfPassed(from, to string) error {
 		return err
 	}
 	page = durationAndSeed.ReplaceAll(page, nil)
-	// The badge links to the page.
+	// Update the badge's link to the report's new file name.
 	page = bytes.ReplaceAll(page, []byte(filepath.Base(from)+".txt"), []byte(filepath.Base(to)))
 	return os.WriteFile(to, page, 0o644)
 }

@@ -37,9 +37,9 @@ type Attempt struct {
 // observations are what the backend's answers have said about the key. They guide the waiting, and
 // never decide what is released.
 type observations struct {
-	holder          backend.Token // the token of the hold that has refused the last Acquire; zero if unknown
+	holder          backend.Token // the holder's token at the last refusal; zero if unknown
 	rank            int64         // see backend.RankTicket; or zero
-	shared          bool          // the last grant was a shared lease, or readers have refused the last Acquire
+	shared          bool          // the last Acquire got a shared lease, or was refused by readers
 	contended       bool          // another owner was seen to hold the key
 	waitedInQueue   bool          // Wait has granted the key, or says that it has waited in a queue
 	readersOvertake bool          // Wait says that new readers overtake this waiter
@@ -60,7 +60,8 @@ func (a *Attempt) assignNewOwner() {
 	}
 }
 
-// startTerm sets the moment from which a grant counts: before anything is sent.
+// startTerm records the current time as the start of the lease's term. It must be called before the
+// request is sent.
 func (a *Attempt) startTerm() {
 	now := time.Now()
 	a.want.Lease.Start = now
@@ -77,8 +78,8 @@ func (a *Attempt) prepare(ctx context.Context) error {
 		if a.worthResending() {
 			return nil
 		}
-		// Release the request however old it is. A server counts the term from the request's
-		// arrival.
+		// Release the unanswered request, however old it is. The server counts the TTL from the
+		// request's arrival, so a delayed request may still hold the key.
 		a.abandon()
 	}
 	if a.state == stateLeased {
@@ -100,7 +101,8 @@ func (a *Attempt) worthResending() bool {
 	return a.policy.WorthHolding(a.want, a.client.cfg.Clock.Now())
 }
 
-// noteAcquireFailure notes what an Acquire that failed may have left on a server.
+// noteAcquireFailure updates the attempt's state after a failed Acquire, to record whether the
+// server may have granted a lease anyway.
 func (a *Attempt) noteAcquireFailure(got backend.Lease, err error) {
 	a.seen.shared = got.Shared
 	switch {
@@ -124,8 +126,8 @@ func (a *Attempt) termOfAcquire(got backend.Lease) lease.Term {
 	return a.termOfGrant(got)
 }
 
-// termOfGrant returns the term of any grant of want. It counts from got.Start, if the backend has
-// set that.
+// termOfGrant builds the Term for got, a lease that the backend has granted for a.want. The term
+// counts from got.Start, if the backend has set that.
 func (a *Attempt) termOfGrant(got backend.Lease) lease.Term {
 	a.seen.shared = got.Shared
 
@@ -155,8 +157,8 @@ func waitAnswerOf(got backend.Lease) waitAnswer {
 	return waitAnswer{granted: got.TTL > 0, sawOthers: got.Key != "", readersOvertake: got.Shared}
 }
 
-// noteWaitAnswer notes the answer of a Wait. Without an error or a grant, it is time for an
-// Acquire.
+// noteWaitAnswer updates the attempt with the result of a Wait, and returns the term if Wait has
+// granted the key. If there is neither an error nor a grant, the caller should send an Acquire.
 func (a *Attempt) noteWaitAnswer(got backend.Lease, err error) (_ lease.Term, granted bool) {
 	if err == nil || !backend.Unsent(err) {
 		a.enter(stateQueued)
@@ -201,8 +203,9 @@ func (a *Attempt) finishAsync(ctx context.Context) *asyncRequest {
 	return req
 }
 
-// settle notes an answer that no caller is left to take. If the request is still in flight, settle
-// ends it first. A grant counts as a lost reply, so abandon releases it.
+// settle records the outcome of a request whose caller has given up. If the request is still in
+// flight, settle cancels it first. A grant is treated like a lost reply, so that abandon releases
+// it.
 func (a *Attempt) settle() {
 	if a.state == stateBatched {
 		answer := a.takeBatchAnswer()
@@ -223,8 +226,8 @@ func (a *Attempt) settle() {
 	}
 }
 
-// mayStarve reports, after a refusal, whether this is a writer that new readers could pass for
-// ever.
+// mayStarve reports whether the refused attempt is a writer's, and new readers could keep
+// overtaking it for ever.
 func (a *Attempt) mayStarve() bool {
 	hasNoTicket := a.client.waiter == nil || a.seen.readersOvertake
 	behindReaders := a.seen.shared && !a.policy.Reader
@@ -243,8 +246,8 @@ func (a *Attempt) setUnusedLease(m *lease.Manager) {
 	a.unusedLease = m
 }
 
-// takeUnusedLease ends the attempt's responsibility for its unused lease. It returns the lease, or nil
-// if there is none.
+// takeUnusedLease ends the attempt's responsibility for its unused lease. It returns the lease, or
+// nil if there is none.
 func (a *Attempt) takeUnusedLease() *lease.Manager {
 	if a.state != stateLeased {
 		return nil
@@ -255,8 +258,8 @@ func (a *Attempt) takeUnusedLease() *lease.Manager {
 	return m
 }
 
-// abandon turns a request that may have been granted or queued into an unused lease, which the
-// caller then releases.
+// abandon prepares to undo a request that the store may have granted or queued. It records the
+// request as an unused lease, which the caller must then release.
 func (a *Attempt) abandon() {
 	a.settle()
 	if a.state.unanswered() || a.state.inQueue() {

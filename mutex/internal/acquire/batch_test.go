@@ -42,8 +42,8 @@ func (r *rig) sendBatch(answer error) *acquire.Attempt {
 	return attempt
 }
 
-// Each row lists the backend calls that follow the batch: first if a Run continues the attempt, and
-// then if the attempt is abandoned.
+// Each test case lists the backend calls that must follow the batch's answer: first if a Run
+// continues the attempt, and then if the attempt is abandoned.
 func TestBatchAnswerDecidesTheNextCalls(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer, wantErr      error

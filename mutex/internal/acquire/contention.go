@@ -7,17 +7,17 @@ import (
 )
 
 const (
-	// maxTimeSinceRelease is the longest time from a confirmed release to a call that begins with Wait.
-	// Only an Acquire reports an outage at once and keeps to Config.Patience. So a call skips the
-	// Acquire only if a release has just shown that the server is up. A later outage is like an
-	// outage that begins while a call waits.
+	// maxTimeSinceRelease is how soon after a confirmed release a call must start in order to skip
+	// its first Acquire and go straight to Wait. Only an Acquire reports an outage at once and
+	// obeys Config.Patience, so it is skipped only if a release has just shown that the server is
+	// up. A later outage is like one that begins while a call waits.
 	maxTimeSinceRelease = time.Millisecond
 
-	// callsPerStreakCheck says how often a call of a long streak still begins with an Acquire: once
-	// in this many calls.
+	// callsPerStreakCheck says how often to verify that a key is still contended: one in this many
+	// calls sends an Acquire instead of going straight to Wait.
 	callsPerStreakCheck = 32
 
-	// maxStreaks bounds the keys that a Client remembers.
+	// maxStreaks is the maximum number of contended keys that a Client remembers.
 	maxStreaks = 256
 )
 
@@ -37,10 +37,11 @@ type contentionTable struct {
 // waitStreak counts the consecutive calls that got a key only after waiting in the queue.
 type waitStreak struct {
 	length     uint
-	releasedAt time.Time // when the backend confirmed the release of the last grant; zero before that
+	releasedAt time.Time // when the backend confirmed the last grant's release; zero until then
 }
 
-// take removes the streak of a key, and returns its length, and whether this call begins with Wait.
+// take returns how many consecutive calls had to wait for key, and whether this call should go
+// straight to Wait. It removes the key's entry.
 func (c *contentionTable) take(key string) (length uint, waitFirst bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -63,18 +64,20 @@ func (c *contentionTable) noteRelease(key string) {
 	}
 }
 
-// put stores the streak of a key that was just granted.
+// put records how many consecutive calls had to wait for key, which was just granted.
 func (c *contentionTable) put(key string, length uint) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.streaks == nil || len(c.streaks) >= maxStreaks {
-		c.streaks = make(map[string]waitStreak) // forget all keys; a key that is still contended soon has a new streak
+		// Forget all keys. A key that is still contended soon has a new streak.
+		c.streaks = make(map[string]waitStreak)
 	}
 	c.streaks[key] = waitStreak{length: length}
 }
 
-// skipsAcquire reports whether the call after a streak of this length begins with Wait. It reports
-// false for the lengths 0, 1, 2, 4, 8 and so on, so a short contention costs few needless Waits.
+// skipsAcquire reports whether a call should go straight to Wait after length consecutive calls had
+// to wait. It reports false for the lengths 0, 1, 2, 4, 8 and so on, so that brief contention costs
+// few needless Waits.
 func skipsAcquire(length uint) bool {
 	zeroOrPowerOfTwo := bits.OnesCount(length) <= 1
 	return !zeroOrPowerOfTwo && length%callsPerStreakCheck != 0

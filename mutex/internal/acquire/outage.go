@@ -20,8 +20,8 @@ type Outage struct {
 	backlogged atomic.Bool
 }
 
-// Backlogged reports whether the key's last Acquire has not got a slot of the request limiter so
-// far, and no holder was seen.
+// Backlogged reports whether the key's last Acquire is still unsent because too many requests are
+// in flight. An Acquire that polls a key known to be held does not count.
 func (o *Outage) Backlogged() bool { return o.backlogged.Load() }
 
 // Failure returns the last error, or nil if there is no outage.

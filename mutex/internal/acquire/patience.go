@@ -22,16 +22,21 @@ import (
 // lastCallTimeout limits a call that begins when Config.Patience is already used up.
 const lastCallTimeout = 5 * time.Second
 
-// maxDeadlineTimerLag limits the wait for a context whose deadline has passed, and whose timer is late.
+// maxDeadlineTimerLag limits the wait for a context whose deadline has passed, and whose timer is
+// late.
 const maxDeadlineTimerLag = 100 * time.Millisecond
 
-// knownOutagePause is the time between attempts in an outage of known length. Such an outage can
-// end early, as when an operator declares the servers new.
+// knownOutagePause is the time between attempts in an outage whose length the backend has
+// announced. The call keeps trying since such an outage can end early, as when an operator declares
+// that the servers are new and so need no quarantine.
 const knownOutagePause = 2 * time.Second
 
 var (
-	outageBackOff   = fail.BackOff{First: 40 * time.Millisecond, Longest: longestOutagePause} // used while the server refuses calls
-	overloadBackOff = fail.BackOff{First: time.Second, Longest: 16 * time.Second}             // used while calls time out
+	// outageBackOff applies while the server refuses calls.
+	outageBackOff = fail.BackOff{First: 40 * time.Millisecond, Longest: longestOutagePause}
+
+	// overloadBackOff applies while calls time out.
+	overloadBackOff = fail.BackOff{First: time.Second, Longest: 16 * time.Second}
 
 	// spreadBackOff spreads the attempts in an outage of known length, since callers that ask at
 	// once split a quorum's vote. It grows if the outage goes on after each end that the backend
@@ -40,8 +45,8 @@ var (
 )
 
 // defaultWait draws the pauses if Config.Wait is nil. nextPause adds a tenth of the time for which
-// the caller has waited for the same hold, up to maxExtraPollDelay. A pause is then at most a second in
-// all.
+// the caller has waited for the same hold, up to maxExtraPollDelay. A pause is then at most a
+// second in all.
 var defaultWait = retry.FullJitter(5*time.Millisecond, 250*time.Millisecond)
 
 const maxExtraPollDelay = 750 * time.Millisecond
@@ -49,7 +54,8 @@ const maxExtraPollDelay = 750 * time.Millisecond
 // errPatienceOver ends a call of the backend when Config.Patience is over.
 var errPatienceOver = errors.New("the lock server did not answer in time")
 
-// patience decides how long one caller goes on, and how long it pauses between its attempts.
+// patience is the retry state of one caller. It decides when the caller gives up, and how long it
+// pauses between attempts.
 type patience struct {
 	client    *Client
 	ctx       context.Context // the caller's context
@@ -89,9 +95,9 @@ func (p *patience) hasDeadline() bool {
 	return ok
 }
 
-// outages returns the outages that use up the caller's patience. An outage of one shard counts only
-// for the key, and so does an outage of known length: the backend answers, and the outages of other
-// keys have their own ends.
+// outages returns the outages whose duration counts against Config.Patience: the key's own, and
+// usually the client-wide outage. The latter is left out if only one shard is down or the outage
+// has a known length, since the backend then still answers, and other keys recover at other times.
 func (p *patience) outages() []*Outage {
 	if isPartialOutage(p.unavailable) || backend.UnavailableFor(p.unavailable) > 0 {
 		return []*Outage{p.keyOutage}
@@ -99,8 +105,8 @@ func (p *patience) outages() []*Outage {
 	return []*Outage{p.keyOutage, &p.client.outage}
 }
 
-// isPartialOutage reports whether err says that other shards of the store are in service. It does not
-// look into the errors of a quorum's nodes, which say nothing of the quorum.
+// isPartialOutage reports whether err says that other shards of the store are in service. It does
+// not look into the errors of a quorum's nodes, which say nothing of the quorum.
 func isPartialOutage(err error) bool {
 	for ; err != nil; err = errors.Unwrap(err) {
 		if e, ok := err.(*backend.Error); ok && e.Partial {
@@ -129,7 +135,8 @@ func (p *patience) startCallTimer(ctx *lazy.Context) *time.Timer {
 	if p.hasDeadline() || p.limit() < 0 {
 		return nil
 	}
-	atLeast := min(lastCallTimeout, p.limit()) // always allow some time, or no call could find that a long outage is over
+	// Always allow some time, or no call could find that a long outage is over.
+	atLeast := min(lastCallTimeout, p.limit())
 	return time.AfterFunc(max(p.timeLeft(p.calledAt), atLeast), func() { ctx.Cancel(errPatienceOver) })
 }
 
@@ -200,8 +207,9 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	return nil
 }
 
-// timeOutError returns the error of a call that the timer of startCallTimer has ended with err. It names
-// the server's last error if there is one, and does not look like the end of the caller's context.
+// timeOutError returns the error of a call that the timer of startCallTimer has ended with err. It
+// names the server's last error if there is one, and does not look like the end of the caller's
+// context.
 func (p *patience) timeOutError(err error) error {
 	cause := errmask.Context(cmp.Or(p.unavailable, err))
 	if !p.sent && errors.Is(err, limit.ErrBusy) {
@@ -241,8 +249,8 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 	pause := max(jitter.Of(seed, p.failures, longest), time.Millisecond)
 	switch {
 	case lasts > 0 && p.isJob:
-		// Try again just when the outage ends, as all hosts of the job do. A later host could find
-		// the job done and the key free.
+		// Retry exactly when the outage ends, as all hosts that start this job do. A host that came
+		// later could find the job done and the key free, and would run it again.
 		pause = min(pause, max(lasts, fail.ResendPause))
 	case lasts > 0:
 		spread := jitter.Of(seed, p.failures, spreadBackOff.Limit(p.endsAwaited+1))
@@ -304,9 +312,9 @@ func (p *patience) nextPause(holder backend.Token) time.Duration {
 	return p.backOff.NextBackOff() + slowDown
 }
 
-// allowLateGrantRetry counts a grant that came after its term, and reports whether it is worth another
-// attempt. The first late grant is worth it, since the process or the server may have stalled. A
-// second late grant means that the term is too short.
+// allowLateGrantRetry counts a grant that came after its term, and reports whether it is worth
+// another attempt. The first late grant is worth it, since the process or the server may have
+// stalled. A second late grant means that the term is too short.
 func (p *patience) allowLateGrantRetry() bool {
 	p.lateGrants++
 	waitsForServer := p.limit() >= 0 && p.waits != ForNothing

@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// silenceRetention is the time without a request after which a key's silence is forgotten, since
-// the store may be back.
+// silenceRetention is how long the record of a key's unanswered requests is kept after the last
+// request. After that the store may have recovered.
 const silenceRetention = time.Second
 
 // silenceTable measures for each key how long its requests have gone without a grant or a refusal.
@@ -39,7 +39,8 @@ func (s keySilence) isForgotten(now time.Duration) bool {
 	return !s.asking && now-s.changedAt > silenceRetention
 }
 
-// at returns the silence as it is now.
+// at returns s updated to the time now. It adds the time of a request in flight, and resets a stale
+// record.
 func (s keySilence) at(now time.Duration) keySilence {
 	switch {
 	case s.asking:

@@ -11,8 +11,8 @@ import (
 type state uint8
 
 const (
-	// stateBlank means that the store has nothing, except through a request in flight. It has
-	// refused any earlier request.
+	// stateBlank means that the store has no lease or queue entry for the attempt, unless a request
+	// in flight creates one. Any earlier request was refused.
 	stateBlank state = iota
 
 	// stateBatched means that a batch has sent the Acquire, and no call has taken the answer yet.
@@ -42,22 +42,22 @@ const (
 // causes. A Lock of a free key goes from stateBlank to stateLeased, and back.
 var stateTransitions = [...][]state{
 	stateBlank: {
-		stateLeased,  // the store has granted the key, or the call has inherited the last holder's lease
+		stateLeased,  // the store granted the key, or the call inherited the last holder's lease
 		stateInDoubt, // an Acquire or a Transfer got no answer
 		stateQueued,  // a Wait may have reached the store
 		stateBatched, // Batch.Send
 	},
 	stateBatched: {
-		stateBlank, // a call has taken the answer, the backend has declined the batch, or the attempt is abandoned
+		stateBlank, // a call took the answer, the batch was declined, or the attempt is abandoned
 	},
 	stateInDoubt: {
-		stateLeased, // the repeated request was granted, or the attempt is abandoned and has to be released
+		stateLeased, // the repeat was granted, or the attempt is abandoned and needs a release
 		stateBlank,  // the repeated request was refused
 	},
 	stateQueued: {
 		stateLeased,        // a Wait or an Acquire was granted, or the attempt is abandoned
 		stateQueuedRefused, // the Acquire after a Wait was refused
-		stateQueuedInDoubt, // that Acquire got no answer
+		stateQueuedInDoubt, // the Acquire after a Wait got no answer
 	},
 	stateQueuedInDoubt: {
 		stateLeased,        // the repeated Acquire was granted, or the attempt is abandoned
@@ -68,7 +68,7 @@ var stateTransitions = [...][]state{
 		stateLeased, // the attempt is abandoned
 	},
 	stateLeased: {
-		stateBlank, // a hold has begun, or the lease was released, discarded or left to the next caller
+		stateBlank, // a hold began, or the lease was released, discarded or left to the next caller
 	},
 }
 

@@ -13,9 +13,9 @@ import (
 
 var transferBackOff = fail.BackOff{First: 10 * time.Millisecond, Longest: 500 * time.Millisecond}
 
-// Transfer is Run for a lease that another process has exported: it asks the backend to move the
-// lease to a new owner. It waits for no holder, and uses only Caller.BackendContext and
-// Caller.Begin.
+// Transfer asks the backend to move a lease that another process has exported to a new owner, and
+// has the caller begin a hold on it. Unlike Run, it waits for no holder, and uses only
+// Caller.BackendContext and Caller.Begin.
 func (c *Call) Transfer(exported backend.Lease) error {
 	defer c.attempt.discardUnusedLease(c.patience.ctx) // runs even if the backend panics
 	ctx := c.caller.BackendContext()
@@ -30,9 +30,9 @@ func (c *Call) Transfer(exported backend.Lease) error {
 	return fail.WithKey("acquire", c.attempt.key, c.beginHold(ctx))
 }
 
-// sendTransfer repeats one request while the backend is unavailable, for as long as its grant would
-// be worth holding. No new attempt can follow, since the first request may have used the exported
-// lease up.
+// sendTransfer calls the backend's Transfer. While the backend is unavailable it retries the same
+// request, as long as the new lease would have enough validity left. It never switches to a new
+// owner, since the first request may have consumed the exported lease.
 func (c *Call) sendTransfer(ctx context.Context, exported backend.Lease) (backend.Lease, error) {
 	a := &c.attempt
 	cfg := &a.client.cfg

@@ -25,9 +25,10 @@ func (b BackOff) Limit(n int) time.Duration {
 // Pause returns a random pause after the nth failure.
 func (b BackOff) Pause(owner string, n int) time.Duration { return jitter.Of(owner, n, b.Limit(n)) }
 
-// SplitBackOff returns the pauses for callers that got in each other's way. took is the duration of
-// the attempt. It is capped at 50 ms, since a longer attempt has waited for a silent node, and says
-// nothing about the other nodes.
+// SplitBackOff returns the back-off for callers that tried at the same time and each got only a
+// part, such as some nodes of a quorum. It scales with took, the duration of the attempt. took is
+// capped at 50 ms, since a longer attempt has waited for a silent node, and says nothing about the
+// other nodes.
 func SplitBackOff(took time.Duration) BackOff {
 	took = min(took, 50*time.Millisecond)
 	return BackOff{First: 2 * took, Longest: 16 * took}

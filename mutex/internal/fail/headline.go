@@ -16,14 +16,14 @@ type HeadlinedError struct {
 	Err      error
 }
 
-// WithHeadline returns a *HeadlinedError.
+// WithHeadline wraps err with the message under which it is logged by default.
 func WithHeadline(headline string, err error) error { return &HeadlinedError{headline, err} }
 
 func (e *HeadlinedError) Error() string { return e.Err.Error() }
 func (e *HeadlinedError) Unwrap() error { return e.Err }
 
-// WithReleaseHeadline gives the error of a release its headline, unless the release has found the
-// lock lost.
+// WithReleaseHeadline attaches the log message for a failed release to err. It returns an ErrLost
+// unchanged.
 func WithReleaseHeadline(err error) error {
 	if errors.Is(err, backend.ErrLost) {
 		return err

@@ -31,8 +31,9 @@ func (m *Manager) awaitCallEnd(ctx context.Context) error {
 	return nil
 }
 
-// call runs send as the only call in progress, with mu unlocked. send gets the context named bound.
-// If h, which may be nil, was announced to the observer, the observer gets an event for the call.
+// call runs send as the lease's only backend call in flight, with mu unlocked. send gets the
+// context bound; ctx only affects the error. If the observer knows of the hold h, which may be nil,
+// it gets an event for the call.
 func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(context.Context) error) (err error) {
 	var e Event
 	observed := h != nil && h.link != nil

@@ -20,7 +20,8 @@ type HoldCallbacks interface {
 	// release got no answer. It is called for each repetition too.
 	Unlock(repeatable bool)
 
-	// Forget says that a repeated Unlock has nothing to do any more.
+	// Forget says that the hold's release can no longer be retried by Unlock, so the local lock can
+	// drop the hold.
 	Forget()
 }
 
@@ -31,8 +32,9 @@ type Offer struct {
 	Policy *Policy // the policy of the hold that has ended: see Policy.CanFollow
 	Now    time.Duration
 
-	// TurnIsOver says that Policy.HandOver has passed, so the local lock has to decline. It learns
-	// from such an offer that other processes should have the key next.
+	// TurnIsOver says that the session's time for passing the lease around (Policy.HandOver) is
+	// over. The local lock must decline the offer, and should let other processes have the key
+	// next.
 	TurnIsOver bool
 
 	WouldLinger bool // the hold's policy asks that the lease wait if nobody wants it yet
@@ -45,5 +47,5 @@ type Answer uint8
 const (
 	Declined Answer = iota // the manager releases the lease
 	Awaited                // a waiting goroutine will take the lease
-	Lingers                // the lease stays in the free local lock, until Config.EndLinger takes it back
+	Lingers                // the free local lock keeps the lease until Config.EndLinger takes it
 )

@@ -83,7 +83,8 @@ func (p *Pool) closeAll(ctx, bound context.Context, managers []*Manager, mayWait
 	})
 	if i := slices.IndexFunc(again, time.Now().Before); i >= 0 {
 		if err := p.checkClient(ctx, managers[i].key, again[i]); err != nil {
-			endWaits(err) // stop waiting for MinHold, since a closed client could send no release afterwards
+			// Stop waiting for MinHold, since a closed client could send no release afterwards.
+			endWaits(err)
 		}
 	}
 	waiting.Wait()
@@ -162,7 +163,7 @@ func (m *Manager) closeMinHold(ctx, bound context.Context, mayWait time.Duration
 		if end-m.elapsed() < mayWait {
 			return m.pool.cfg.Clock.Time(end), nil
 		}
-		if m.latestPossibleEnd > end+m.policy.TTL { // a park keeps the key locked, and not only an ordinary term
+		if m.latestPossibleEnd > end+m.policy.TTL { // a park, not just an ordinary term, keeps the key locked
 			err = fail.WithKey("unlock", m.key, errLockedByFailedExport)
 		}
 	}

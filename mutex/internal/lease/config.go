@@ -55,8 +55,8 @@ type Config struct {
 type Errors struct {
 	Closed      error // no hold can begin, since the pool is closed
 	NotLocked   error // the hold was unlocked before
-	NotUnlocked error // for Report: an Unlock is missing
-	Recovered   error // for Report: a fault is over
+	NotUnlocked error // tells Report that an Unlock is missing
+	Recovered   error // tells Report that a fault is over
 
 	// Lost makes the error of a loss, which has to be backend.ErrLost. The cause may be nil.
 	Lost func(key string, why Reason, cause error) error

@@ -35,10 +35,11 @@ var processDescription = sync.OnceValue(func() backend.Holder {
 	return backend.Holder{Host: host, PID: os.Getpid(), Process: filepath.Base(os.Args[0])}
 })
 
-// Anonymous reports whether the backend has turned out not to support Describe.
+// Anonymous reports whether the backend has turned out not to support Describe, so that it can't
+// show who holds a lock.
 func (p *Pool) Anonymous() bool { return p.describeUnsupported.Load() }
 
-// planDescription sets the time at which a new hold describes itself.
+// planDescription schedules the Describe call that tells the backend who the new holder is.
 func (m *Manager) planDescription(now clock.Moment) {
 	if m.pool.Anonymous() {
 		return
@@ -52,9 +53,9 @@ func (m *Manager) planDescription(now clock.Moment) {
 	m.describeAt = now.At + wait
 }
 
-// planMinHoldDescription plans a description if the key is kept for MinHold without a park. An
-// operator has to find the process, since the key may stay locked until the process ends. A park
-// carries its own description.
+// planMinHoldDescription schedules a Describe call if the key stays locked for MinHold without a
+// Park. The key may then stay locked until the process ends, so an operator has to be able to find
+// the process. Park stores a description itself.
 func (m *Manager) planMinHoldDescription() {
 	if m.pool.Anonymous() || !m.isInMinHoldWithoutPark() {
 		return
@@ -64,11 +65,12 @@ func (m *Manager) planMinHoldDescription() {
 	m.schedule(now)
 }
 
-// isInMinHoldWithoutPark reports whether the key is kept for MinHold without a park.
+// isInMinHoldWithoutPark reports whether the key stays locked for MinHold through its ordinary term
+// or renewals, rather than through the backend's Park.
 func (m *Manager) isInMinHoldWithoutPark() bool { return m.state == stateMinHolding && !m.wasParked() }
 
-// isHolder reports whether the key is locked for h without a park. A park carries its own
-// description.
+// isHolder reports whether Describe should name h as the key's holder: h is still held, or its
+// MinHold keeps the key locked without a Park. Park stores a description itself.
 func (m *Manager) isHolder(h *Hold) bool {
 	return m.hold == h && (h.isStillHeld(m.now()) || m.isInMinHoldWithoutPark())
 }
@@ -91,7 +93,8 @@ func (m *Manager) startDescription() {
 	ctx := h.backgroundContext()
 	m.pool.Requests.Go(limit.Poll, func() bool {
 		h.Describe(ctx)
-		return false // the limiter must not count this as an answer, since Describe may have sent nothing
+		// The limiter must not count this as an answer, since Describe may have sent nothing.
+		return false
 	})
 }
 
@@ -128,7 +131,7 @@ func (h *Hold) Describe(ctx context.Context) {
 		return
 	}
 
-	nextIsPlanned := m.describeAt != 0 // for example by an Unlock that has stopped this description
+	nextIsPlanned := m.describeAt != 0 // an Unlock that stops this description may plan the next
 	if nextIsPlanned || !m.isHolder(h) {
 		return
 	}
@@ -141,7 +144,7 @@ func (h *Hold) Describe(ctx context.Context) {
 	m.schedule(now)
 }
 
-// description describes the latest hold.
+// description returns the process, label and start time of the latest hold, for Inspect to show.
 func (m *Manager) description() backend.Holder {
 	by := processDescription()
 	by.Label = m.policy.Label

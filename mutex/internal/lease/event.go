@@ -23,7 +23,7 @@ type Event struct {
 	Key    string
 	Token  backend.Token // zero for a reader
 	Reader bool
-	Link   context.Context // has the values of the context of Hold.Announce
+	Link   context.Context // a context with the values that Hold.Announce was given
 
 	LeaseToken backend.Token // opAcquired: the token that the store has; zero for a reader
 

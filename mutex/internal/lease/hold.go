@@ -30,9 +30,12 @@ type Hold struct {
 	listeners map[*Listener]struct{}
 	watch     unlockWatch
 
-	link        context.Context // the context of the hold's Lock, for the observer; nil if the observer does not know the hold
-	activeCalls int32           // the observer learns of the hold's end only when this is zero
-	endObserved bool            // the observer has been told of the end
+	// link is the context of the hold's Lock, for the observer. It is nil if the observer does not
+	// know the hold.
+	link context.Context
+
+	activeCalls int32 // the observer learns of the hold's end only when this is zero
+	endObserved bool  // the observer has been told of the end
 
 	provisional bool // see Claim.Provisional
 	over        bool // the hold was unlocked, lost or exported
@@ -51,7 +54,7 @@ func (h *Hold) Token() backend.Token { return h.token }
 // Status is a snapshot of a Hold.
 type Status struct {
 	Over  bool
-	Loss  error     // from Errors.Lost; nil while the hold lasts, and after an Unlock in time
+	Loss  error     // made by Errors.Lost; nil while the hold lasts, and after an Unlock in time
 	Until time.Time // the end of validity, or the time at which the hold has ended
 
 	// Since and Limit are times on Config.Clock.
@@ -133,7 +136,7 @@ func (h *Hold) setLimits(now, maxHoldFrom time.Duration, p *Policy) {
 	h.maxHoldEnd = maxHoldFrom + p.MaxHold
 }
 
-// validUntil returns the time at which the hold ends unless the lease is renewed.
+// validUntil returns the time at which the hold expires unless the lease is renewed.
 func (h *Hold) validUntil(now clock.Moment) time.Duration {
 	return min(h.manager.term.validUntil(now), h.maxHoldEnd)
 }
@@ -157,9 +160,9 @@ func (h *Hold) backgroundContext() context.Context {
 	return h.manager.backgroundContext()
 }
 
-// backgroundContext is like Hold.backgroundContext, for a lease without an announced hold, such as
-// an auxiliary lock or a lingering lease. The lease's calls count as the work of the last Lock, so
-// they are traced only if that Lock is.
+// backgroundContext returns the parent context for the background calls of a lease whose hold the
+// observer does not know, such as a helper lock or a lease that is kept after Unlock. It has the
+// values of the last Lock's context, so the calls are traced only if that Lock is.
 func (m *Manager) backgroundContext() context.Context {
 	if m.lockCtx == nil {
 		return context.Background()

@@ -20,8 +20,9 @@ func (r *rig) wantCallbacks(want ...string) {
 	}
 }
 
-// The renewal has arrived, and its reply has not. Unlock cancels it, waits until it has returned,
-// and releases the lease although another goroutine waits for it.
+// A renewal has reached the store, but its reply is still outstanding. Unlock must cancel the
+// renewal and wait for it to return. It must then release the lease instead of handing it to the
+// waiting goroutine.
 func TestUnlockCancelsAnUnansweredRenewalAndReleases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{HandOver: time.Hour})

@@ -8,14 +8,14 @@ import (
 )
 
 const (
-	minClockJumpCheckInterval = 250 * time.Millisecond // the shortest interval between readings of the wall clock
+	minClockJumpCheckInterval = 250 * time.Millisecond // the wall clock is read at most this often
 	minClockJump              = 100 * time.Millisecond // smaller steps are ordinary corrections
 )
 
-// clockJumpWatcher notices when the wall clock leaps ahead. That is the only sign that a virtual machine
-// was paused by its host: all of its clocks stood still, and the wall clock is set afterwards. A
-// leap may also be a mere correction, so it ends no hold. A renewal finds out whether the lease is
-// still good.
+// clockJumpWatcher notices when the wall clock jumps ahead. That is the only sign that a virtual
+// machine was paused by its host: all of its clocks stood still, and the wall clock is set
+// afterwards. A jump may also be a mere correction, so it ends no hold. A renewal finds out whether
+// the lease is still valid.
 //
 // Its timer runs only while there are holds, so a pool that is not used needs no Close.
 type clockJumpWatcher struct {
@@ -45,7 +45,7 @@ func (w *clockJumpWatcher) startTimer() {
 	}
 }
 
-// check calls onJump if the wall clock has leapt since the last check.
+// check calls onJump if the wall clock has jumped ahead since the last check.
 func (w *clockJumpWatcher) check() {
 	ahead := w.clock.WallAhead(time.Now())
 	before := time.Duration(w.ahead.Swap(int64(ahead)))

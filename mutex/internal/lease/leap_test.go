@@ -9,7 +9,8 @@ import (
 // stepWallClock makes the pool believe that the wall clock was set ahead by d.
 func (r *rig) stepWallClock(d time.Duration) { r.pool.clockJumps.ahead.Add(int64(-d)) }
 
-// A virtual machine was paused, and one of its two locks has ended meanwhile.
+// A virtual machine was paused, and one of its two locks has ended meanwhile. When the wall clock
+// jumps, both must be renewed at once, which reveals the loss.
 func TestWallClockJumpTriggersImmediateRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{})
@@ -40,7 +41,8 @@ func TestWallClockJumpTriggersImmediateRenewal(t *testing.T) {
 	})
 }
 
-// The holder watches only its channel, and the timer of its lease has slept with the machine.
+// The lease's timer stands still while the machine is suspended, and the holder only waits on Lost.
+// That channel must still close soon after the machine wakes.
 func TestLossIsSignalledSoonAfterTheMachineWakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{RenewEvery: -1})

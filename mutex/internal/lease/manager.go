@@ -35,7 +35,7 @@ type Manager struct {
 
 	// Hand-overs (handover.go).
 	grantedAt         time.Duration // when the grant came; Policy.HandOver counts from it
-	nextToken         backend.Token // the first token that no hold has had; zero if the backend has no tokens
+	nextToken         backend.Token // the first token that no hold has had; zero without tokens
 	tokenReservations int
 
 	// The timer (timer.go). A time is zero if nothing is planned.
@@ -45,7 +45,7 @@ type Manager struct {
 	lingerEnd  time.Duration
 
 	// The call of the backend that is in progress (call.go).
-	callReturned  chan struct{}      // made by the first goroutine that waits; closed when the call returns
+	callReturned  chan struct{}      // made when first awaited; closed when the call returns
 	cancelRenewal context.CancelFunc // cancels the call if it is a renewal
 	calling       bool
 
@@ -53,12 +53,12 @@ type Manager struct {
 	cancelDescription context.CancelFunc
 
 	// The release (release.go).
-	releaseSent      bool            // a Release may have arrived; only the call in progress uses this, without mu
+	releaseSent      bool            // a Release may have arrived; the running call owns it, not mu
 	firstReceipt     receipt.Receipt // see newReceipt
 	releaseUnawaited bool            // Unlock has not waited, so a failure goes to Config.Report
 
-	// unlockSpanBudget is the budget of spans of the last Unlock, for a release that comes later. It
-	// may be nil.
+	// unlockSpanBudget is the last Unlock's limit on tracing spans, kept for a release that is sent
+	// later. It may be nil.
 	unlockSpanBudget *spanbudget.Budget
 
 	// lockCtx is the context of the Lock that began the last hold. It is nil without an observer.
@@ -66,8 +66,8 @@ type Manager struct {
 	lockCtx context.Context
 
 	// Reports and events that have to wait until mu is unlocked (report.go).
-	reports         []error     // for Config.Report
-	lostReaders     []*Hold     // for the observer
+	reports         []error     // errors to pass to Config.Report
+	lostReaders     []*Hold     // losses to report to the observer
 	minHoldFailures fail.Series // what Config.Report was told about MinHold
 }
 

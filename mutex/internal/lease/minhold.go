@@ -11,18 +11,20 @@ import (
 )
 
 // Policy.MinHold keeps a key locked after its hold has ended. If the term is too short for that,
-// the manager parks the lease for the rest of MinHold, so that the process may end. Usually it then
-// forgets the lease; afterRenewal has the exceptions.
+// the manager parks the lease: it asks the store to keep the key locked for the rest of MinHold
+// without renewals, so that the process may exit. Usually it then forgets the lease; afterRenewal
+// has the exceptions.
 
-// maxMinHoldRenewals limits the renewals of renewToCoverMinHold. If renewals are slow, none of them leaves enough of its
-// term.
+// maxMinHoldRenewals limits the attempts of renewToCoverMinHold. If renewals are slow, each uses up
+// too much of its own term, and the loop would never end.
 const maxMinHoldRenewals = 3
 
-// minHoldAtRiskHeadline is the headline of the reports that MinHold is not certain.
+// minHoldAtRiskHeadline is the log message for reports that a key may become free before its
+// MinHold ends.
 const minHoldAtRiskHeadline = "distmutex: a job's lock may end early"
 
-// renewToCoverMinHold renews a new grant until its term covers MinHold. No caller knows of the grant yet, so
-// renewToCoverMinHold returns the errors that an Acquire would return.
+// renewToCoverMinHold renews a new grant until its term covers MinHold. No caller knows of the
+// grant yet, so renewToCoverMinHold returns the errors that an Acquire would return.
 func (m *Manager) renewToCoverMinHold(ctx context.Context) error {
 	for range maxMinHoldRenewals {
 		if m.state != stateIdle || m.policy.CoversMinHold(m.term, m.now()) {
@@ -41,8 +43,8 @@ func (m *Manager) renewToCoverMinHold(ctx context.Context) error {
 	return nil
 }
 
-// beginMinHold keeps the key locked after an Unlock, by secureMinHold. It returns only a loss,
-// since the timer goes on trying after any other failure.
+// beginMinHold keeps the key locked for the rest of MinHold after an Unlock. It returns an error
+// only if the lease was lost, since the timer retries after any other failure.
 func (m *Manager) beginMinHold(ctx, bound context.Context) error {
 	err := m.secureMinHold(ctx, bound)
 	if errors.Is(err, backend.ErrLost) {
@@ -75,7 +77,8 @@ func (m *Manager) secureMinHold(ctx, bound context.Context) error {
 	})
 }
 
-// renewMinHold is the timer's attempt to park the lease, or to repeat its park.
+// renewMinHold tries to keep the key locked for the rest of MinHold, by sending or repeating a
+// Park. It runs when the manager's timer fires.
 func (m *Manager) renewMinHold(now clock.Moment) {
 	h := m.hold
 	termSuffices := !m.wasParked() && m.term.endsAt(now) >= h.minHoldEnd
@@ -120,8 +123,9 @@ func (m *Manager) reportMinHold(err error) {
 	}
 }
 
-// warnIfUnparked tells Config.Report if the successful attempt r could not park, so that MinHold
-// lasts only while the process renews the lease. It does so once for the whole pool.
+// warnIfUnparked warns through Config.Report if the attempt r had to use Renew because the backend
+// has no Park. MinHold then lasts only while the process keeps renewing. It warns once for the
+// whole pool.
 func (m *Manager) warnIfUnparked(r renewal) {
 	maxTTL := m.pool.cfg.MaxTTL
 	if m.state != stateMinHolding || r.parked || r.park <= maxTTL {

@@ -19,8 +19,8 @@ type renewalState struct {
 	term    Term         // the confirmed term that ends last
 	parkEnd clock.Moment // the end of the last confirmed park; zero if there was none
 
-	// latestPossibleEnd is the latest end of any term or park that was asked for, with or without an answer.
-	// Only a release is certain to free the key before then.
+	// latestPossibleEnd is the latest time until which any request, answered or not, may have
+	// locked the key. Only a release is certain to free the key before then.
 	latestPossibleEnd time.Duration
 
 	renewAt      time.Duration // zero if no renewal is planned, or the planned one has started
@@ -82,7 +82,8 @@ func afterRenewal(s renewalState, n leasePurpose, r renewal, now clock.Moment) (
 	case lost && n.state == stateMinHolding:
 		return s, forgetLease
 	case r.err != nil && r.unplanned:
-		return s, keepTimer // keep the plan: a failed extra renewal must not put off the regular renewals
+		// Keep the plan: a failed extra renewal must not put off the regular renewals.
+		return s, keepTimer
 	}
 
 	s.record(r, now)
@@ -125,9 +126,10 @@ func (s *renewalState) record(r renewal, now clock.Moment) {
 	}
 }
 
-// recordFailure counts an attempt that has failed after the duration took. Attempts get less and
-// less time, and the last ones time out whatever is wrong. So a time-out replaces an earlier cause
-// only if the attempt has waited long enough to meet that cause again.
+// recordFailure counts a failed renewal, which lasted for took, and keeps the most informative
+// error. Retries get shorter and shorter timeouts, so the last ones time out whatever the real
+// fault is. A timeout therefore replaces an earlier error only if the attempt lasted long enough to
+// have got that error again.
 func (s *renewalState) recordFailure(err error, took time.Duration) {
 	s.failures++
 	hadLittleTime := errors.Is(err, fail.ErrUnknown) && took < s.renewErrTook+fail.SlowCall
@@ -155,7 +157,7 @@ func (s *renewalState) planRenewal(n leasePurpose, now clock.Moment) {
 		return
 	}
 	validity := validityOf(s.term.Lease.TTL)
-	if every == 0 || every >= validity { // the server may have granted a shorter term than the policy's
+	if every == 0 || every >= validity { // the granted term may be shorter than the policy's
 		every = validity / 3
 	}
 
@@ -202,9 +204,9 @@ func (s *renewalState) wasParked() bool { return s.parkEnd.At != 0 }
 // parkedUntil returns parkEnd, less the time for which the machine was suspended since the park.
 func (s *renewalState) parkedUntil(now clock.Moment) time.Duration { return s.parkEnd.After(0, now) }
 
-// outlastsMinHold reports whether the key may stay locked after MinHold unless it is released. A
-// park never shortens a term or an earlier park, since a late copy of the park could cut a live
-// term short.
+// outlastsMinHold reports whether the key may stay locked after MinHold unless it is released. That
+// can happen since Park only ever extends a lease: otherwise a delayed duplicate of a Park could
+// cut a live lease short.
 func (s *renewalState) outlastsMinHold(n leasePurpose) bool {
 	return s.latestPossibleEnd > n.minHoldEnd+backend.Drift(n.policy.TTL)
 }

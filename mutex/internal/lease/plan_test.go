@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// In each row a lease was granted at 0 s for 10 s. A renewal began at 3 s, and its outcome is known
-// at 4 s.
+// In each test case a lease was granted at 0 s for 10 s. A renewal began at 3 s, and its outcome is
+// known at 4 s.
 func TestAfterRenewalPlansTheNextStep(t *testing.T) {
 	const s = time.Second
 	termAt := func(start, ttl time.Duration) Term {
@@ -33,7 +33,7 @@ func TestAfterRenewalPlansTheNextStep(t *testing.T) {
 		lastEnd         time.Duration
 		want            renewalVerdict
 		wantLockedUntil time.Duration // the key is certain to be locked until then
-		from, to        time.Duration // the range for the next renewal's time; zero if there is none
+		from, to        time.Duration // bounds of the next renewal's time; zero if there is none
 		failures        int
 	}{
 		"renewed": {need: holding, renewal: renewal{renewed: true},

@@ -16,8 +16,8 @@ type Policy struct {
 	TTL        time.Duration // the term that is asked for
 	RenewEvery time.Duration // zero means a third of the validity, and negative means never
 	MaxHold    time.Duration // a hold is lost after this time
-	MinHold    time.Duration // the key stays locked for this time, even if the hold is unlocked earlier
-	HandOver   time.Duration // the time after its grant in which a lease may be passed on; negative means never
+	MinHold    time.Duration // the key stays locked this long, even after an earlier Unlock
+	HandOver   time.Duration // how long after its grant a lease may be passed on; never if negative
 	Linger     time.Duration // the time for which an unlocked lease waits for another hold
 	Label      string        // describes the holder to the backend
 	Reader     bool          // the lease is a reader's

@@ -59,7 +59,7 @@ func (g *ReaderGroup) Begin(ctx context.Context, sharedLease *Hold, callbacks Re
 	*g = ReaderGroup{manager: m, sharedLease: sharedLease, callbacks: callbacks, readers: make(map[*Hold]*time.Timer)}
 	m.group = g
 	sharedLease.muted = true        // each reader reports for itself
-	sharedLease.provisional = false // so its Unlock returns the result of the release
+	sharedLease.provisional = false // make its Unlock return the result of the release
 	if m.pool.cfg.Observe != nil {
 		// The observer sees the renewals and the release of the shared lease, but not its end. It
 		// sees the end of each reader instead.
@@ -162,7 +162,7 @@ func (g *ReaderGroup) add(r Reader) {
 	g.live++
 }
 
-// unlock is Hold.Unlock of a reader.
+// unlock ends the hold of the reader h. If h is the last reader, it also releases the shared lease.
 func (g *ReaderGroup) unlock(ctx context.Context, h *Hold, begun time.Time) error {
 	_, firstUnlock := g.readers[h]
 	if firstUnlock {
@@ -200,7 +200,8 @@ func (g *ReaderGroup) remove(h *Hold) {
 	g.callbacks.Emptied()
 }
 
-// endIfDue is Hold.endIfDue for a reader that has not ended.
+// endIfDue ends the live reader h as lost if its MaxHold has passed or the shared lease has
+// expired.
 func (g *ReaderGroup) endIfDue(h *Hold, now clock.Moment) {
 	pastMaxHold := now.At >= h.maxHoldEnd-LossMargin
 	leaseEndsFirst := g.sharedLease.validUntil(now) < h.maxHoldEnd

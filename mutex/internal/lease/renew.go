@@ -41,7 +41,8 @@ func (m *Manager) renew() (confirmed bool) {
 	now := m.now()
 	switch {
 	case m.state == stateHeld && h.isStillHeld(now):
-		_, err := m.extend(context.Background(), h.backgroundContext(), m.newRenewal(noPark)) // extend deals with a failure itself
+		// If the renewal fails, extend deals with that itself.
+		_, err := m.extend(context.Background(), h.backgroundContext(), m.newRenewal(noPark))
 		return err == nil
 	case m.state == stateMinHolding:
 		m.renewMinHold(now)
@@ -112,7 +113,8 @@ func (m *Manager) renewOnDemand() (confirmed bool) {
 	}
 	r := m.newRenewal(noPark)
 	r.unplanned = true
-	d.err = fail.WithKey("renew", m.key, fail.ErrUnknown) // the result if the backend does not return
+	// This error stays if the backend does not return.
+	d.err = fail.WithKey("renew", m.key, fail.ErrUnknown)
 	_, d.err = m.extend(context.Background(), spanbudget.With(h.backgroundContext(), d.budget), r)
 	return d.err == nil
 }
@@ -139,9 +141,9 @@ func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time
 	send := func(ctx context.Context) error { return m.pool.sendRenew(ctx, &r) }
 	if r.park > 0 {
 		by := m.description()
-		// If the park fails, renew for an ordinary term, which bridges the time to the next try.
-		// MinHold needs no park while the process lives. A renewal for all of MinHold would make a
-		// Revoke wait for as long.
+		// If Park fails, fall back on an ordinary renewal to keep the key locked until the next
+		// try. Renewals are enough for MinHold while the process lives. Don't renew for all of
+		// MinHold, since a Revoke would then have to wait that long.
 		termWouldHelp := m.lockedUntil(start) < min(before.minHoldEnd, start.At+m.policy.TTL)
 		bridge := m.state == stateMinHolding && termWouldHelp
 		send = func(ctx context.Context) error { return m.pool.sendPark(ctx, &r, by, bridge) }
@@ -167,7 +169,8 @@ func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time
 	return r.term.Lease.Start.Add(validityOf(r.lockedDuration())), r.err
 }
 
-// newRenewal returns an attempt that counts from now, before anything is sent.
+// newRenewal returns a renewal whose term starts now, before its request is sent. If park is
+// positive, the renewal asks the backend's Park to keep the key locked for that long.
 func (m *Manager) newRenewal(park time.Duration) renewal {
 	r := renewal{term: m.term, err: fail.ErrUnknown}
 	r.term.Lease.TTL = m.policy.TTL
@@ -180,7 +183,8 @@ func (m *Manager) newRenewal(park time.Duration) renewal {
 	return r
 }
 
-// applyRenewal does what afterRenewal decides.
+// applyRenewal updates the lease with the outcome of r. As afterRenewal decides, it then sets the
+// timer, ends the hold as lost, or forgets the lease.
 func (m *Manager) applyRenewal(r renewal) {
 	now := m.now()
 	if m.state == stateHeld && !m.hold.isStillHeld(now) {

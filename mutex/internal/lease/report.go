@@ -24,8 +24,9 @@ func (h *Hold) Announce(ctx context.Context) {
 	m.withoutLock(func() { m.pool.observeMoment(ctx, e, nil) })
 }
 
-// newLink derives the context that a hold keeps from the context of its Lock. Later work is not
-// part of that Lock, so the result has no span budget.
+// newLink returns the context that links a hold's later events to its Lock. It has the values of
+// ctx, but not its cancellation or its limit on tracing spans, since later work is not part of that
+// Lock.
 func newLink(ctx context.Context) context.Context {
 	return spanbudget.With(context.WithoutCancel(ctx), nil)
 }

@@ -4,10 +4,10 @@ package lease
 type state uint8
 
 const (
-	stateIdle           state = iota // a hold is about to begin, or the lease waits for the next caller
+	stateIdle           state = iota // a hold is about to begin, or the lease awaits a caller
 	stateHeld                        // a hold has the lease, which is being renewed
-	stateReleasePending              // the hold has ended, and Unlock or Close has to release the lease
-	stateUnconfirmed                 // the release of an Unlock got no answer; Unlock or Close may repeat it
+	stateReleasePending              // the hold has ended; Unlock or Close must release the lease
+	stateUnconfirmed                 // Unlock's release got no answer; Unlock or Close may retry
 	stateMinHolding                  // the hold has ended, and MinHold keeps the key locked
 	stateDiscarded                   // the pool releases the lease in the background
 	stateDone                        // the lease is released, taken or exported, or left to expire
@@ -31,7 +31,7 @@ var stateTransitions = [...][]state{
 	stateReleasePending: {
 		stateDone,        // the release was answered
 		stateUnconfirmed, // the release got no answer
-		stateDiscarded,   // Unlock does not wait: the hold was lost or provisional, or AsyncUnlock applies
+		stateDiscarded,   // Unlock does not wait: a lost or provisional hold, or AsyncUnlock
 		stateMinHolding,  // Close comes before the end of MinHold
 	},
 	stateUnconfirmed: {
@@ -42,7 +42,7 @@ var stateTransitions = [...][]state{
 	stateMinHolding: {
 		stateDiscarded,      // MinHold has passed
 		stateReleasePending, // MinHold has passed, and Close has noticed that first
-		stateDone,           // a park will end by itself, the key was lost, or Close leaves it locked
+		stateDone,           // a park ends by itself, the key was lost, or Close leaves it locked
 	},
 	stateDiscarded: {
 		stateDone, // the release was answered, or is given up

@@ -18,8 +18,8 @@ func (r *rig) retryRelease()        { r.hold.RetryRelease(r.Context()) }
 
 func sleepEvent(d time.Duration) func(*rig) { return func(*rig) { time.Sleep(d) } }
 
-// Each row is a life of a lease: events, the state after each, and the verbs that reach the
-// backend.
+// Each test case is the life cycle of one lease: a series of events, the expected state after each,
+// and the calls that must reach the backend.
 func TestManagerFollowsItsStateMachine(t *testing.T) {
 	type step struct {
 		event func(*rig)

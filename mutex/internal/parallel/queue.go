@@ -35,7 +35,7 @@ func (q *Queue) run(job func()) {
 	job()
 }
 
-// startNext passes the place of a job that has ended to the first job that waits.
+// startNext starts the first waiting job, if any, after another job has ended.
 func (q *Queue) startNext() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -16,7 +16,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Three hosts have the same interval, and start at different times.
+// Three hosts have the same interval, and start at different times. The job must still run only
+// once per interval.
 func TestCronRunsAJobOnOneOfThreeHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
@@ -97,6 +98,6 @@ func Example_cron() {
 	if err != nil {
 		panic(err)
 	}
-	c.Entry(id).Job.Run() // as c.Start does at three o'clock
+	c.Entry(id).Job.Run() // c.Start would do this at three o'clock
 	// Output: this host has the job
 }

@@ -107,8 +107,8 @@ func TestGocronRunsJobsOnTheLeader(t *testing.T) {
 	})
 }
 
-// A MaxHold that the user has set ends the leader's hold just before a tick, and its lease is still
-// on the server.
+// The user's MaxHold ends the leader's hold just before a tick, while its lease is still on the
+// server. IsLeader must reacquire the lock for that tick.
 func TestGocronLeaderMissesNoTickAfterMaxHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := backendtest.New(memory.New(nil))
@@ -132,7 +132,8 @@ func TestGocronLeaderMissesNoTickAfterMaxHold(t *testing.T) {
 	})
 }
 
-// Hosts that started at different times tick at different times.
+// Hosts that started at different times tick at different times. MinHold must still limit the job
+// to one run per interval.
 func TestGocronRunsADurationJobOncePerInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)

@@ -154,7 +154,7 @@ func TestGooseRunsEachMigrationOnce(t *testing.T) {
 	}
 }
 
-// The lock is lost during the first migration.
+// The lock is lost during the first migration, so Up must return ErrLost.
 func TestGooseReturnsErrLostAfterALoss(t *testing.T) {
 	t.Parallel()
 	s := newSession(t, memory.New(nil), nil)

@@ -104,7 +104,8 @@ func TestMigrationsOnPostgreSQL(t *testing.T) {
 		}
 	})
 
-	// This is why the manual says that migratelock does not help behind a pooler.
+	// The driver takes its own advisory lock, which is why the manual says that migratelock does
+	// not help behind a connection pooler.
 	t.Run("golang-migrate takes an advisory lock in WithInstance", func(t *testing.T) {
 		reset(t)
 		first, err := pgxmigrate.WithInstance(pg.Open(t), &pgxmigrate.Config{})

@@ -30,7 +30,8 @@ type host struct {
 	locks  *mutex.Session
 }
 
-// onThreeHosts runs the calling test again in three process groups, where it calls f.
+// onThreeHosts simulates three hosts: it reruns the calling test in three subprocesses, each of
+// which calls f.
 func onThreeHosts(t *testing.T, f func(h host)) {
 	if server := os.Getenv("HOST_SERVER"); server != "" {
 		b, err := redis.Open(t.Context(), nil, "redis://"+server)

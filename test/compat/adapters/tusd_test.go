@@ -163,7 +163,7 @@ func TestTusdStopsAnUploadAfterALoss(t *testing.T) {
 	}
 }
 
-// The client learns nothing about the backend.
+// The HTTP client must get tusd's standard lock timeout error, with no details about the backend.
 func TestTusdReturnsLockTimeoutForALockedUpload(t *testing.T) {
 	t.Parallel()
 	b := memory.New(nil)
@@ -201,7 +201,8 @@ func TestTusdIDsDoNotCollideWithOtherLocks(t *testing.T) {
 	}
 }
 
-// Servers that run a released version use the ID as the key, without a prefix.
+// Servers that run an earlier version of distmutex use the upload ID as the key, without a prefix.
+// tusdlock.New must use the same key.
 func TestDeprecatedTusdConstructorUsesUnprefixedKeys(t *testing.T) {
 	t.Parallel()
 	s := newSession(t, memory.New(nil), nil)

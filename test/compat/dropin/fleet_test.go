@@ -37,8 +37,8 @@ func newRedsync(servers []*redistest.Server) *redsync.Redsync {
 	return redsync.New(pools...)
 }
 
-// runUnderLockFunc calls work under the lock, unless it gives up waiting. It returns the error of the
-// release.
+// runUnderLockFunc calls work under the lock, unless it gives up waiting. It returns the error of
+// the release.
 type runUnderLockFunc func(ctx context.Context, work func()) error
 
 type anyMutex interface {
@@ -68,7 +68,8 @@ func redislockRunner[O any, L interface{ Release(context.Context) error }](obtai
 	}
 }
 
-// randomPause keeps the polls of the processes from falling into step with the releases.
+// randomPause is a retry strategy with random backoff, so that the processes' polls don't
+// synchronize with the lock's releases.
 type randomPause struct{}
 
 func (randomPause) NextBackoff() time.Duration {
@@ -105,8 +106,8 @@ func TestOldAndNewProcessesTakeTurns(t *testing.T) {
 	}
 }
 
-// checkFairContention lets four processes with the original library and four with our adapter contend for one
-// lock, so that some of each kind always wait.
+// checkFairContention lets four processes with the original library and four with our adapter
+// contend for one lock, so that some of each kind always wait.
 func checkFairContention(t *testing.T, pair func() (old, changed runUnderLockFunc)) {
 	const total = 200
 	ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)

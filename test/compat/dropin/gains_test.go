@@ -37,7 +37,8 @@ func (r refusalHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	}
 }
 
-// The waiters would poll after an hour, and the holders release with a context that has ended.
+// The waiters poll only once an hour, so the release itself must wake them, even though its context
+// is already cancelled.
 func TestReleaseWakesAWaiter(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -110,7 +111,8 @@ func wantWokenByRelease(t *testing.T, refused refusalHook, lock lockFunc) {
 	}
 }
 
-// The client of the frozen server has no time-out, so the original would never return.
+// One of three servers is frozen, and its client has no timeout. The original redsync would hang,
+// but our calls must return.
 func TestFrozenServerDelaysNoCall(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
@@ -150,8 +152,8 @@ func TestLockingWorksWithoutPubSubPermission(t *testing.T) {
 	})
 }
 
-// A cluster forwards each published message to all nodes. The client behind a wrapper or an
-// AutoPipeliner may be a cluster client too.
+// A cluster forwards each published message to all nodes, so the adapters must not use Pub/Sub
+// there. That also applies to a cluster client behind a wrapper or an AutoPipeliner.
 func TestNothingIsPublishedOrSubscribedOnACluster(t *testing.T) {
 	t.Parallel()
 	type wrapper struct{ goredis.UniversalClient }
@@ -186,7 +188,8 @@ func TestNothingIsPublishedOrSubscribedOnACluster(t *testing.T) {
 	})
 }
 
-// Given a pipeline, the original library reports success although it has sent nothing.
+// Given a pipeline, the original library reports success although it has sent nothing. Our adapter
+// must reject the pipeline.
 func TestPipelineObtainsNoLock(t *testing.T) {
 	pipeline := redistest.NewClient(t, redistest.Unused(t)).Pipeline()
 	_, err := redislock.Obtain(t.Context(), pipeline, "k", time.Hour, nil)

@@ -18,8 +18,8 @@ type pollingClient struct{ hiddenClient }
 
 type hiddenClient interface{ goredis.UniversalClient }
 
-// lockWithDelayedRequest calls Lock through a proxy that holds back the first request that contains match.
-// Another mutex holds the key during the first try. After that try the key is freed, and
+// lockWithDelayedRequest calls Lock through a proxy that holds back the first request that contains
+// match. Another mutex holds the key during the first try. After that try the key is freed, and
 // afterFirstTry is called with a function that delivers the held-back request.
 func lockWithDelayedRequest(t *testing.T, s *redistest.Server, match string, afterFirstTry func(deliver func() bool)) *redsync.Mutex {
 	t.Helper()
@@ -57,7 +57,8 @@ func TestDelayedRollbackDoesNotFreeALaterAttemptsLock(t *testing.T) {
 	})
 }
 
-// If the late grant stayed, it would block the Lock's own later tries until it expired.
+// The first attempt's SET reaches the server late, and succeeds. Lock must remove that key, which
+// would otherwise block its own retries until it expired.
 func TestRollbackRemovesADelayedGrantOfAnEarlierAttempt(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.Start(t, f, 1)[0]
@@ -72,8 +73,8 @@ func TestRollbackRemovesADelayedGrantOfAnEarlierAttempt(t *testing.T) {
 	})
 }
 
-// On a quorum, a minority of the servers may have granted an earlier try. A single server
-// represents that minority here.
+// On a quorum, a minority of the servers may still have the value from an earlier attempt. Extend
+// must replace it with the current value. A single server represents that minority here.
 func TestExtendReplacesTheValueOfAnEarlierTry(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.Start(t, f, 1)[0]

@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// importRewriter rewrites import paths, which is the only change that doc/migrating.md requires of a
-// program.
+// importRewriter rewrites import paths, which is the only change that doc/migrating.md requires of
+// a program.
 var importRewriter = strings.NewReplacer(
 	"github.com/go-redsync/redsync/v4/redis/goredis/v8", "github.com/distmutex/distmutex/adapters/redsync/redis/goredisv8",
 	"github.com/go-redsync/redsync/v4", "github.com/distmutex/distmutex/adapters/redsync",

@@ -37,7 +37,8 @@ func TestBatchCallsInteroperateWithOldAndCurrentClients(t *testing.T) {
 func checkClientAgainstBatchCalls(t *testing.T, side, program string, servers []*redistest.Server) {
 	ctx := t.Context()
 	raiseTokensAboveClocks(t, servers)
-	// With CounterLife, Release never uses a native command, so concurrent releases share a script.
+	// With CounterLife, Release never uses a native command, so concurrent releases are batched
+	// into one Lua script call.
 	b, err := driver.Open(ctx, &driver.Options{Unsharded: true, CounterLife: time.Hour, Quorum: quorum.Options{NodeTimeout: 10 * time.Second}}, serverURLs(servers)...)
 	if err != nil {
 		t.Fatal(err)

@@ -11,8 +11,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// A released client continues a token counter whose expiry the current client has shortened. It
-// also restores the full expiry, by which Inspect recognizes the token.
+// The current client shortens the expiry of a token counter. A client of an earlier distmutex
+// version must keep counting from it, and must restore the full expiry, by which Inspect recognizes
+// the token.
 func TestOldClientReusesATokenCounterWithAShortExpiry(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	f := redistest.Flavours()[0]
@@ -26,7 +27,7 @@ func TestOldClientReusesATokenCounterWithAShortExpiry(t *testing.T) {
 	life := func() time.Duration {
 		return servers[0].Client().PTTL(t.Context(), "distmutex:1:token\x00{"+lockKey+"}\x00").Val().Round(time.Hour)
 	}
-	// No clock reaches this floor during the test.
+	// Use a minimum token an hour ahead, so that no clock-based token can reach it during the test.
 	floor := backend.Token(time.Now().Add(time.Hour).UnixMicro())
 	for side, program := range buildClients(t) {
 		held, err := b.Acquire(t.Context(), backend.Lease{Key: lockKey, Owner: side, TTL: lockTTL, Token: floor, Start: time.Now()})

@@ -15,7 +15,8 @@ import (
 
 const week = 7 * 24 * time.Hour
 
-// acquireAndPark acquires a key with today's backend, and parks it for d.
+// acquireAndPark acquires a key with the current backend, and parks it, so that it stays locked for
+// d without renewals.
 func acquireAndPark(t *testing.T, servers []*redistest.Server, key string, d time.Duration) (backend.Backend, backend.Lease) {
 	t.Helper()
 	b, err := driver.Open(t.Context(), longTimeoutOptions(), serverURLs(servers)...)
@@ -33,8 +34,8 @@ func acquireAndPark(t *testing.T, servers []*redistest.Server, key string, d tim
 	return b, held
 }
 
-// A released client sees a parked lock as held, can't shorten it, and can release, import and
-// revoke it.
+// A client of an earlier distmutex version must see a parked lock (one kept without renewals) as
+// held. It can't shorten the lock, but can release, import and revoke it.
 func TestReleasedClientOperatesOnAParkedLock(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	program := compile(t, commandOutput(t, ".", "../../../scripts/released.sh", "2d45637"), "verb")
@@ -47,7 +48,7 @@ func TestReleasedClientOperatesOnAParkedLock(t *testing.T) {
 				return commandOutput(t, ".", program, verb, held.Key, held.Owner, fmt.Sprint(int64(held.Token)), serverURLs(servers)[0])
 			}
 			released(verb)
-			// The released client's Revoke leaves the key locked for the whole park, until the
+			// The old client's Revoke leaves the key locked for the whole parking time, until the
 			// current client repeats the Revoke.
 			if verb == "revoke" {
 				if _, err := backend.Resolve(b).Revoke(t.Context(), held.Key, held.Token); err != nil {
@@ -80,8 +81,9 @@ func TestReleasedClientOperatesOnAParkedLock(t *testing.T) {
 	})
 }
 
-// Clients of all releases wait for a parked lock. None gets it at the end of the holder's term,
-// and each does when the park has ended or was revoked.
+// Clients of old and current versions wait for a parked lock (one kept without renewals). None may
+// get it when the holder's term ends. Each must get it once the parking time is over or the lock is
+// revoked.
 func TestOldAndCurrentClientsWaitForAParkedLock(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	programs := buildClients(t)

@@ -8,8 +8,9 @@ import (
 	"testing"
 )
 
-// referee watches two or more sides contend for one lock. It knows which holders were told to
-// unlock, so it detects a violation without relying on clocks.
+// referee checks mutual exclusion and fairness while several sides (client versions) contend for
+// one lock. It knows which holders were told to unlock, so it detects a violation without relying
+// on clocks.
 type referee struct {
 	fenced bool // tokens have to rise
 

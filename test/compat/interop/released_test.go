@@ -134,8 +134,8 @@ func raiseTokensAboveClocks(t *testing.T, servers []*redistest.Server) {
 	}
 }
 
-// contend has two processes of each side lock and unlock until each side has had
-// its turns.
+// contend runs two processes for each client version, which lock and unlock until every version has
+// held the lock turnsPerSide times.
 func contend(t *testing.T, programs map[string]string, mode string, urls ...string) {
 	answers := make(chan workerAnswer)
 	var all []*worker
@@ -147,7 +147,8 @@ func contend(t *testing.T, programs map[string]string, mode string, urls ...stri
 	for _, w := range all {
 		w.sendCommand("lock")
 	}
-	gapLimit := 1000                                                 // without a queue, the fastest client gets the lock
+	// Without a queue, the fastest client gets the lock.
+	gapLimit := 1000
 	if mode == "default" && strings.HasPrefix(urls[0], "redis://") { // all sides queue
 		gapLimit = 200 // a process keeps the lock for 20 ms on each turn
 	}

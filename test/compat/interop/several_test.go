@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The current client locks groups and finds semaphore slots in batches, while the released client
-// goes key by key. They exclude each other, don't deadlock, and both get their turns.
+// The current client locks groups and finds semaphore slots in batches, while a client of an
+// earlier version goes key by key. They must exclude each other, without deadlock or starvation.
 func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	released, today := compile(t, commandOutput(t, ".", "../../../scripts/released.sh", "last"), "several"), compile(t, "../../..", "several")
@@ -29,7 +29,8 @@ func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 			{nodes: 3, released: "group", today: "group", turns: 40},
 			{nodes: 1, released: "acquire", today: "acquire", turns: 40},
 			{nodes: 3, released: "acquire", today: "acquire", turns: 10},
-			{nodes: 1, released: "try", today: "acquire", turns: 3}, // a waiter that is overtaken queues after a second
+			// A waiter that is overtaken queues after a second.
+			{nodes: 1, released: "try", today: "acquire", turns: 3},
 			{nodes: 1, released: "acquire", today: "try", turns: 3},
 		} {
 			t.Run(fmt.Sprintf("%d/%s/%s", c.nodes, c.released, c.today), func(t *testing.T) {

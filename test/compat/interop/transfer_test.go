@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// A hold moves from one process to another while clients of all releases wait for the lock.
-// None gets it before the second process has unlocked, and then each does.
+// A hold moves from one process to another while clients of old and current versions wait for the
+// lock. None may get it before the second process has unlocked, and then each must get it.
 func TestTransferAmongReleasedAndTodaysClients(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	programs := buildClients(t)

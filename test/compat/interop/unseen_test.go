@@ -18,9 +18,9 @@ var unseenWriterSetups = map[string]unseenWriterSetup{
 	"plain polling":        {"plain polling", "gaps", "+pubsub"},
 }
 
-// These released writers store nothing while they wait. They get turns among readers of commit
-// 8b9103b, so they must also get turns among current readers. Writers that only poll need
-// Options.Gaps for that.
+// In these modes, writers of earlier distmutex versions store nothing while they wait, so readers
+// can't see them. Readers of commit 8b9103b don't starve them, so current readers must not either.
+// Writers that only poll need Options.Gaps for that.
 func TestReadersDoNotStarveOldWritersThatDoNotQueue(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	released := func(commit string) string { return commandOutput(t, ".", "../../../scripts/released.sh", commit) }

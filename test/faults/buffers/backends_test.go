@@ -31,7 +31,8 @@ type directCaller struct {
 	request
 	b *backend.Stack
 
-	// held is the lease of key. Its strings don't point into the lent buffers.
+	// held is the test's current lease on key. Its strings are ordinary strings, not views of the
+	// buffers that the test overwrites.
 	held backend.Lease
 }
 
@@ -211,7 +212,8 @@ func TestBackendKeepsNoBuffer(t *testing.T) {
 	}
 }
 
-// A move remembers an attempt whose undo got no answer.
+// Package move remembers a failed Acquire if the Release that undoes it fails too. It must store a
+// copy of the lease, not the caller's strings.
 func TestMoveKeepsNoBufferOfAFailedAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fails := func(op backend.Op, err error) backend.Backend {
@@ -253,7 +255,8 @@ func TestRedisKeepsNoBuffer(t *testing.T) {
 	}
 }
 
-// A request whose caller has given up goes on until the server answers.
+// A Redis request stays in flight after its caller has timed out, so it must not refer to the
+// caller's buffers.
 func TestAbandonedRequestKeepsNoBuffer(t *testing.T) {
 	servers := redistest.Start(t, redistest.Redis8, 1)
 	for _, v := range backendCalls {

@@ -14,13 +14,15 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// request has the buffers that a caller lends to its calls.
+// request owns the buffers behind the strings that a test passes as arguments. It imitates an HTTP
+// request whose memory the server reuses.
 type request struct {
 	buffers [][]byte
 	lists   [][]string
 }
 
-// lentBuffer tells whether a buffer is still in use.
+// lentBuffer tracks a buffer that was passed to a call. inUse reports whether anything still refers
+// to the buffer.
 type lentBuffer struct {
 	text  string
 	inUse func() bool
@@ -31,7 +33,8 @@ func (r *request) lendString(s string) string {
 	if s == "" {
 		return ""
 	}
-	buffer := append(make([]byte, 0, 64), s...) // smaller objects may share their memory, and so their lifetime
+	// Allocate 64 bytes, since smaller objects may share their memory, and so their lifetime.
+	buffer := append(make([]byte, 0, 64), s...)
 	r.buffers = append(r.buffers, buffer)
 	return unsafe.String(&buffer[0], len(buffer))
 }

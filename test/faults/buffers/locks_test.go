@@ -21,7 +21,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// caller is a request whose handler takes locks through a session.
+// caller imitates a request handler that takes locks through a session, and passes strings that
+// point into the request's buffers.
 type caller struct {
 	request
 	t     *testing.T
@@ -170,7 +171,7 @@ func TestLockOutlastsTheCallersBuffers(t *testing.T) {
 					}
 				}
 				must(t, unlock(c.ctx))
-				time.Sleep(5 * time.Second) // time for a semaphore to release its marker
+				time.Sleep(5 * time.Second) // a semaphore releases its marker key after a delay
 				if left, err := c.s.List(c.ctx, ""); err != nil || len(left) > 0 {
 					t.Errorf("after the unlock: got %+v, %v; want no lock", left, err)
 				}
@@ -179,7 +180,8 @@ func TestLockOutlastsTheCallersBuffers(t *testing.T) {
 	}
 }
 
-// A caller that has given up leaves work behind, and its error may be logged later.
+// A failed call may leave background work running, and its error may be logged later. Neither may
+// refer to the caller's buffers.
 func TestFailedCallKeepsNoBuffer(t *testing.T) {
 	for name, call := range map[string]func(c *caller) error{
 		"Lock": func(c *caller) error { return c.s.Mutex(c.lendString(key)).Lock(c.ctx) },
@@ -215,7 +217,8 @@ func TestFailedCallKeepsNoBuffer(t *testing.T) {
 	}
 }
 
-// These adapters speak to Redis without a session.
+// These adapters use Redis directly, without a session, so they must copy their string arguments
+// themselves.
 func TestLockOnRedisOutlastsTheCallersBuffers(t *testing.T) {
 	client := redistest.Start(t, redistest.Redis8, 1)[0].Client()
 	rs := redsync.New(goredis.NewPool(client))

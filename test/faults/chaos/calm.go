@@ -11,11 +11,12 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
-// minHoldsAfterFaults is how many turns each worker must get after the faults have ended.
+// minHoldsAfterFaults is how many times each worker must get a contended lock after the faults have
+// ended.
 const minHoldsAfterFaults = 3
 
 // checkProgress checks that every key is acquired again soon after the faults and the quarantines
-// have ended. Except on a quorum, it also checks that every waiter gets its turns.
+// have ended. Except on a quorum, it also checks that no worker starves.
 func (w *world) checkProgress(calm int64) (problems []string) {
 	before := w.resource.holdsByWorker()
 	if w.hasQueue() {
@@ -75,8 +76,9 @@ func isPermanent(key string) bool {
 	return key == "distmutex:1:node\x00" || strings.HasPrefix(key, "distmutex:1:tenures\x00")
 }
 
-// checkLeftoverKeys looks for keys that remain after all clients have ended: locks, once those that the
-// faults left have expired; queues that were used after the faults; and keys that never expire.
+// checkLeftoverKeys reports Redis keys that should be gone after all clients have exited: locks,
+// queues that were used after the faults, and keys without an expiry. It first waits for the locks
+// that the faults leaked to expire.
 func (w *world) checkLeftoverKeys(calm int64) (problems []string) {
 	if !w.usesDistmutex() {
 		return nil

@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// This tests the harness: checkLeftoverKeys tolerates the legal remains of a queue, and nothing else.
+// This tests the harness: checkLeftoverKeys must accept an old queue that has yet to expire, and
+// report the keys that have leaked.
 func TestLeftoverKeysAreFound(t *testing.T) {
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
@@ -43,7 +44,7 @@ func TestLeftoverKeysAreFound(t *testing.T) {
 	}
 }
 
-// This tests the harness: starvingWorkers names a worker that gets too few turns.
+// This tests the harness: starvingWorkers must report a worker that gets the lock too rarely.
 func TestStarvingWorkerIsFound(t *testing.T) {
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
@@ -54,7 +55,7 @@ func TestStarvingWorkerIsFound(t *testing.T) {
 		for _, hold := range []string{"c0.0/0.", "c0.0/1."} {
 			key := "k0"
 			if hold == "c0.0/1." && n == 0 {
-				key = uncontendedPrefix + "c0.0.1" // an uncontended key does not count as a turn
+				key = uncontendedPrefix + "c0.0.1" // holds of uncontended keys are not counted
 			}
 			w.resource.access("read", key, hold+string(rune('0'+n)), int64(n+1), 0)
 		}

@@ -54,8 +54,8 @@ func TestLawsHoldUnderFaults(t *testing.T) {
 	})
 }
 
-// The options for failovers keep all laws among the other faults too, such as lost and repeated
-// messages.
+// With Options.Quarantine or Options.Replicas, all guarantees must also hold under ordinary faults,
+// such as lost and repeated messages.
 func TestLawsHoldWithFailoverOptions(t *testing.T) {
 	effort.Long(t, "chaos")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {

@@ -85,7 +85,8 @@ func clientMain(text string) error {
 	return json.NewEncoder(os.Stdout).Encode(closeAndCountLeaks(l, c, before))
 }
 
-// closeAndCountLeaks closes everything, and checks a little later what is still running.
+// closeAndCountLeaks closes the locker, gives its goroutines time to exit, and reports how many
+// have leaked.
 func closeAndCountLeaks(l locker, c clientConfig, before int) exitReport {
 	var f exitReport
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // the machine may be busy
@@ -143,8 +144,8 @@ func (w *worker) waitLimit(ctx context.Context) (context.Context, context.Cancel
 		return context.WithCancel(ctx)
 	}
 	if w.c.Hold > 0 && w.rng.IntN(8) > 0 {
-		// Give up early, or all workers would be waiting, and none would try a lock that the store
-		// has forgotten.
+		// Use a short timeout. Otherwise all workers would be blocked waiting, and none would try
+		// to acquire a lock that the store has just lost.
 		return context.WithTimeout(ctx, w.c.TTL/8)
 	}
 	return context.WithTimeout(ctx, 4*w.c.TTL)

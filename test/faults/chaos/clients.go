@@ -31,9 +31,12 @@ type clientSlot struct {
 	stdin       io.WriteCloser
 	exited      chan error
 	incarnation int
-	logs        []string         // the log files of all incarnations
-	killedAt    map[string]int64 // when a killed incarnation had certainly ended
-	lastReport  *exitReport
+	logs        []string // the log files of all incarnations
+
+	// killedAt maps the ID of each killed process to a time by which it had certainly exited.
+	killedAt map[string]int64
+
+	lastReport *exitReport
 }
 
 // id is the name of the process that runs, or ran last.
@@ -119,8 +122,8 @@ func (s *clientSlot) signal(sig syscall.Signal) {
 	}
 }
 
-// announceFaultsOver tells the process that the faults are over, so that its workers wait for each lock
-// until they get it.
+// announceFaultsOver tells the process that the faults are over, so that its workers wait for each
+// lock until they get it.
 func (s *clientSlot) announceFaultsOver() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -22,7 +22,8 @@ type commandTB struct {
 // failNowPanic is the value with which FailNow panics.
 type failNowPanic struct{}
 
-// recoverFailNow is deferred by each goroutine that may call FailNow.
+// recoverFailNow recovers from the panic that FailNow raises. Each goroutine that may call FailNow
+// defers it.
 func recoverFailNow() {
 	if p := recover(); p != nil && p != (failNowPanic{}) {
 		panic(p)

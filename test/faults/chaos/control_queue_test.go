@@ -14,9 +14,9 @@ import (
 	"github.com/distmutex/distmutex/test/faults/chaos/internal/history"
 )
 
-// This tests the harness on one node. A waiter learns late that it was passed the lock, and can't
-// reach the server. If its term counts from that message, the next waiter holds the lock at the
-// same time, and the harness must find that. With the real backend it must find nothing.
+// This tests the harness on one node. A waiter receives its grant message late, and can't reach the
+// server. A buggy backend starts the lease when the message arrives, so the hold overlaps the next
+// waiter's. The harness must report that overlap, and none with the real backend.
 func TestLateGrantMessageIsFound(t *testing.T) {
 	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
@@ -84,7 +84,8 @@ func delayGrantMessage(t *testing.T, w *world) (heard, found bool, lost int) {
 			now, _, _ := c.r.do("read", "k", "c2.1/0.1", next.token(), 0)
 			c.r.do("write", "k", "c2.1/0.1", next.token(), now)
 		}
-		b.r.do("write", "k", "c1.1/0.1", h.token(), old) // a slow holder that checked its lock earlier
+		// Act as a slow holder that checked its lock earlier.
+		b.r.do("write", "k", "c1.1/0.1", h.token(), old)
 	}
 	return heard, hasTwoHolders(t, name), w.resource.count().Lost
 }

@@ -22,7 +22,8 @@ func TestTwoHoldersAreFound(t *testing.T) {
 		t.Run(make, func(t *testing.T) {
 			t.Parallel()
 			found := false
-			for ttl := 2 * time.Second; ttl <= 16*time.Second && !found; ttl *= 2 { // a slow machine needs longer
+			// A slow machine needs a longer TTL.
+			for ttl := 2 * time.Second; ttl <= 16*time.Second && !found; ttl *= 2 {
 				c := smallConfig(t, f)
 				c.Make, c.Clients, c.TTL = make, 2, ttl
 				var lost int
@@ -64,7 +65,7 @@ func newControlClient(t *testing.T, w *world, s *clientSlot, log *history.Log) c
 		r.c.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		l.close(ctx) // half of its nodes do not answer
+		l.close(ctx) // may fail, since some nodes are cut off
 	})
 	return controlClient{l, r, log, s}
 }

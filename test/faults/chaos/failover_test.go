@@ -14,8 +14,13 @@ type incident struct {
 	name    string
 	servers string // a value of the flag -nodes
 	do      func(*world)
-	unsafe  []string // the makes that must show two holders; they prove that the incident does harm
-	safe    []string // the makes that must keep all laws
+
+	// unsafe lists the implementations that must end up with two holders, which proves that the
+	// incident is harmful.
+	unsafe []string
+
+	// safe lists the implementations that must keep all guarantees.
+	safe []string
 }
 
 var incidents = []incident{
@@ -34,7 +39,8 @@ const incidentTTL = 4 * time.Second
 
 func TestFailover(t *testing.T) {
 	effort.Long(t, "chaos")
-	running := make(chan struct{}, 3) // with more, the servers starve the clients, and holds expire unused
+	// With more runs at once, the servers starve the clients, and holds expire unused.
+	running := make(chan struct{}, 3)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for _, in := range incidents {
 			for _, make := range slices.Concat(in.unsafe, in.safe) {
@@ -121,8 +127,8 @@ func (w *world) cutOffHalfOfClients(nodes []int) (heal func()) {
 	return func() { set(false) }
 }
 
-// hideDataLoss hides a loss of data from half of the clients. No renewal tells them, so they rely
-// on their locks for the whole term.
+// hideDataLoss calls lose while half of the clients are cut off from all servers. No failed renewal
+// warns those clients, so they rely on their lost locks for the whole TTL.
 func (w *world) hideDataLoss(lose func()) {
 	heal := w.cutOffHalfOfClients(w.nodesWithRole(anyRole))
 	lose()
@@ -183,7 +189,8 @@ func restartFromOlderSnapshot(w *world) {
 	w.hideDataLoss(h.Restart)
 }
 
-// crashPrimary promotes a lagging replica, although the other one has confirmed every write.
+// crashPrimary kills the primary and promotes a lagging replica, although the other replica has
+// every write.
 func crashPrimary(w *world) {
 	old := w.hostsWithRole(primary)[0]
 	lagging := w.hostsWithRole(replica)[0]
@@ -209,9 +216,9 @@ func crashShards(w *world) {
 	})
 }
 
-// cutOffPrimary leaves half of the clients alone with the old primary, for longer than a
-// quarantine. The servers have no proxies between them, so the primary refuses its replicas and its
-// demotion instead.
+// cutOffPrimary simulates a partition in which half of the clients reach only the old primary, for
+// longer than a quarantine. There are no proxies between the servers, so an ACL makes the primary
+// reject replication and demotion instead.
 func cutOffPrimary(w *world) {
 	old := w.hostsWithRole(primary)[0]
 	heal := w.cutOffHalfOfClients(slices.Concat(w.nodesWithRole(replica), w.nodesWithRole(sentinel)))
@@ -229,17 +236,17 @@ func failOverUnpaused(w *world) {
 	w.failOverBySentinels()
 }
 
-// pauseThenFailOver is the manual's procedure. The operator waits for no replica, and leaves the
-// pause to run out.
+// pauseThenFailOver pauses writes and then fails over, as the manual advises. It does not wait for
+// the replicas to catch up, and lets the pause expire.
 func pauseThenFailOver(w *world) {
 	w.useDefaultFailoverTiming()
 	w.must(w.hostsWithRole(primary)[0].do("CLIENT", "PAUSE", "20000", "WRITE"))
 	w.failOverBySentinels()
 }
 
-// failOverBySentinels sends SENTINEL FAILOVER and nothing else. The leading sentinel tells its
-// clients seconds after the others do. A client picks its sentinel by chance, so half of them are
-// made late here.
+// failOverBySentinels fails over with SENTINEL FAILOVER alone, and delays the news for half of the
+// clients. That delay also occurs in production: each client picks a random sentinel, and the
+// leading sentinel announces the new primary seconds after the others.
 func (w *world) failOverBySentinels() {
 	const late = 6 * time.Second
 	old := w.hostsWithRole(primary)[0]

@@ -1,7 +1,8 @@
 package main
 
-// commonFaults lists the faults that apply to a number of nodes. Faults of single messages happen
-// all the time at a low rate, which "bad line" raises for a while.
+// commonFaults returns the kinds of fault for a run with the given number of nodes. Single messages
+// are also lost, delayed or repeated all the time at a low rate. The fault "bad line" raises that
+// rate for a while.
 func commonFaults(nodes int) []fault {
 	majority := nodes/2 + 1
 	return []fault{

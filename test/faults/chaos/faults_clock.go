@@ -2,8 +2,9 @@ package main
 
 import "time"
 
-// clockAhead sets clocks ahead for longer than any lease, because a jump that is undone earlier may
-// go unnoticed. When a node's clock is set back, its locks last that much longer.
+// clockAhead sets the nodes' clocks ahead, and later corrects them. It waits longer than any lease
+// in between, because a brief jump may go unnoticed. The correction prolongs the nodes' existing
+// locks by the size of the jump.
 func clockAhead(n *nemesis, s *injection) {
 	by := n.TTL + time.Duration(s.rng.Int64N(int64(5*n.TTL)))
 	if n.Mode == modeBeyondGuarantees && n.Nodes > 1 && s.rng.IntN(2) == 0 {

@@ -19,7 +19,8 @@ func (n *nemesis) setMessageFaultRate(share float64) {
 }
 
 func messageFaultRates(share float64) network.Rates {
-	pushes := min(20*share, 0.25) // faults of pushes close no connection, so they can be more frequent
+	// Faults of pushes close no connection, so they can be more frequent.
+	pushes := min(20*share, 0.25)
 	return network.Rates{
 		LoseRequest: share, LoseReply: share, Late: share, Twice: share,
 		LosePush: pushes, LatePush: pushes, TwicePush: pushes,
@@ -107,8 +108,9 @@ func bridgePartition(n *nemesis, s *injection) {
 	n.silence(s, true, true, n.partitionProxies(s.rng.IntN(n.Nodes)))
 }
 
-// duringBridgePartition returns a fault that partitions the nodes. Once a holder has its lock on the one node
-// that both sides share, the fault calls forget to wipe that node.
+// duringBridgePartition returns a fault that partitions the network so that the two sides share one
+// node, the bridge. It waits for holders to lock that node, and then calls forget to erase the
+// node's data.
 func duringBridgePartition(forget func(*nemesis, *injection)) func(*nemesis, *injection) {
 	return func(n *nemesis, s *injection) {
 		s.Client = -1

@@ -72,15 +72,15 @@ func wipeAll(n *nemesis, s *injection) {
 	}
 }
 
-// flushNodes empties running servers. If the first client to use such a server has never seen it,
-// the client trusts it. That is outside the guarantees, and the marker that the client leaves shows
-// it.
+// flushNodes sends FLUSHALL to running servers. A client that has never seen such a server can't
+// detect the data loss, and trusts it. If the server's marker key shows that such a client came
+// first, the injection is flagged as outside the guarantees.
 func flushNodes(n *nemesis, s *injection) {
 	for _, node := range s.Nodes {
 		s.failed(n.host(node).do("flushall"))
 	}
 	if n.Nodes == 1 {
-		return // a single server has no guard, and so no marker
+		return // only the nodes of a quorum have a marker key
 	}
 	for _, node := range s.Nodes {
 		for range 100 {

@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// lateStartBackend plants a mistake that the harness must find: the validity of a lock that was
-// passed to a waiter counts from the arrival of the message, however late that is.
+// lateStartBackend has a deliberate bug that the harness must detect. When a waiter is granted a
+// lock, it starts the lease when the grant message arrives, however long the message was delayed.
 type lateStartBackend struct {
 	backend.Backend
 	waiter backend.Waiter

@@ -111,7 +111,8 @@ func holdMany(tb testing.TB, session *mutex.Session, holds int) []*mutex.Hold {
 	for range 32 {
 		wg.Go(func() {
 			for i := int(next.Add(1)) - 1; i < holds; i = int(next.Add(1)) - 1 {
-				for begun := time.Now(); all[i] == nil; { // a busy machine leaves some outcomes unknown
+				// Repeat the call, since a busy machine leaves some outcomes unknown.
+				for begun := time.Now(); all[i] == nil; {
 					h, err := session.Mutex(fmt.Sprint("load:", i)).Hold(tb.Context())
 					if err != nil && time.Since(begun) > time.Minute {
 						tb.Errorf("hold %d: %v", i, err)

@@ -37,7 +37,7 @@ type hold interface {
 	unlock(ctx context.Context) error
 }
 
-// The makes: the implementations of a lock that a run can test.
+// These are the lock implementations that a run can test, and the values of config.Make.
 const (
 	implOurs       = "ours"
 	implQuarantine = "quarantine" // distmutex with Options.Quarantine
@@ -48,18 +48,18 @@ const (
 	implRedsync    = "redsync"
 )
 
-// isOurs reports whether an implementation is distmutex, with or without a planted mistake.
+// isOurs reports whether an implementation is distmutex, with or without a deliberate bug.
 func isOurs(make string) bool {
 	return isUnmodifiedDistmutex(make) || make == implUnguarded || make == implEager
 }
 
-// isUnmodifiedDistmutex reports whether an implementation is distmutex with no planted mistake.
+// isUnmodifiedDistmutex reports whether an implementation is distmutex without a deliberate bug.
 func isUnmodifiedDistmutex(make string) bool {
 	return make == implOurs || make == implQuarantine || make == implReplicas
 }
 
-// newLocker connects one implementation to servers. The harness sets the times, and all other
-// options keep their defaults.
+// newLocker returns the lock implementation that c.Make names, connected to the servers. It sets
+// only TTLs and timeouts, and leaves the other options at their defaults.
 func newLocker(c clientConfig) (locker, error) {
 	switch c.Make {
 	case implOurs, implQuarantine, implReplicas, implUnguarded, implEager:
@@ -130,9 +130,9 @@ func serverOptions(ttl time.Duration) *redis.Options {
 	return &redis.Options{MaxTTL: ttl, Logger: slog.New(slog.DiscardHandler), Quorum: quorum.Options{NodeTimeout: ttl / 2}}
 }
 
-// newOurLocker creates a session. Half of the processes use package retry, half use RESP2, and half
-// let leases linger. Except on one server, client 5 does not use the queue, like a client of an
-// earlier release.
+// newOurLocker returns a distmutex locker whose settings vary with the seed: half of the processes
+// use package retry, half use RESP2, and half set Linger. With several servers, client 5 bypasses
+// the queue, as earlier versions of distmutex do.
 func newOurLocker(c clientConfig) (locker, error) {
 	o := serverOptions(c.TTL)
 	o.Unguarded, o.Unordered = c.Make == implUnguarded, len(c.Nodes) > 1 && c.Seed/100%10 == 5
@@ -155,8 +155,8 @@ func newOurLocker(c clientConfig) (locker, error) {
 	return &ourLocker{nodes, s, session}, err
 }
 
-// connect creates a backend for the servers. Two of three clients connect by URL, as most programs
-// do. If a server refuses that, they pass their own clients instead.
+// connect creates a backend for the servers. Two thirds of the processes use redis.Open, as most
+// programs do. The others, and those for which Open fails, pass their own go-redis clients.
 func connect(c clientConfig, o *redis.Options) ([]goredis.UniversalClient, closableBackend, error) {
 	version := 2 + int(c.Seed/100%2)
 	if c.Seed/100%3 > 0 {

@@ -28,14 +28,18 @@ type fault struct {
 	// locks have expired.
 	mayLoseLocks bool
 
-	keepsData               bool // the nodes have forgotten nothing, but a quorum can't know that
-	restartsOrPromotes      bool // the nodes restart or are promoted, which Options.Quarantine notices
-	needsOthersHealthy      bool // all other nodes must be healthy
-	hitsClients             bool
-	needsUndisturbedClients bool // the clients must have been running before, and keep running
-	setsClock               bool // the fault sets a server's clock
-	suspendsClient          bool
-	beyondGuarantees        bool
+	keepsData          bool // the nodes have forgotten nothing, but a quorum can't know that
+	restartsOrPromotes bool // the nodes restart or are promoted, which Options.Quarantine notices
+	needsOthersHealthy bool // all other nodes must be healthy
+	hitsClients        bool
+
+	// needsUndisturbedClients means that the clients must be running before and throughout the
+	// fault.
+	needsUndisturbedClients bool
+
+	setsClock        bool // the fault sets a server's clock
+	suspendsClient   bool
+	beyondGuarantees bool
 
 	inject func(*nemesis, *injection)
 }
@@ -72,12 +76,15 @@ type nemesis struct {
 	wg      sync.WaitGroup
 	spareMu sync.Mutex // allows one promotion at a time, since there is only one spare server
 
-	lock                 sync.Mutex
-	nodeReserved         []bool // for each node, whether a fault affects it now
-	unhealthyNodes       int
-	faultsNeedingClients int // injections in progress that need steady clients
-	clientFaults         int // injections in progress that affect clients
-	started              []*injection
+	lock           sync.Mutex
+	nodeReserved   []bool // for each node, whether a fault affects it now
+	unhealthyNodes int
+
+	// faultsNeedingClients counts the active faults that have needsUndisturbedClients set.
+	faultsNeedingClients int
+
+	clientFaults int // injections in progress that affect clients
+	started      []*injection
 }
 
 func newNemesis(w *world) *nemesis {
@@ -94,8 +101,9 @@ func newNemesis(w *world) *nemesis {
 	return n
 }
 
-// catalogue lists the faults of the world's topology. Of the common faults, sentinels and clusters
-// get those that lose no data and need no quorum. TestFailover makes them lose data.
+// catalogue returns the faults that apply to the world's topology. For sentinels and clusters it
+// omits the common faults that lose data or need a quorum. TestFailover covers data loss on those
+// topologies.
 func (w *world) catalogue() []fault {
 	common := commonFaults(w.Nodes)
 	if w.Topology != independent {
@@ -112,8 +120,9 @@ func (w *world) supports(f fault) bool {
 // fitsMode reports whether a fault belongs to the run's mode. Nothing is guaranteed for a single
 // node that loses data or whose clock is set, except for what Options.Quarantine covers.
 //
-// In modeBeyondGuarantees tokens still rise, unless a clock that is far ahead has raised the counters and the
-// counters are then lost. So such a run either sets clocks or loses data, never both.
+// In modeBeyondGuarantees tokens still rise, unless a clock that is far ahead has raised the
+// counters and the counters are then lost. So such a run either sets clocks or loses data, never
+// both.
 func (n *nemesis) fitsMode(f fault) bool {
 	one := n.Nodes == 1
 	forgets := f.mayLoseLocks && !(one && f.keepsData)
@@ -147,7 +156,8 @@ func (n *nemesis) run(ctx context.Context) {
 		if s != nil {
 			n.wg.Go(func() { n.inject(s) })
 		}
-		if s != nil || n.Nodes == 1 || f.nodes < n.Nodes { // a fault of all nodes waits until the other faults are over
+		// A fault of all nodes waits until the other faults are over.
+		if s != nil || n.Nodes == 1 || f.nodes < n.Nodes {
 			f = n.pickFault()
 		}
 		select {
@@ -178,7 +188,8 @@ func (n *nemesis) pickFault() fault {
 	panic("weights do not add up")
 }
 
-// begin reserves what a fault affects. It returns nil if that would exceed the limits.
+// begin reserves the nodes for fault f and returns the new injection. It returns nil if f can't run
+// beside the faults in progress.
 func (n *nemesis) begin(ctx context.Context, f fault, seed uint64) *injection {
 	n.lock.Lock()
 	defer n.lock.Unlock()
@@ -248,7 +259,8 @@ func (s *injection) failed(err error) bool {
 	return err != nil
 }
 
-// missingFaults returns the topology's own faults that were asked for, and have not happened yet.
+// missingFaults returns the enabled topology-specific faults, such as a failover, that have not
+// been injected yet.
 func (n *nemesis) missingFaults() (faults []fault) {
 	n.lock.Lock()
 	defer n.lock.Unlock()

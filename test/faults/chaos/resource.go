@@ -89,7 +89,8 @@ func (r *resource) serve(c net.Conn) {
 	}
 }
 
-// access is one atomic step. It answers with the version, or "stale".
+// access performs one read or write atomically. It returns the key's version, or "stale" if the
+// token is too old.
 func (r *resource) access(verb, key, hold string, token int64, base int) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()

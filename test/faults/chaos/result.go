@@ -53,7 +53,8 @@ func (r *result) judge(w *world, injections []*injection, all []history.Hold) {
 	var linear []history.Violation
 	linear, r.windows = history.CheckLinearizable(all, r.usesDistmutex())
 	if len(r.overlaps)+len(r.allowedOverlaps) == 0 {
-		r.otherViolations = append(r.otherViolations, linear...) // after an overlap, these would report the same violation again
+		// After an overlap, these would only report the same violation again.
+		r.otherViolations = append(r.otherViolations, linear...)
 	}
 	r.otherViolations = append(r.otherViolations, history.CheckValidity(all)...)
 	if !r.usesDistmutex() {
@@ -91,8 +92,8 @@ func (r *result) countHolds() {
 	slices.Sort(r.latency)
 }
 
-// fairness is Jain's index of the turns at contended locks, by worker; 0 if there
-// were none.
+// fairness returns Jain's fairness index of how often each worker got a contended lock, or 0 if no
+// worker got one.
 func (r *result) fairness() float64 {
 	turns := make(map[string]float64)
 	for _, h := range r.holds {
@@ -103,7 +104,7 @@ func (r *result) fairness() float64 {
 	if len(turns) == 0 {
 		return 0
 	}
-	all := r.Clients * r.Workers // includes the workers that had no turn
+	all := r.Clients * r.Workers // includes the workers that never got a lock
 	return fairness.Jain(slices.AppendSeq(make([]float64, 0, all), maps.Values(turns))[:all])
 }
 

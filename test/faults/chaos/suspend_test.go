@@ -8,9 +8,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// This tests the harness. A machine is suspended for longer than a lease, just after it has got a
-// lock. If validity counts by the clock that stopped, the holder continues alongside the next one,
-// and the harness must find that. With distmutex it must find nothing.
+// This tests the harness. A machine is suspended for longer than a lease, just after it got a lock.
+// Redlock measures validity by the monotonic clock, which stops meanwhile, so its hold overlaps the
+// next one. The harness must report that overlap, and none with distmutex.
 func TestSuspendedHolderIsFound(t *testing.T) {
 	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
@@ -21,7 +21,8 @@ func TestSuspendedHolderIsFound(t *testing.T) {
 			for seed := range 5 {
 				c := smallConfig(t, f)
 				c.Make, c.Seed, c.Only = make, uint64(seed), []string{"client suspended as it comes in"}
-				c.Clients, c.Keys, c.Long, c.Acquisitions, c.Least = 2, 1, 25, 1, 15*time.Second // time for several suspensions
+				// Leave time for several suspensions.
+				c.Clients, c.Keys, c.Long, c.Acquisitions, c.Least = 2, 1, 25, 1, 15*time.Second
 				w := newWorld(t, c)
 				w.startClients()
 				if len(w.suspendableClients()) == 0 {

@@ -29,7 +29,7 @@ const (
 	primary role = iota // each independent server is a primary too
 	replica
 	sentinel
-	anyRole // for a fault that may affect nodes of any role
+	anyRole // the fault may affect nodes of any role
 )
 
 // setServers sets Topology and Nodes from one value of the flag -nodes.
@@ -130,7 +130,8 @@ func (w *world) seedNodes() []int {
 	return w.nodesWithRole(primary)
 }
 
-// advertiseProxyAddresses makes a client learn the addresses of its own proxies in place of the servers'.
+// advertiseProxyAddresses makes a client learn the addresses of its own proxies in place of the
+// servers'.
 func (w *world) advertiseProxyAddresses(s *clientSlot) {
 	var servers []string
 	for _, h := range w.hosts {
@@ -139,8 +140,8 @@ func (w *world) advertiseProxyAddresses(s *clientSlot) {
 	redistest.HideServers(servers, s.proxies)
 }
 
-// await polls done, to wait for one step of a change of the topology. On a timeout it fails the
-// run, since it is then unknown which guarantees apply.
+// await polls until done returns true. It waits for one step of a failover or slot move. A timeout
+// fails the run, since nobody can tell which guarantees apply to a half-finished change.
 func (w *world) await(what string, done func() bool) {
 	const limit = time.Minute // the machine may be busy
 	for deadline := time.Now().Add(limit); !done(); time.Sleep(20 * ms) {

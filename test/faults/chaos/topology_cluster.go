@@ -16,7 +16,7 @@ const nodeTimeout = 5 * time.Second
 // only one runs at a time.
 type clusterFaults struct {
 	*redistest.Cluster
-	lastFailover map[int]time.Time // by shard
+	lastFailover map[int]time.Time // keyed by shard
 }
 
 // startCluster starts a cluster that fails over only on request.
@@ -81,8 +81,8 @@ func (c *clusterFaults) awaitOwner(n *nemesis, key string, owner *redistest.Serv
 	n.awaitEach(anyRole, "a server knows the slot's new owner", func(h *host) bool { return c.OwnerBy(h.Server, key) == owner })
 }
 
-// awaitHealthyCluster waits until a cluster has got over earlier faults, as an operator does before a
-// change.
+// awaitHealthyCluster waits until the cluster has recovered from earlier faults, as an operator
+// does before a change.
 func (w *world) awaitHealthyCluster() {
 	epoch := func(h *host) string { return h.infoField("cluster_current_epoch", "cluster", "info") }
 	w.awaitEach(replica, "a replica is linked", (*host).linked)

@@ -22,9 +22,9 @@ func (w *world) startSentinels() {
 	}
 }
 
-// failOverWithWritesPaused causes a failover that loses no data: it pauses the primary's writes from before
-// the promotion until the primary is a replica. SENTINEL FAILOVER alone would leave two primaries
-// for some seconds.
+// failOverWithWritesPaused causes a failover that loses no data: it pauses the primary's writes
+// from before the promotion until the primary is a replica. SENTINEL FAILOVER alone would leave two
+// primaries for some seconds.
 func failOverWithWritesPaused(n *nemesis, _ *injection) {
 	old := n.hostsWithRole(primary)[0]
 	n.awaitEach(replica, "a replica is linked", (*host).linked)

@@ -15,7 +15,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
-// A client that learned a server's own address would escape the faults of the network.
+// Clients must dial only their proxies, even after a failover. A direct connection to a server
+// would bypass the injected network faults.
 func TestClientsDialOnlyTheirProxies(t *testing.T) {
 	effort.Long(t, "chaos")
 	for _, on := range []topology{sentinels, cluster} {

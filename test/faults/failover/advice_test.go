@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The first error on new servers, and the warning beside it, give two remedies. This test follows
-// both.
+// On new servers, the first error and the logged warning suggest two remedies: to wait, or to call
+// DeclareNew beforehand. Both must work.
 func TestAdviceOnNewServersWorks(t *testing.T) {
 	const advice = "wait for that; next time you set up new servers, call DeclareNew before their first use"
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
@@ -39,8 +39,8 @@ func TestAdviceOnNewServersWorks(t *testing.T) {
 	})
 }
 
-// A server that was in use needs its quarantine, so nothing may make its operator think of
-// DeclareNew.
+// A restarted server that was in use needs its quarantine, so no error or warning may suggest
+// DeclareNew, which would skip it.
 func TestUsedServerErrorDoesNotSuggestDeclareNew(t *testing.T) {
 	for name, c := range map[string]struct {
 		declared  bool

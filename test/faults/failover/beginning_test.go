@@ -107,8 +107,8 @@ func TestSyncedPromotedServerIsNotQuarantinedByNewReplica(t *testing.T) {
 	})
 }
 
-// A primary without replicas frees its backlog, and forgets with it the replication ID of its
-// predecessor.
+// A promoted primary without replicas frees its replication backlog, and with it forgets its
+// predecessor's replication ID. It must still be quarantined.
 func TestPromotedShardWithoutABacklogIsQuarantined(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		c := redistest.StartCluster(t, f, 1, 1)

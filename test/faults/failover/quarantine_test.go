@@ -34,7 +34,8 @@ func TestRestartFromAnOlderFileBeginsAQuarantine(t *testing.T) {
 		if err := b.DeclareNew(t.Context()); !errors.Is(err, redis.ErrNotNew) {
 			t.Errorf("DeclareNew: got %v, want ErrNotNew", err)
 		}
-		must(t, tryAcquire(t, mustOpen(t, urlOf(s)+"?quarantine=false"), forgotten.Key)) // without the option, there is a second holder
+		// Without the quarantine, there is a second holder.
+		must(t, tryAcquire(t, mustOpen(t, urlOf(s)+"?quarantine=false"), forgotten.Key))
 	})
 }
 
@@ -73,8 +74,8 @@ func TestUptimeShortensQuarantineUnlessServerWasPromoted(t *testing.T) {
 	})
 }
 
-// Sentinels may elect a primary that they replaced while it was frozen. It keeps its replication
-// ID.
+// Sentinels may re-elect a primary that they replaced while it was frozen. Its replication ID stays
+// the same, but it must still be quarantined.
 func TestPrimaryThatIsElectedAgainIsQuarantined(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		for _, command := range []string{"slaveof", "replicaof"} {
@@ -102,7 +103,9 @@ func TestOnlyANewElectionBeginsAQuarantine(t *testing.T) {
 		b := openAndDeclareNew(t, urlOf(s)+longQuarantine)
 		must(t, tryAcquire(t, b, "after DeclareNew"))
 
-		endQuarantine(t, s) // records the tenure as earlier releases do, without its elections
+		// Write the primary's record as earlier versions of distmutex do, without an election
+		// count.
+		endQuarantine(t, s)
 		b = mustOpen(t, urlOf(s)+longQuarantine)
 		must(t, tryAcquire(t, b, "after an upgrade"))
 
@@ -127,7 +130,8 @@ func TestReleaseInAQuarantineGrantsNothing(t *testing.T) {
 		eventually(t, "the waiter is in the queue", func() bool {
 			return len(s.Look().Keys(t.Context(), "distmutex:1:line*").Val()) > 0
 		})
-		attachReplicas(t, s, startServers(t, f, 1)...) // the first replica changes the replication ID, but closes no connection
+		// The first replica changes the replication ID, but closes no connection.
+		attachReplicas(t, s, startServers(t, f, 1)...)
 		must(t, b.Release(t.Context(), held))
 		wantQuarantine(t, "Wait", <-waited)
 	})

@@ -26,7 +26,8 @@ func TestPrimaryCutOffFromReplicasIsUnavailable(t *testing.T) {
 		s[1].Freeze()
 
 		again := held
-		// This repeated Wait extends nothing, and its new connection has written nothing.
+		// Repeat the request with a shorter TTL on a new connection, so that it writes nothing. It
+		// must still fail without a replica.
 		again.TTL = time.Second
 		_, repeated := mustOpen(t, urlOf(s[0])+oneReplicaQuery).Wait(ctx, again)
 		errs := map[string]error{
@@ -55,7 +56,9 @@ func TestQuarantineStartsOnlyOnceAMajorityIsConnected(t *testing.T) {
 		b := mustOpen(t, urlOf(s[1])+shortQuarantine+"&replicas=1")
 		wantError(t, tryAcquire(t, b, "k"), "only 0 of 1 replicas")
 		weaker := mustOpen(t, urlOf(s[1])+shortQuarantine)
-		mustAcquire(t, weaker, newLease(weaker, "other")) // its quarantine must not count
+		// This client has no Replicas option, so the quarantine that it waits out must not count
+		// for b.
+		mustAcquire(t, weaker, newLease(weaker, "other"))
 		attachReplicas(t, s[1], s[2])
 		wantQuarantine(t, "Acquire", tryAcquire(t, b, "k"))
 		mustAcquire(t, b, newLease(b, "k"))
@@ -117,7 +120,8 @@ func TestOpenCountsReplicasWithSameAddressOnce(t *testing.T) {
 		announcePortOf(t, s[3], s[2])
 		attachReplicas(t, s[0], s[1:]...)
 		b := mustOpen(t, urlOf(s[0])+oneReplicaQuery)
-		wantError(t, tryAcquire(t, b, "k"), "no majority of 4") // both connections live, so they are two replicas
+		// Both connections are alive, so they count as two replicas.
+		wantError(t, tryAcquire(t, b, "k"), "no majority of 4")
 	})
 }
 

@@ -86,7 +86,8 @@ func TestCredentialOutlastsAQuarantine(t *testing.T) {
 	})
 }
 
-// endQuarantine backdates the tenure of a server, for clients without Replicas.
+// endQuarantine ends a server's quarantine by backdating the record of when it became primary. It
+// affects only clients without the Replicas option.
 func endQuarantine(t *testing.T, s *redistest.Server) {
 	id := s.Client().InfoMap(t.Context(), "replication").Item("Replication", "master_replid")
 	mustDo(t, s, "set", tenuresKey, id+"/0 0\n")

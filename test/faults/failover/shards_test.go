@@ -15,8 +15,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// startTwoShards starts a cluster with replicas. It returns the primary that has the common record
-// of tenures, and a key of the other shard. That shard goes on while the first is down.
+// startTwoShards starts a cluster of two shards with replicas. It also returns the primary that
+// stores tenuresKey, the cluster-wide record of when each primary took over, and a key on the other
+// shard. That other shard keeps serving while the first is down.
 func startTwoShards(t *testing.T, f redistest.Flavour) (c *redistest.Cluster, common *redistest.Server, key string) {
 	c = redistest.StartCluster(t, f, 2, 2, "--cluster-require-full-coverage", "no")
 	common = c.Owner(tenuresKey)
@@ -26,7 +27,7 @@ func startTwoShards(t *testing.T, f redistest.Flavour) (c *redistest.Cluster, co
 	return c, common, key
 }
 
-// ownRecordKey returns the key of a shard's own record.
+// ownRecordKey returns the key in which a shard records when its own primary took over.
 func ownRecordKey(t *testing.T, s *redistest.Server) string {
 	t.Helper()
 	keys := s.Look().Keys(t.Context(), "distmutex:1:tenures?{*").Val()
@@ -36,13 +37,14 @@ func ownRecordKey(t *testing.T, s *redistest.Server) string {
 	return keys[0]
 }
 
-// recordInOldFormat declares a primary new as release 945bb77c does: in the common record, without
-// elections.
+// recordInOldFormat declares a primary new as version 945bb77c of distmutex does: in the
+// cluster-wide record, without an election count.
 func recordInOldFormat(t *testing.T, common, primary *redistest.Server) {
 	mustDo(t, common, "set", tenuresKey, infoField(t, primary, "Replication", "master_replid")+"/0 0\n")
 }
 
-// awaitCommonRecord returns when the common record has the tenure of a primary.
+// awaitCommonRecord waits until the cluster-wide record, tenuresKey, lists the primary's
+// replication ID.
 func awaitCommonRecord(t *testing.T, c *redistest.Cluster, primary *redistest.Server) {
 	t.Helper()
 	id := infoField(t, primary, "Replication", "master_replid")
@@ -110,8 +112,8 @@ func TestReshardingBeginsNoQuarantine(t *testing.T) {
 	})
 }
 
-// Each shard's record names the tenure that was declared new, and the promoted replica has a copy
-// of it.
+// A promoted replica inherits the record that declared the old primary new. It must be quarantined
+// all the same.
 func TestRecordOfAShardDoesNotCoverItsNextPrimary(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		c, _, key := startTwoShards(t, f)
@@ -121,7 +123,8 @@ func TestRecordOfAShardDoesNotCoverItsNextPrimary(t *testing.T) {
 	})
 }
 
-// The client never times out, so a wait for the frozen shard would outlast the context.
+// Neither Acquire nor Close may block on another shard that is frozen. The client's read timeout is
+// an hour, so blocking would exceed the test's deadline.
 func TestSilentShardDelaysNeitherAQuarantineNorClose(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		c, common, key := startTwoShards(t, f)
@@ -160,8 +163,8 @@ func TestNewClientRefillsTheCommonRecord(t *testing.T) {
 	})
 }
 
-// On Redis 8, an atomic move of a slot leaves the traces of a promotion on both shards, and gives
-// the source shard a new replication ID.
+// On Redis 8, an atomic slot move makes both shards look promoted, but changes only the source
+// shard's replication ID. Only the source must be quarantined.
 func TestAtomicMoveQuarantinesOnlyItsSource(t *testing.T) {
 	effort.Full(t, "resharding of Redis")
 	t.Parallel()

@@ -9,9 +9,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// An acceptedGap describes a kind of run in which an unused key may stay locked for a term. It
-// excuses no other finding. It matches on what has happened, and not on the number of a request,
-// since jitter and the order of goroutines vary.
+// An acceptedGap is a known limitation: a situation in which a key may stay locked for one TTL
+// although nobody holds it. It excuses no other failure. It is recognized by what happened in the
+// run, and not by request numbers, which vary with jitter and scheduling.
 type acceptedGap struct {
 	name    string
 	applies func(*run) bool
@@ -27,8 +27,9 @@ var acceptedGaps = []acceptedGap{
 		return slices.Contains(r.unconfirmedCalls, "Unlock") || slices.Contains(r.unconfirmedCalls, "Close")
 	}},
 
-	// Redis can't refuse an owner for ever: tombstones expire, and a lease whose term or park runs
-	// out leaves no tombstone. The late grant then blocks the key as a dead holder would.
+	// Redis can't reject a late acquire for ever. The tombstone that marks a released owner
+	// expires, and a lease that expires leaves none. The late grant then blocks the key as a
+	// crashed holder would.
 	{"an acquire arrives over a term late", func(r *run) bool {
 		late := r.wire.slowestArrival()
 		return r.sc.store.onRedis() && strings.HasSuffix(late.duringCall, "Hold") && late.delay > ttl
@@ -55,9 +56,9 @@ var acceptedGaps = []acceptedGap{
 		return len(r.wire.plan) == 2 && timesOut && r.holderAfterGap == "the program"
 	}},
 
-	// A request has failed, and the request that was to repeat or undo it has timed out. The lease
-	// then ends with its term at the latest (law 10). That includes a lease that was kept for the
-	// session's next goroutine.
+	// A request has failed, and its retry or cleanup has timed out too. The lease then expires
+	// after its TTL at the latest (law 10). The same goes for a lease that the session kept for its
+	// next waiting goroutine.
 	{"a request and its repetition both fail", func(r *run) bool {
 		p := r.wire.plan
 		firstFails := len(p) == 2 && slices.Contains([]mishap{brokenConnection, silentTimeout, abandonedRequest}, p[0].mishap)

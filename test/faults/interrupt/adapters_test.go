@@ -27,16 +27,16 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The stores on which the adapters' rows run. An adapter that talks to Redis directly contends with
-// a session on that store.
+// These lists name the stores on which the adapters are tested. An adapter that uses Redis directly
+// competes for the lock with a session on the same store.
 var (
 	sessionStores        = []string{"redis-resending"}
 	plainStores          = []string{"plain", "plain-resending"}
 	plainAndQuorumStores = []string{"plain", "plain-resending", "quorum", "quorum-resending"}
 )
 
-// adapterRows cover the calls that imitate another library or package sync. Only TestSearch plays
-// them.
+// adapterRows are the test programs for the APIs that imitate another library or package sync. Only
+// TestSearch runs them.
 var adapterRows = []row{
 	{name: "Locker", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
 		l := mutex.Locker(context.Background(), r.s.Mutex(key))
@@ -158,7 +158,8 @@ func (r *run) workUnderLock(lock, unlock func() error) {
 	}
 }
 
-// workBriefly is the critical section of a caller that knows neither its token nor its validity.
+// workBriefly runs a short critical section, for lock APIs that expose neither a token nor an
+// expiry time.
 func (r *run) workBriefly() {
 	end := time.Now().Add(2 * shortWork)
 	c := claimUntil(func() time.Time { return end }, map[string]backend.Token{key: 0})

@@ -21,11 +21,12 @@ import (
 
 const modulePrefix = "github.com/distmutex/distmutex/"
 
-// rowFiles are the files with rows and stores. An entry point has a row if one of them names it.
+// rowFiles are the files that define the test programs (rows) and the stores. A public function
+// counts as covered if one of these files refers to it.
 var rowFiles = []string{"calls_test.go", "readers_test.go", "locks_test.go", "sequences_test.go", "adapters_test.go", "stores_test.go", "run_test.go"}
 
-// withoutRow has a reason for each entry point that needs no row. The patterns are those of
-// path.Match.
+// withoutRow lists the public functions that need no test program (row), as patterns of path.Match,
+// grouped by the reason.
 var withoutRow = map[string][]string{
 	"it only sets options": {
 		"mutex.*.WithDefaults", "adapters/*.Locker.With", "adapters/redsync.With*", "adapters/redsync.*.Apply",
@@ -45,8 +46,8 @@ var withoutRow = map[string][]string{
 	},
 }
 
-// Each exported function and method of package mutex and the adapters has a row, and so has each
-// function of the root module that makes a backend or a layer.
+// Some test program (row) must use each exported function and method of package mutex and the
+// adapters, and each function of the root module that creates a backend or a layer.
 func TestEachEntryPointHasATestProgram(t *testing.T) {
 	effort.Full(t, "the list of entry points")
 	api := loadAPI(t)
@@ -137,7 +138,8 @@ func loadAPI(t *testing.T) publicAPI {
 	return a
 }
 
-// isLibrary reports whether users' programs import a folder, and not only their tests.
+// isLibrary reports whether a folder holds a public package for production use, as opposed to
+// internal code, examples or test helpers.
 func isLibrary(folder string) bool {
 	others := []string{"", "internal", "examples", "conformance", "mutextest"}
 	return !slices.ContainsFunc(strings.Split(strings.TrimSuffix(folder, "/"), "/"), func(part string) bool { return slices.Contains(others, part) })
@@ -153,7 +155,8 @@ func goList(t *testing.T, args ...string) []string {
 	return strings.Split(strings.TrimSpace(string(out)), "\n")
 }
 
-// raceFlag lets go list use the packages that were compiled for this test.
+// raceFlag returns the -race flag with which this test was built, so that go list can reuse the
+// compiled packages.
 func raceFlag() string {
 	info, ok := debug.ReadBuildInfo()
 	if ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {

@@ -12,7 +12,7 @@ import (
 // probedSemaphoreSize is a number of slots that is large enough for a semaphore to use Probe.
 const probedSemaphoreSize = 34
 
-// batchingTap is a tap that offers Park and batches.
+// batchingTap is a fault-injecting backend wrapper (see tap) that also supports Park and batches.
 type batchingTap struct {
 	_ bypass.Safe
 	parkingTap
@@ -22,7 +22,8 @@ func (t batchingTap) Batches(self backend.Backend) bool {
 	return self == t && backend.Resolve(t.b).CanBatch()
 }
 
-// AcquireBatch counts as one step. A fault of the network recognizes the batch by its first lease.
+// AcquireBatch runs the whole batch as one step at which a fault can be injected. Network faults
+// identify the batch by its first lease.
 func (t batchingTap) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	if ctx.Value(contenderKey{}) != nil {
 		return backend.Resolve(t.b).AcquireBatch(ctx, wants)

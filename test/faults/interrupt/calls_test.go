@@ -9,8 +9,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// A row is a short program around one public call. It makes each public call through run.call,
-// or through run.hold or run.do, which also check what the call grants.
+// A row is one test case: a short program that exercises one public call. The program makes each
+// public call through run.call, or through run.hold or run.do, which also check the lock that the
+// call grants.
 type row struct {
 	name    string
 	lock    lockSpec
@@ -21,18 +22,18 @@ type row struct {
 	prepare func(*run) (program func(*run))
 
 	options     mutex.Options // the options of the session under test
-	onlyStores  []string      // if set, the search plays the row on exactly these stores
-	contentions []contention  // if set, the search uses these instead of its default contentions
+	onlyStores  []string      // if set, TestSearch uses exactly these stores
+	contentions []contention  // if set, replaces the defaults of TestSearch
 
-	// waitsWhileHolding means that the call waits for some keys while it holds others. Such a row also
-	// runs behind a hung goroutine.
+	// waitsWhileHolding means that the call waits for some keys while it holds others. Such a call
+	// is also tested while a hung goroutine holds one of the keys.
 	waitsWhileHolding bool
 
 	usesBatches bool // the call uses batches if the backend offers them
 	usesPark    bool // the call uses Park even without MinHold
 
-	// leads means that MinHold counts from the grant, since a leader describes itself before its
-	// function runs.
+	// leads means that the program calls Lead. MinHold then counts from the grant and not from the
+	// start of the function, because Lead calls Describe in between.
 	leads bool
 
 	usesPerLockOptions bool // MinHold comes from With, not from the session
@@ -151,7 +152,7 @@ func (r *run) perLockOptions() mutex.LockOptions {
 func prepareInspection(look func(*run, backend.Token) (bool, error)) func(*run) func(*run) {
 	return func(r *run) func(*run) {
 		h := must(r.row.lock.takeAll(r.ctx, r.otherProcess(), mutex.LockOptions{}))
-		time.Sleep(time.Second + timingSlack) // time for the holder to describe itself
+		time.Sleep(time.Second + timingSlack) // wait for the holder's background Describe
 		return func(r *run) {
 			defer h.Unlock(context.Background())
 			r.call(r.row.name, 0, func() error {
@@ -218,8 +219,8 @@ func acquireRow(name string, weight, n int) row {
 	}}
 }
 
-// prepareHold prepares a program that begins with a hold. The program calls wait, if there is one,
-// and then end.
+// prepareHold returns a set-up that acquires the lock without faults. The program under test then
+// calls wait, unless it is nil, and then end.
 func prepareHold(wait func(*run), end func(*run, *mutex.Hold, *claim)) func(*run) func(*run) {
 	return func(r *run) func(*run) {
 		h := must(r.s.Mutex(key).Hold(r.ctx))
@@ -242,8 +243,8 @@ func awaitRenewalInFlight(r *run) {
 	}
 }
 
-// sleepUntilBeforeRenewal sleeps until just before the first renewal, so that the renewal becomes due
-// while the next call waits for a lost message.
+// sleepUntilBeforeRenewal sleeps until just before the first renewal, so that the renewal becomes
+// due while the next call waits for a lost message.
 func sleepUntilBeforeRenewal(*run) { time.Sleep(ttl/3 - readTimeout + shortWork) }
 
 func leaveAndUnlock(r *run, h *mutex.Hold, c *claim) {
@@ -278,7 +279,8 @@ func exportAndImport(r *run, h *mutex.Hold, c *claim) {
 			r.failf("the hold did not go on after a failed Export: %v", h.Err())
 		}
 		r.leaveCriticalSection(c)
-		// The key may be parked. Only a release ends that, and MinHold sends none.
+		// The failed Export may still have parked the key (left it locked for exportTime). Only a
+		// successful release frees it sooner, and with MinHold, Unlock sends no release.
 		if r.unlock(h) != nil && r.happened(&r.messageFaultAt, &r.outageAt, &r.panickedAt, &r.goexitAt) || r.sc.minHold {
 			r.allowLockedUntil(time.Now().Add(exportTime))
 		}

@@ -19,7 +19,7 @@ type checkState struct {
 	claims           []*claim               // the critical sections in progress
 	lastGrantAt      time.Time              // when the program last got a grant
 	mayKeepUntil     time.Time              // until when MinHold or Export was asked to keep the lock
-	mustKeep         map[string]func() bool // reports for each key whether MinHold still has to keep it
+	mustKeep         map[string]func() bool // reports whether MinHold still has to keep each key
 	entered          bool                   // the program has had the lock
 	maxTokenByKey    map[string]backend.Token
 	inUseUntil       time.Time // until when somebody had a reason to keep the lock
@@ -36,7 +36,8 @@ func newCheckState() checkState {
 	return checkState{callByOwner: map[string]string{}, mustKeep: map[string]func() bool{}, maxTokenByKey: map[string]backend.Token{}}
 }
 
-// beginOwnerCall checks that no other call for the owner is in progress, until done is called.
+// beginOwnerCall records a backend call for l.Owner as in flight until done is called. It fails the
+// run if another call for that owner is in flight.
 func (r *run) beginOwnerCall(verb string, l backend.Lease) (done func()) {
 	r.mu.Lock()
 	other, busy := r.callByOwner[l.Owner]
@@ -138,7 +139,8 @@ func (r *run) describeWrongError(m callKind, err error) string {
 		return "but nobody else wants the lock"
 	case held && m&failsIfHeld == 0 && !cancelled && !closed:
 		return "but it should wait for the lock"
-	case lost && !r.duplicatedAt.IsZero(): // the client can't know that a copy of its release has freed the key
+	// The client can't know that a copy of its release has freed the key.
+	case lost && !r.duplicatedAt.IsZero():
 	case lost && r.outageAt.IsZero() && r.panickedAt.IsZero():
 		return "but the backend was never unavailable for a term"
 	case errors.Is(err, context.DeadlineExceeded):
@@ -147,15 +149,16 @@ func (r *run) describeWrongError(m callKind, err error) string {
 		return "but the backend always answered"
 	case m&waitsForBackend != 0 && r.goexitAt.IsZero() && !r.entered && !held && !cancelled && !closed:
 		return "but it should wait for the backend, or name what ended the wait"
-	case !cancelled && !closed && !held && !lost && !faultyNet: // any other error means that no answer came
+	// Any other error means that no answer came, which takes a faulty network.
+	case !cancelled && !closed && !held && !lost && !faultyNet:
 		return "which names no known cause"
 	}
 	return ""
 }
 
-// checkReturnedPromptly checks that a call returned soon after its context ended. One that asks for a lock
-// must also do so when its session is closed. During an outage, or behind a silent request on
-// the wire, a release may wait one more second for its answer.
+// checkReturnedPromptly checks that a call returned soon after its context was cancelled or, if it
+// acquires a lock, after its session was closed. It allows an extra second during an outage and in
+// TestSearch, where a release may wait that long for a reply.
 func (r *run) checkReturnedPromptly(name string, m callKind, began time.Time) {
 	limit := timingSlack
 	if r.happened(&r.outageAt) || r.wire != nil {
@@ -172,7 +175,8 @@ func (r *run) checkReturnedPromptly(name string, m callKind, began time.Time) {
 	}
 }
 
-// A claim is what a caller believes after a call has returned nil.
+// A claim records the keys that a caller believes it holds after a successful call, with their
+// tokens and expiry.
 type claim struct {
 	who        string
 	keysWanted int
@@ -200,7 +204,8 @@ func claimUntil(until func() time.Time, tokens map[string]backend.Token) claim {
 	return claim{keysWanted: len(tokens), tokens: tokens, err: err, until: until}
 }
 
-// enterCriticalSection begins a critical section.
+// enterCriticalSection records that the caller named who now holds the keys of c. It fails the run
+// if that breaks mutual exclusion, the order of tokens or MinHold.
 func (r *run) enterCriticalSection(who string, c claim) *claim {
 	c.who = who
 	r.logf("%s has %v", who, c.tokens)
@@ -245,7 +250,8 @@ func (r *run) leaveCriticalSection(c *claim) {
 	r.dropClaim(c)
 }
 
-// dropClaim ends a critical section whose lock has been given or taken away.
+// dropClaim ends a critical section without checking that the lock is still held, as is needed
+// after Export or Revoke.
 func (r *run) dropClaim(c *claim) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -283,7 +289,7 @@ func (r *run) checkClaim(c *claim) {
 		validity := time.Until(c.until())
 		// A session may reserve tokens for a hand-over, so the stored one can be larger.
 		keeps := func(i backend.Inspection) bool {
-			hasToken := i.Token >= token || r.wire != nil // on the wire, not every store has tokens
+			hasToken := i.Token >= token || r.wire != nil // TestSearch also has stores without tokens
 			return i.Held && hasToken && (i.Left >= validity || c.renewed)
 		}
 		if n := r.countStoresWhere(key, keeps); n == 0 || n < len(r.views) && !c.oneSided {
@@ -292,7 +298,7 @@ func (r *run) checkClaim(c *claim) {
 	}
 }
 
-// expectMinHold notes that MinHold counts from since for the keys of c.
+// expectMinHold requires the keys of c to stay locked for minHold, starting at the given time.
 func (r *run) expectMinHold(c claim, since time.Time) {
 	withoutRenewal := since.Add(maxTTL - timingSlack)
 	for key := range c.tokens {
@@ -342,8 +348,9 @@ func (r *run) expectLockedUntil(key string, until time.Time, excused func() bool
 	})
 }
 
-// checkOthersCanLock checks that a hung goroutine blocks other processes for a limited time only,
-// although the program has collected some keys and waits for the rest behind it.
+// checkOthersCanLock checks that another process gets the whole lock within a time limit. When it
+// is called, a hung goroutine holds some of the keys, and the program holds others while it waits
+// for that goroutine.
 func (r *run) checkOthersCanLock() {
 	time.Sleep(time.Second)
 	const limit = 2*maxHold + outageLength + 2*ttl
@@ -357,20 +364,21 @@ func (r *run) checkOthersCanLock() {
 	_ = h.Unlock(ctx)
 }
 
-// maxUnusedLockTime is how long an unused key may stay locked. It is more than a timeout, a retry and a dead
-// waiter's turn can explain.
+// maxUnusedLockTime is how long a key may stay locked while nobody uses it. It leaves time for a
+// timeout, a retry, and a reservation for a waiter that has died.
 const maxUnusedLockTime = ttl / 2
 
-// markInUseUntil records that the lock is kept on purpose until the given time, although no caller is in a
-// critical section.
+// markInUseUntil records that the lock is kept on purpose until the given time, although no caller
+// is in a critical section.
 func (r *run) markInUseUntil(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.inUseUntil = latest(r.inUseUntil, until)
 }
 
-// recordLongGap notes if a caller that gets the lock now has waited for a key that nobody used.
-// That is no failure by itself: the search decides whether the faults excuse it.
+// recordLongGap is called when a caller gets the lock. It records how long the lock was blocked but
+// unused, if that exceeds maxUnusedLockTime. TestSearch later decides whether the injected faults
+// excuse that gap.
 func (r *run) recordLongGap(who string) {
 	r.mu.Lock()
 	gap := time.Since(latest(r.runStart, latest(r.inUseUntil, r.mayKeepUntil)))
@@ -387,8 +395,8 @@ func (r *run) recordLongGap(who string) {
 	}
 }
 
-// checkNextCallerCanLock lets the last late requests arrive when all is quiet. A new process then
-// has to get the whole lock, with larger tokens.
+// checkNextCallerCanLock checks that a new process can get the whole lock, with larger tokens. It
+// first waits for background work to end, and delivers the remaining delayed requests.
 func (r *run) checkNextCallerCanLock() {
 	if !r.returnsInTime("a contender", r.others.Wait) {
 		return
@@ -403,7 +411,8 @@ func (r *run) checkNextCallerCanLock() {
 		r.markInUseUntil(time.Now()) // only the wait that follows counts as a gap
 	}
 
-	limit := ttl + r.wire.slowestArrival().delay + timingSlack // a late park counts from its arrival
+	// A late park counts from its arrival.
+	limit := ttl + r.wire.slowestArrival().delay + timingSlack
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	h, err := r.row.lock.takeAll(ctx, r.otherProcess(), mutex.LockOptions{})
@@ -456,7 +465,7 @@ func (r *run) keysFreeBy() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	kept := r.mayKeepUntil
-	if r.fault.fate == requestLate { // the time that a request asks for counts from its arrival
+	if r.fault.fate == requestLate { // a delayed request keeps the key that much longer
 		kept = kept.Add(outageLength)
 	}
 	return latest(deadline, kept).Add(timingSlack)

@@ -35,7 +35,7 @@ type faultTiming int
 const (
 	beforeStep          faultTiming = iota // just before the step takes effect
 	afterStep                              // just after; the reply still arrives
-	afterStepUnanswered                    // just after; the backend returns the context's error if that has ended
+	afterStepUnanswered                    // just after; the backend returns ctx's error, if any
 	midPause                               // in the middle of a pause
 )
 
@@ -73,9 +73,10 @@ func inProgram(s step) bool { return !s.background }
 func isPause(s step) bool   { return s.verb == pauseStep }
 func isRequest(s step) bool { return s.verb != pauseStep && s.verb != functionStep }
 
-// isOnCallerGoroutine selects the steps into which panics are injected. A panic in background work
-// ends the process, as in any Go program, and its leases end with their terms. So the other
-// goroutines get runtime.Goexit instead, which unwinds the stack in the same way.
+// isOnCallerGoroutine reports whether a step runs on the goroutine that made the public call. Only
+// such steps get an injected panic, because a panic in the background would end the process and
+// just leave its leases to expire. Background steps get runtime.Goexit instead, which unwinds the
+// stack in the same way.
 func isOnCallerGoroutine(s step) bool { return s.onCaller }
 func isBackgroundRequest(s step) bool { return isRequest(s) && !s.onCaller }
 
@@ -132,8 +133,8 @@ func (r *run) startOutageAndGiveUp() {
 	})
 }
 
-// step runs do as the next step of its verb, and injects the fault if this is its step. It reports
-// whether the reply may be dropped.
+// step runs and records do, which is one backend call or the caller's function. It injects the
+// run's fault if the fault targets this step, and reports whether the caller may drop the reply.
 func (r *run) step(verb string, l backend.Lease, do func() error) (drop bool) {
 	s, f := r.nextStep(verb)
 	if f.fate != delivered {
@@ -183,8 +184,8 @@ func (r *run) recordStep(s step) {
 	}
 }
 
-// injectInPause injects the fault of a pause. Waits inside package mutex can't be intercepted, so
-// it goes by the times of the undisturbed run.
+// injectInPause injects the fault while the program is waiting between two steps. Waits inside
+// package mutex can't be intercepted, so it uses the times that the fault-free run recorded.
 func (r *run) injectInPause() {
 	p := r.target
 	at := map[faultTiming]time.Duration{beforeStep: p.end - time.Microsecond, afterStep: p.end, midPause: (p.begin + p.end) / 2}
@@ -195,8 +196,8 @@ func (r *run) injectInPause() {
 	r.fault.inject(r)
 }
 
-// findPauses returns the waits of a program that ran for took: the gaps between the beginnings and
-// ends of its steps that are longer than a few round trips.
+// findPauses returns the periods in which a program was only waiting: no step began or ended for
+// more than a few round trips. The argument took is the program's total duration.
 func findPauses(steps []step, took time.Duration) []step {
 	events := []time.Duration{0, took}
 	for _, s := range steps {

@@ -29,7 +29,8 @@ var defaultScenarios = []scenario{
 	{nodes: 3, contention: noContender, park: true, batch: true},
 }
 
-// getsFaults reports whether this run of the test interrupts a row in a scenario.
+// getsFaults reports whether TestInterrupt injects faults into this test case and scenario. That
+// depends on the flag -all and on the level of effort.
 func getsFaults(row row, sc scenario) bool {
 	chosen := defaultScenarios
 	if !effort.IsLong() {
@@ -44,7 +45,8 @@ func getsFaults(row row, sc scenario) bool {
 }
 
 func TestInterrupt(t *testing.T) {
-	previous := debug.SetGCPercent(800) // the heap is small, and collecting it took a quarter of the time
+	// The heap is small, and by default collecting it takes a quarter of the time.
+	previous := debug.SetGCPercent(800)
 	t.Cleanup(func() { debug.SetGCPercent(previous) })
 	for _, row := range slices.Concat(rows, readerRows) {
 		t.Run(row.name, func(t *testing.T) {
@@ -56,7 +58,8 @@ func TestInterrupt(t *testing.T) {
 	}
 }
 
-// scenariosFor returns the settings that make a difference to a row.
+// scenariosFor returns the scenarios in which to run a test case. It omits settings that can't
+// affect the case.
 func scenariosFor(row row) (list []scenario) {
 	for _, nodes := range []int{1, 3} {
 		for _, c := range []contention{noContender, otherProcessContends, otherGoroutineContends} {
@@ -79,7 +82,8 @@ func scenariosFor(row row) (list []scenario) {
 			}
 		}
 	}
-	if len(row.lock.keys) == probedSemaphoreSize { // other scenarios would cost a step for each slot, and show nothing new
+	// Keep only a few scenarios. The others would cost a step for each slot, and show nothing new.
+	if len(row.lock.keys) == probedSemaphoreSize {
 		list = slices.DeleteFunc(list, func(sc scenario) bool {
 			return !sc.batch || sc.contention != noContender && (sc.contention != otherProcessContends || sc.nodes > 1)
 		})
@@ -142,14 +146,15 @@ func inBubble(t *testing.T, r *run) {
 	}()
 	synctest.Test(t, func(t *testing.T) {
 		if r.wire != nil {
-			cryptotest.SetGlobalRandom(t, 1) // owners decide most of the jitter, so this makes runs alike
+			// Owners decide most of the jitter, so a fixed seed makes runs alike.
+			cryptotest.SetGlobalRandom(t, 1)
 		}
 		r.bubble = currentBubble()
 		r.execute()
 	})
 }
 
-// currentBubble returns the words by which stack traces name the bubble of this goroutine.
+// currentBubble returns the text that identifies this goroutine's synctest bubble in stack traces.
 func currentBubble() string {
 	buf := make([]byte, 100)
 	header, _, _ := strings.Cut(string(buf[:runtime.Stack(buf, false)]), "\n")

@@ -23,7 +23,7 @@ type handle interface {
 type lockSpec struct {
 	keys         []string // the keys that a caller can hold
 	internalKeys []string // the keys that package mutex locks for itself
-	markers      []string // the keys that package mutex keeps for up to markerLife after their last use
+	markers      []string // keys that package mutex keeps for up to markerLife after their last use
 	keysWanted   int      // how many of keys the program asks for
 	reader       party    // which party, if any, only reads
 
@@ -98,10 +98,11 @@ func (l lockSpec) claim(h handle) claim {
 	return c
 }
 
-// claimOf is like lockSpec.claim for the row's lock, but also works on a store without tokens.
+// claimOf returns the keys, tokens and validity that h reports. Unlike lockSpec.claim, it also
+// works on a store without tokens.
 func (r *run) claimOf(h handle) claim {
 	c := r.row.lock.claim(h)
-	if r.wire != nil && r.sc.store.plain && len(c.tokens) == 0 { // a group, which has all of its keys
+	if r.wire != nil && r.sc.store.plain && len(c.tokens) == 0 { // a group holds all of its keys
 		for _, key := range r.row.lock.keys {
 			c.tokens[key] = 0
 		}

@@ -37,14 +37,15 @@ type network struct {
 	late []func()
 }
 
-// fateRule gives a fate to the messages of one backend call. A quorum sends a message to each node,
-// and may add a suffix to the owner.
+// fateRule says whether the messages of one backend call are lost or delayed. It matches the owner
+// by prefix, since a quorum may add a suffix for each node.
 type fateRule struct {
 	key, owner string
 	fate       messageFate
 }
 
-// setFate gives the messages of an owner a fate, until stop is called.
+// setFate makes the network lose or delay the messages for a key and owner, as f says, until stop
+// is called.
 func (n *network) setFate(key, owner string, f messageFate) (stop func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -78,7 +79,8 @@ func (n *network) restore() {
 	n.down = false
 }
 
-// route decides the fate of a request, and keeps deliver if it is late.
+// route returns whether a request is delivered, lost or delayed. For a delayed request it saves
+// deliver, to be called when the outage ends.
 func (n *network) route(l backend.Lease, deliver func()) messageFate {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -19,7 +19,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// A jobStore makes the backend of one more process.
+// A jobStore returns a new client of one shared store, for one simulated process.
 type jobStore func() backend.Backend
 
 func memoryJobStore() jobStore {
@@ -90,8 +90,8 @@ func runJob(s *mutex.Session, key string, minHold, d time.Duration) error {
 	})
 }
 
-// However long the job takes, its program exits, a late host skips it, and the next run finds the
-// key free.
+// A job runs under MinHold, and its process exits. However long the job took, another host must
+// find the key locked until MinHold ends, and free just afterwards.
 func TestKeyIsFreeWhenMinHoldEnds(t *testing.T) {
 	onEachStore(t, func(t *testing.T, store jobStore, _ bool) {
 		const minHold = 55 * time.Second
@@ -120,8 +120,9 @@ func TestKeyIsFreeWhenMinHoldEnds(t *testing.T) {
 	})
 }
 
-// The store serves only 64 calls at a time, so repeating all these parks takes far longer than a
-// term.
+// On a quorum, a session periodically repeats the Park of each key that MinHold keeps locked. On
+// this slow store, one round of those calls takes far longer than a TTL. A running job's lease must
+// still be renewed in time.
 func TestParksDelayNoRenewal(t *testing.T) {
 	onEachStore(t, func(t *testing.T, store jobStore, replicated bool) {
 		const parks = 2000

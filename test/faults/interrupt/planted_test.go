@@ -17,7 +17,7 @@ const rootDir = "../../.."
 // A plantedFault undoes the fix of a bug that once allowed two holders.
 type plantedFault struct {
 	name string
-	cell string // the cell of TestSearch that finds the bug with one fault on the wire
+	cell string // the subtest of TestSearch that detects the bug with one fault
 	edit plant.Edit
 }
 
@@ -28,8 +28,8 @@ var plantedFaults = []plantedFault{
 		edit: plant.Edit{Dir: rootDir + "/adapters/redislock", InString: true, Old: "left > tonumber(ARGV[3])", New: "false"},
 	},
 	{
-		// A client of Redis or cas would hide this one, since it guards against its own late
-		// release.
+		// This case needs lateReleaseClient. The Redis and cas backends would hide the bug, since
+		// they protect themselves against their own delayed releases.
 		name: "a move grants the key while its undo is under way", // mended by 2bba02e2
 		cell: "move-from-careless/Hold/ahead-in-a-race",
 		edit: plant.Edit{Dir: rootDir + "/backend/move", Old: "b.pendingUndos.add(l, f)"},
@@ -46,8 +46,8 @@ var plantedFaults = []plantedFault{
 	},
 }
 
-// Only "make long" runs the planted faults. This quick test fails as soon as a change removes the
-// code that one of them edits.
+// Each planted fault is an edit of the source that reintroduces a bug, and only "make long" runs
+// them. This quick test checks that the code that they edit still exists.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
 	for _, f := range plantedFaults {
 		t.Run(f.name, func(t *testing.T) { plant.Overlay(t, f.edit) })
@@ -74,8 +74,8 @@ func TestPlantedFaultsAreFound(t *testing.T) {
 	}
 }
 
-// breaksExclusion reports whether a fault has left a caller relying on a key that another has, or
-// can get.
+// breaksExclusion reports whether a failure violates mutual exclusion: a caller relies on a key
+// that another caller holds or could acquire.
 func breaksExclusion(f failure) bool {
 	return f.Plan != "" && slices.ContainsFunc(f.Problems, func(problem string) bool {
 		return strings.Contains(problem, "both have") || strings.Contains(problem, "does not keep it that long")

@@ -23,7 +23,8 @@ import (
 // sees.
 type transport func(ctx context.Context, request func() error) error
 
-// stormStores return a function that connects one more process.
+// stormStores has a constructor for each kind of store. Each constructor returns a function that
+// connects a simulated process to the new store.
 var stormStores = map[string]func() func(transport) backend.Backend{
 	"memory":            func() func(transport) backend.Backend { return stormNode(memory.New(nil)) },
 	"exclusive":         func() func(transport) backend.Backend { return stormNode(exclusiveOnlyBackend{memory.New(nil)}) },
@@ -125,7 +126,8 @@ func (s *storm) transport(dead *atomic.Bool) transport {
 	}
 }
 
-// enter checks a hold against all others that their holders may still rely on.
+// enter registers a hold until leave is called. It fails the test if a writer overlaps another
+// valid hold, or if a writer's token has not increased.
 func (s *storm) enter(h *mutex.Hold, writes bool) (leave func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -154,8 +156,9 @@ func (s *storm) enter(h *mutex.Hold, writes bool) (leave func()) {
 	}
 }
 
-// process runs three callers: two readers, and a third that is a writer if writes is set. It
-// returns when ctx ends, or once the storm is over and each caller has had three more turns.
+// process simulates a process with three goroutines: two readers, and a third that is a writer if
+// writes is set. It returns when ctx ends, or once the faults are over and each goroutine has held
+// the lock three more times.
 func (s *storm) process(ctx context.Context, connect func(transport) backend.Backend, writes bool) {
 	var dead atomic.Bool
 	defer context.AfterFunc(ctx, func() { dead.Store(true) })()
@@ -191,7 +194,8 @@ func (s *storm) process(ctx context.Context, connect func(transport) backend.Bac
 }
 
 // Processes read and write while messages are lost, processes pause and are killed, and the store
-// restarts with its data. No writer ever overlaps another hold, and afterwards all get their turns.
+// restarts with its data. No writer may overlap another hold, and every caller must get the lock
+// again afterwards.
 func TestReadersAndWritersInAStorm(t *testing.T) {
 	runs := 1
 	if effort.IsLong() {

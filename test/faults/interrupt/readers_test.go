@@ -6,8 +6,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// readerRows are the calls of a reader, whose contender writes, and of a writer, whose contender
-// reads. MinHold does not apply to readers.
+// readerRows are the test programs for RWMutex: a reader that competes with a writer, and a writer
+// that competes with a reader. MinHold does not apply to readers.
 var readerRows = []row{
 	{name: "RHold", lock: readByProgram, noHold: true, program: func(r *run) {
 		r.hold("RHold", waitsForBackend, func() (handle, error) { return r.s.RWMutex(key).RHold(r.ctx) })

@@ -34,7 +34,10 @@ const (
 	noContender            contention = "free"
 	otherProcessContends   contention = "other-process"
 	otherGoroutineContends contention = "other-goroutine" // the goroutine uses the same session
-	contenderHangs         contention = "hung-goroutine"  // a goroutine of the same session holds a part of the lock past MaxHold
+
+	// contenderHangs means that a goroutine of the same session holds a part of the lock past
+	// MaxHold.
+	contenderHangs contention = "hung-goroutine"
 
 	// In a race, another process asks at the same moment. The program is ahead if it is nearer to
 	// most servers, and behind otherwise.
@@ -45,12 +48,12 @@ const (
 
 // A scenario is the setting in which a row runs.
 type scenario struct {
-	store      *store // set only in the search; nil for nodes in memory
+	store      *store // set only in TestSearch; nil for in-memory nodes
 	nodes      int    // 1 is the memory backend, and more are a quorum
 	contention contention
 	minHold    bool
 	park       bool
-	batch      bool // the session under test gets batches, and Park
+	batch      bool // the backend supports batches and Park
 }
 
 func (sc scenario) String() string {
@@ -73,21 +76,22 @@ func (sc scenario) String() string {
 	return strings.Join(parts, ",")
 }
 
-// A run is one execution of a row in a scenario. On nodes in memory, it has at most one fault,
-// which strikes a step. In the search, its faults strike requests on a wire.
+// A run is one execution of a test program (a row) in a scenario. TestInterrupt injects at most one
+// fault into it, at a chosen step. TestSearch injects faults into its requests on the simulated
+// network.
 type run struct {
 	row    row
 	sc     scenario
 	target step
 	fault  fault // zero in the undisturbed run
-	wire   *wire // nil outside the search
+	wire   *wire // the simulated network of TestSearch, or nil
 	bubble string
 
 	nodes    []*memory.Backend
 	views    []storeView     // one for each store in which the program's locks are kept
-	net      network         // the network of the session under test; other processes have healthy networks
+	net      network         // the tested session's network; other processes have healthy networks
 	s        *mutex.Session  // the session under test
-	b        backend.Backend // the backend of s; set only in the search
+	b        backend.Backend // the backend of s; set only in TestSearch
 	ctx      context.Context
 	cancel   context.CancelFunc
 	renewing chan struct{}  // receives when the session starts a renewal
@@ -144,7 +148,7 @@ func (r *run) execute() {
 	r.mu.Lock()
 	r.programEnded, r.programDuration = true, time.Since(r.programStart)
 	r.mu.Unlock()
-	r.cancel() // as callers do; background work must not depend on it
+	r.cancel() // callers cancel too, so background work must not depend on the context
 	if r.wire != nil {
 		r.checkNextCallerCanLock()
 	}
@@ -233,11 +237,13 @@ func (r *run) otherProcess() *mutex.Session {
 		if r.sc.park {
 			return b
 		}
-		return tap{&run{checkState: newCheckState()}, b} // this run never begins, so the tap only hides Park
+		// This run never begins, so the tap only hides Park.
+		return tap{&run{checkState: newCheckState()}, b}
 	})
 }
 
-// singleStoreProcess is otherProcess, except that it may use only one of the two stores of a move.
+// singleStoreProcess returns the session of another process, without faults. If the scenario uses
+// package move, that process may use only the old or only the new store.
 func (r *run) singleStoreProcess() *mutex.Session {
 	if r.wire == nil || r.sc.store.oneSide == nil {
 		return r.otherProcess()
@@ -282,7 +288,7 @@ type contenderKey struct{}
 func (r *run) startContenders() {
 	start := func(s *mutex.Session) { r.others.Go(func() { r.contend(s) }) }
 	rival := r.singleStoreProcess
-	if r.row.imports { // the giver is the one-sided process
+	if r.row.imports { // the exporter is already the single-store process
 		rival = r.otherProcess
 	}
 	switch r.sc.contention {
@@ -338,7 +344,7 @@ func (r *run) noteEvent(when *time.Time, what string) {
 	}
 }
 
-// happened reports whether note has set any of the times.
+// happened reports whether noteEvent has recorded any of the given events.
 func (r *run) happened(when ...*time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

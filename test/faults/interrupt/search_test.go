@@ -27,12 +27,13 @@ var (
 	isWorker    = flag.Bool("worker", false, "the search runs in this process, and prints its results for another")
 )
 
-// searchRows are the rows of TestInterrupt, and those that need a wire or whose errors it can't
-// check.
+// searchRows are the programs that TestSearch runs: all of TestInterrupt's, and those that need
+// real clients or return errors that TestInterrupt can't check.
 var searchRows = slices.Concat(rows, readerRows, sequenceRows, adapterRows)
 
-// TestSearch plays rows on stores with real clients, and gives each request each mishap. A subtest
-// is named store/row/scenario.
+// TestSearch runs each test program (row) on stores with real clients, and delays, duplicates or
+// drops each request in turn. Every run must pass the checks that the package comment lists. A
+// subtest is named store/row/scenario.
 func TestSearch(t *testing.T) {
 	effort.Full(t, "the search for late and repeated requests")
 	if *maxFaults < 0 || *maxFaults > 2 || *sampleOneIn < 1 {
@@ -73,7 +74,7 @@ func silenceLogs(t *testing.T) {
 	t.Cleanup(func() { slog.SetDefault(previous) })
 }
 
-// scenariosOnWire returns the settings in which the search plays a row.
+// scenariosOnWire returns the scenarios in which TestSearch runs a test program on store s.
 func scenariosOnWire(s *store, row row) []scenario {
 	with := func(c contention) scenario { return scenario{store: s, contention: c, park: !s.plain} }
 	switch {
@@ -93,8 +94,9 @@ func scenariosOnWire(s *store, row row) []scenario {
 	return []scenario{with(aheadInRace), with(behindInRace)}
 }
 
-// searchCell searches one row in one scenario. Runs fix the random numbers of the whole process, so
-// a search with faults gets a process of its own, and several of those run at a time.
+// searchCell tries all fault plans for one test program in one scenario, and reports the failures.
+// A search with faults runs in a child process, because each run seeds the process-wide random
+// source. Several such children run in parallel.
 func searchCell(t *testing.T, row row, sc scenario, all *searchSummary) {
 	if *replayPlan != "" {
 		p, err := parsePlan(*replayPlan)
@@ -147,7 +149,8 @@ const maxFailures = 3
 // resultPrefix begins the line with a child's result.
 const resultPrefix = "result "
 
-// searchInChild has a test binary search one cell, on one core.
+// searchInChild runs one subtest of TestSearch in a child process, on one core, and returns its
+// result.
 func searchInChild(t *testing.T, binary, test string, faults int) (found cellResult) {
 	cmd := exec.CommandContext(t.Context(), binary, "-test.run="+runPatternFor(test), "-worker", fmt.Sprint("-faults=", faults), fmt.Sprint("-sample=", *sampleOneIn))
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
@@ -163,7 +166,7 @@ func searchInChild(t *testing.T, binary, test string, faults int) (found cellRes
 	return found
 }
 
-// play makes one run.
+// play runs a test program once with the faults of plan p, and returns the finished run.
 func play(t *testing.T, row row, sc scenario, p plan) *run {
 	r := &run{row: row, sc: sc}
 	r.wire = &wire{r: r, plan: p}
@@ -171,8 +174,9 @@ func play(t *testing.T, row row, sc scenario, p plan) *run {
 	return r
 }
 
-// A searcher makes every run of a cell, depth first. Each run records its choices, and the next
-// runs branch off at those choices.
+// A searcher explores all fault plans for one test program and scenario, depth first. Each run
+// records its choices, the points at which a fault could change it, and later runs branch off
+// there.
 type searcher struct {
 	t          *testing.T
 	row        row
@@ -227,8 +231,9 @@ func mishapsAfter(p plan) []mishap {
 	return mishaps
 }
 
-// followsLastFault reports whether the last of the choices may get a fault after those of p: it is the next
-// request, or the next one to the same server.
+// followsLastFault reports whether the last request in choices directly follows the last faulty
+// request of p, either overall or on the same server. Only such a request gets a second fault. It
+// returns true if p is empty.
 func followsLastFault(p plan, choices []choice) bool {
 	if len(p) == 0 {
 		return true
@@ -287,8 +292,8 @@ func (s *searchSummary) add(found cellResult) {
 	}
 }
 
-// check prints the figures. After a complete search with pairs, each accepted finding must have
-// occurred.
+// check prints the totals. After an exhaustive search with two faults per run, it fails the test
+// for each entry of acceptedGaps that never occurred.
 func (s *searchSummary) check(t *testing.T) {
 	if *isWorker || *maxFaults == 0 {
 		return

@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// sequenceRows are played only by TestSearch. In most of them, a late request arrives after its own
-// caller has gone on to another call.
+// sequenceRows are programs that only TestSearch runs. Most make several calls in a row, so that a
+// delayed request of one call can arrive during the next.
 var sequenceRows = []row{
 	{name: "Hold-twice", lock: singleLock, program: holdTwice},
 	{name: "Hold-twice-lingering", lock: singleLock, options: mutex.Options{Linger: 10 * time.Millisecond}, program: holdTwice},

@@ -19,7 +19,7 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// A store is a backend with its layers, on which the search plays rows.
+// A store is a backend, with its layers, on which TestSearch runs the test programs.
 type store struct {
 	name string
 	open opener
@@ -34,8 +34,8 @@ type store struct {
 	redis7  bool // the servers have no DELEX
 	plain   bool // the backend uses redis.Options.Plain, so it can't park, transfer or revoke
 
-	allRows         bool     // the search plays every row, not only essentialRows
-	rows            []string // if set, the search plays only these rows
+	allRows         bool     // run every test program, not only essentialRows
+	rows            []string // if set, run only these test programs
 	unsupportedRows []string
 }
 
@@ -74,21 +74,22 @@ var stores = []*store{
 		unsupportedRows: []string{"Export", "Import", "Revoke"}},
 }
 
-// essentialRows are played on every store. Between them, they lock, wait, renew, park, transfer and
-// revoke.
+// essentialRows names the test programs that run on every store. Together they cover Acquire, Wait,
+// Renew, Park, Transfer and Revoke.
 var essentialRows = []string{
 	"Hold", "TryHold", "Hold-twice", "Hold-to-its-end", "Renew", "RHold", "Hold-behind-reader", "All.Hold",
 	"Export", "Import", "Revoke",
 }
 
-// plays reports whether the search plays a row on the store.
+// plays reports whether TestSearch runs the given test program on this store.
 func (s *store) plays(row row) bool {
 	switch {
 	case row.onlyStores != nil:
 		return slices.Contains(row.onlyStores, s.name)
 	case s.rows != nil:
 		return slices.Contains(s.rows, row.name)
-	case len(row.lock.keys) == probedSemaphoreSize: // such a row sends a request for each slot, but no new kind of request
+	// A row of this size sends a request for each slot, but no new kind of request.
+	case len(row.lock.keys) == probedSemaphoreSize:
 		return false
 	case slices.Contains(s.unsupportedRows, row.name), s.plain && (row.usesPark || row.name == "Revoke"):
 		return false
@@ -163,7 +164,8 @@ func openMove(from, to opener) opener {
 	return func(h *host) backend.Backend { return must(move.New(from(h), to(h))) }
 }
 
-// withRetry adds layers that give up each call before the client would, and repeat it.
+// withRetry wraps a backend in layers that time out each call before the store's client would, and
+// then retry it.
 func withRetry(open opener) opener {
 	impatient := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		limited, cancel := context.WithTimeout(ctx, clientTimeout/4)

@@ -7,15 +7,15 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// tap is the backend of the session under test. It makes each call a step of the run. It has no
-// Unwrap, so nothing bypasses it, and it hides Park.
+// tap wraps the backend of the session under test, and turns each call into a step at which a fault
+// can be injected. It has no Unwrap method, so no call bypasses it and Park is unavailable.
 type tap struct {
 	r *run
 	b backend.Backend
 }
 
-// parkingTap is a tap that offers Park. It inherits Wait, so its runs include the Renew that checks
-// a grant (backend.Resolve).
+// parkingTap is a tap that also supports Park. Its Wait is only inherited by embedding, so
+// backend.Resolve verifies a grant from Wait with a Renew, and that Renew gets faults too.
 type parkingTap struct{ tap }
 
 // intercept runs call as a step of the run.
@@ -24,7 +24,7 @@ func intercept[T any](ctx context.Context, t tap, verb string, l backend.Lease, 
 		defer t.r.beginOwnerCall(verb, l)()
 	}
 	if asks := verb == "acquire" || verb == "wait"; asks && ctx.Value(contenderKey{}) != nil {
-		return call() // the contender's polls are no steps of the program
+		return call() // inject no faults into the contender's polling
 	}
 	drop := t.r.step(verb, l, func() error {
 		reply, err = call()

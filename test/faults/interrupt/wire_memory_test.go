@@ -10,7 +10,8 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// memoryNode is a server for rows that lock the single key.
+// memoryNode is an in-memory server for TestSearch. Its snapshot covers only the constant key, so
+// it suits only programs that lock that key.
 type memoryNode struct{ *memory.Backend }
 
 func newMemoryNode() memoryNode { return memoryNode{memory.New(nil)} }
@@ -23,9 +24,9 @@ func (n memoryNode) snapshot() string {
 	return fmt.Sprint(seen.Token, time.Now().Add(seen.Left).UnixNano())
 }
 
-// lateReleaseClient lets a Release arrive after later calls of its owner. Our own clients prevent
-// that, and would hide whether a layer above them relies on it. Its other requests keep their
-// order.
+// lateReleaseClient is a backend whose delayed Release can take effect after later calls for the
+// same owner. The real backends prevent that, so they can't reveal a layer that depends on the
+// order. All other requests stay in order.
 type lateReleaseClient struct {
 	host *host
 	node memoryNode

@@ -70,8 +70,8 @@ func (s redisServer) snapshot() string {
 	return b.String()
 }
 
-// redisKeys looks at the keys of a server whose names have a prefix. It knows nothing of our
-// protocol.
+// redisKeys is an Inspector that reads a prefixed key's existence and TTL directly from the server,
+// without using distmutex's scripts.
 type redisKeys struct {
 	server redisServer
 	prefix string
@@ -225,8 +225,9 @@ type pipeline [][]string
 // keylessCommands are the commands that name no key.
 var keylessCommands = []string{"hello", "client", "ping", "info", "time", "script", "command", "subscribe", "unsubscribe"}
 
-// concernsLocks reports whether a request can get faults. A request for a script that the server
-// has yet to learn gets none, since only the first run of a process sends it.
+// concernsLocks reports whether a request touches keys, and so is eligible for faults. An EVALSHA
+// of a script that is not loaded yet does not count, since it occurs only in the first run of a
+// process.
 func (p pipeline) concernsLocks() bool {
 	concerns := false
 	for _, command := range p {

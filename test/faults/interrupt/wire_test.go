@@ -10,16 +10,16 @@ import (
 	"time"
 )
 
-// clientTimeout is how long a client on the wire waits for a reply. As with the usual settings of
-// real clients, that is longer than the second for which an Unlock outlasts its context.
+// clientTimeout is how long a client on the simulated network waits for a reply. Like real clients'
+// timeouts, it exceeds the one second for which Unlock keeps waiting after its context ends.
 const clientTimeout = 1200 * time.Millisecond
 
-// A mishap is what the wire does to a request.
+// A mishap is a kind of fault that the simulated network injects into a request.
 type mishap string
 
 const (
-	slowRequest       mishap = "slow"  // other requests overtake this one, but it is answered in time
-	duplicatedRequest mishap = "twice" // the server carries it out twice, and the client gets the second reply
+	slowRequest       mishap = "slow"  // other requests overtake it, but it is answered in time
+	duplicatedRequest mishap = "twice" // the server runs it twice; the client gets the second reply
 
 	// The following mishaps make the request late. It may arrive at once (a lost reply), after any
 	// later request to its server, or never (a lost request).
@@ -39,14 +39,14 @@ type requestID struct{ server, n int }
 
 func (id requestID) String() string { return fmt.Sprintf("%d.%d", id.server, id.n) }
 
-// A wireFault is a mishap of one request.
+// A wireFault says which request gets a network fault, and which kind.
 type wireFault struct {
 	request       requestID
 	mishap        mishap
 	minOvertakers int // how many other requests, at least, reach the server before a late request
 }
 
-// A plan is all faults of a run in the search.
+// A plan lists the faults to inject in one run of TestSearch.
 type plan []wireFault
 
 // String returns the form that parsePlan reads, such as 0.3/broken/1+0.4/slow/0.
@@ -85,8 +85,9 @@ type choice struct {
 	delay      time.Duration // for an arrival, how late the request is
 }
 
-// A wire connects the processes of a run to its servers. It gives the requests of the process under
-// test the faults of a plan, and records the choices.
+// A wire is the simulated network between the processes of a run and its servers. It injects the
+// plan's faults into the requests of the process under test, and records the points at which
+// another run could differ.
 type wire struct {
 	r    *run
 	plan plan
@@ -98,7 +99,7 @@ type wire struct {
 	closers        []io.Closer
 }
 
-// A server is what the wire knows of a Redis server or a table.
+// A server is a fake Redis server or cas table on the simulated network, with its delayed requests.
 type server struct {
 	storage
 	sent int // the number of requests from the process under test
@@ -112,11 +113,14 @@ type storage interface {
 
 // A request is one message to a server.
 type request struct {
-	name string // for the log
+	name string // the name shown in the log
 	// execute executes the request on the server. The client gets the reply only if answer is
 	// true.
 	execute func(answer bool)
-	once    bool // the request uses up a state of its connection, so it can't be tried again
+
+	// once means that the request can be executed only once, because it consumes connection state,
+	// such as a WATCH.
+	once bool
 }
 
 type lateRequest struct {
@@ -130,7 +134,7 @@ type lateRequest struct {
 	hasNoEffect bool   // the request does not change that snapshot
 }
 
-// A host is the place of one process on the wire.
+// A host is one process's endpoint on the simulated network.
 type host struct {
 	*wire
 	name      string
@@ -138,8 +142,9 @@ type host struct {
 	faulty    bool
 }
 
-// Of two processes that race, each is nearer to some servers, so they split the votes of a quorum
-// and the stores of a move. No two latencies are equal, so that few events fall on one instant.
+// These are a process's latencies to each server. Each of two racing processes is closer to some
+// servers, so each wins some nodes of a quorum, or one store of package move. All values differ, so
+// that events rarely coincide.
 var (
 	nearLatencies   = [4]time.Duration{1000e3, 1103e3, 2011e3, 1207e3}
 	farLatencies    = [4]time.Duration{1499e3, 1601e3, 1213e3, 1709e3}
@@ -212,7 +217,8 @@ func (h *host) send(i int, req request) mishap {
 	return f.mishap
 }
 
-// roundTrip sends one request to a server that is a Go value. The request goes on if ctx ends.
+// roundTrip sends one request over the simulated network, runs do as the server's handler, and
+// returns the reply. The request stays in flight if ctx ends.
 func roundTrip[T any](ctx context.Context, h *host, server int, name string, do func() (T, error)) (T, error) {
 	type reply struct {
 		result T
@@ -243,8 +249,8 @@ func roundTrip[T any](ctx context.Context, h *host, server int, name string, do 
 	}
 }
 
-// nextRequestFault counts a request to server i, and returns its fault. Only the requests that faults
-// can strike have a number.
+// nextRequestFault counts a request to server i, and returns its fault. Only the requests that
+// faults can strike have a number.
 func (h *host) nextRequestFault(i int) wireFault {
 	h.r.mu.Lock()
 	exposed := h.faulty && !h.r.programStart.IsZero() && !h.r.faultsStopped
@@ -266,9 +272,9 @@ func (h *host) nextRequestFault(i int) wireFault {
 	return wireFault{request: id}
 }
 
-// deliverLate delivers the late requests whose turn has come. A request that changes nothing counts
-// as not yet delivered, so the search spends a run only on each point at which the request has an
-// effect. The caller must hold w.mu.
+// deliverLate executes the delayed requests that are due. A request that changes nothing stays
+// pending, so TestSearch only spends runs on arrival times at which the request has an effect. The
+// caller must hold w.mu.
 func (w *wire) deliverLate(s *server) {
 	s.late = slices.DeleteFunc(s.late, func(late *lateRequest) bool {
 		before := s.snapshot()
@@ -288,11 +294,12 @@ func (w *wire) deliverLate(s *server) {
 	})
 }
 
-// maxPolls limits a late request's chances to arrive while the server's data stays the same.
-// Further requests that change nothing are a waiter's polls, of which there can be hundreds.
+// maxPolls limits how many arrival times are tried for a delayed request while the server's data
+// stays the same. Otherwise each of a waiter's hundreds of polls would add one.
 const maxPolls = 6
 
-// isDue counts a chance to arrive at a server with this snapshot, and reports whether to take it.
+// isDue reports whether the delayed request should arrive now, given the server's current snapshot.
+// Each call counts as one opportunity to arrive.
 func (l *lateRequest) isDue(snapshot string) bool {
 	if snapshot != l.snapshot {
 		l.snapshot, l.polls, l.hasNoEffect = snapshot, 0, false

@@ -33,13 +33,14 @@ const (
 	noHoldAfterPromotion property = "noHoldAfterPromotion"
 )
 
-// setting is a model with its switches. No schedule in it violates a property.
+// setting is a Spin model with its preprocessor switches. Spin must find no violation in it.
 type setting struct {
 	name, model, switches string
 	variants              []variant
 }
 
-// variant differs from its setting only in its own switches, so they are the cause of a violation.
+// variant adds preprocessor switches to a setting, and names the property that Spin must then find
+// violated. Nothing else differs, so those switches are the cause.
 type variant struct {
 	name, switches string
 	violates       property
@@ -191,7 +192,8 @@ func TestIncompleteSearchIsNoProof(t *testing.T) {
 	}
 }
 
-// A misspelt switch would be ignored, and its search would prove less than it says.
+// Every preprocessor switch in settings must appear in its model. Spin would silently ignore a
+// misspelt switch, and check the wrong variant.
 func TestEverySwitchExistsInItsModel(t *testing.T) {
 	for _, s := range settings {
 		text, err := models.ReadFile(s.model)

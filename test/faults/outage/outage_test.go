@@ -43,7 +43,8 @@ var testedPrograms = []struct {
 	{"Locker that holds", (*fixture).holdLocker},
 }
 
-// measuredTime matches the times that depend on random pauses.
+// measuredTime matches the durations in a message, which vary from run to run and are masked in the
+// golden file.
 var measuredTime = regexp.MustCompile(`\b(for|another) [\d.]+m?s\b`)
 
 func TestOutageMessagesMatchGoldenFile(t *testing.T) {
@@ -111,7 +112,7 @@ func newFixture(t *testing.T, open storeOpener, f fault) *fixture {
 
 	var options mutex.Options
 	if f == isOverloaded {
-		options.MaxInFlight = 1 // so that a small flood suffices
+		options.MaxInFlight = 1 // a small flood is then enough
 	}
 	session, err := mutex.NewSession(b, &options)
 	mustSucceed(t, err)

@@ -62,7 +62,7 @@ func (d *driver) sendBatch(ctx context.Context, wants []backend.Lease, results [
 	}
 }
 
-// Probe declines. The semaphore of the simulation is too small to be probed.
+// Probe returns ErrUnsupported. Only large semaphores use it, and the simulated semaphore is small.
 func (d *driver) Probe(context.Context, []string) ([]backend.Stamp, error) {
 	return nil, errors.ErrUnsupported
 }
@@ -110,7 +110,8 @@ func (t *tap) Batches(self backend.Backend) bool {
 	return self == t && backend.Resolve(t.inner).CanBatch()
 }
 
-// AcquireBatch shows each lease to the ledger as an attempt of its own.
+// AcquireBatch forwards the batch, and records each lease as a separate attempt in the run's
+// history.
 func (t *tap) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	log := t.c.w.log
 	first, nth := t.begin(opBatch, wants[0])

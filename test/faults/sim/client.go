@@ -89,8 +89,8 @@ func (c *client) openSession() error {
 	return nil
 }
 
-// ignoreReport keeps the errors of background work out of the test's output. The checks see their
-// causes.
+// ignoreReport discards the errors of background work, to keep the test's output clean. The
+// simulation's checks observe the underlying failures directly.
 func (c *client) ignoreReport(string, error) {}
 
 func (c *client) ttl() time.Duration { return cmp.Or(c.plan.TTL, c.w.plan.TTL) }
@@ -129,8 +129,8 @@ func (p *seededBackOff) NextBackOff() time.Duration {
 	return ms + p.rng.below(p.maxDelay)
 }
 
-// sleepAfterResume blocks while the client is stopped, and then sleeps for moment. The sleep
-// separates events that would fall into the same instant.
+// sleepAfterResume blocks while a fault has paused the client, and then sleeps for the given short
+// time, so that events don't fall on the same instant.
 func (c *client) sleepAfterResume(moment time.Duration) {
 	for now := c.w.now(); ; now = c.w.now() {
 		wake := c.w.stoppedUntil(c.id, now)

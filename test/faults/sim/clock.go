@@ -15,9 +15,9 @@ type clockEstimate struct {
 	uncountedUntil time.Duration // set when the node's clock has jumped ahead
 }
 
-// observeClock records the clock reading in a reply, and reports whether the node must not count
-// because its clock has jumped ahead. A jump is a gain since the last reading that exceeds the
-// drift allowance for a term and for the time in between.
+// observeClock updates the estimate of the node's clock from a reply. It reports whether that clock
+// has recently jumped ahead, in which case the node's vote must not count. A gain since the last
+// clock reading is a jump if it exceeds the drift allowed for one TTL plus the elapsed time.
 func (d *driver) observeClock(r reply, sent time.Duration) bool {
 	got := d.w.now()
 	d.mu.Lock()

@@ -127,7 +127,7 @@ func (d *driver) acquireResult(o owner, want backend.Lease, sent time.Duration, 
 	return want, nil
 }
 
-// markSpent records that only a release may still be sent for the owner.
+// markSpent retires an owner on this node: from now on, the driver sends only releases for it.
 func (d *driver) markSpent(o owner) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -141,7 +141,8 @@ func (d *driver) isSpent(o owner) bool {
 	return d.spent[o]
 }
 
-// releaseRefusedAttempt undoes the requests that may still arrive for an attempt that was refused.
+// releaseRefusedAttempt releases an owner whose Acquire was refused, in case a delayed copy of that
+// request still gets the lock.
 func (d *driver) releaseRefusedAttempt(o owner) {
 	ctx, cancel := context.WithTimeout(context.Background(), d.w.plan.NodeTimeout)
 	defer cancel()
@@ -151,7 +152,7 @@ func (d *driver) releaseRefusedAttempt(o owner) {
 func (d *driver) Renew(ctx context.Context, held backend.Lease) error {
 	o := d.owner(held)
 	if d.isSpent(o) {
-		// A request in flight may still grant the lock, and the sweep then removes it.
+		// An Acquire in flight may still get the lock, but releaseRefusedAttempt will free it.
 		return d.wrapError(opRenew, held, backend.ErrLost)
 	}
 	r, _, err := d.roundTrip(ctx, opRenew, o, func() reply {
@@ -196,8 +197,9 @@ func (d *driver) owner(l backend.Lease) owner {
 	return d.c.owner(l)
 }
 
-// Identity sends one message for all calls of an instant. The calls have no owner to tell them
-// apart, so with separate messages the scheduler would decide which call gets which fate.
+// Identity returns the node's name after a simulated round trip. Simultaneous calls share one
+// message. They have no owner to tell them apart, so with separate messages Go's scheduler would
+// decide which call is delayed or lost.
 func (d identifyingDriver) Identity(ctx context.Context) (string, error) {
 	_, err, _ := d.identityCalls.Do(d.w.now().String(), func() (any, error) {
 		_, _, err := d.roundTrip(ctx, opIdentity, noOwner, func() reply { return reply{} })

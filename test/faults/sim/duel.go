@@ -20,10 +20,10 @@ func Duel(seed int64) Plan {
 		Source:  r.percent(15),
 	}
 
-	// beat is the shorter of the two terms, and the duel's unit of time. Several beats fit into the
-	// constant reach, as on a real server. A request that is delayed by more than reach gets
-	// another token, so the other nodes are asked again, and that would hide a grant that is out of
-	// date.
+	// beat is the shorter of the two TTLs, and the duel's unit of time. It is a fraction of
+	// maxFloorDistance, as on a real server. A request that is delayed by more than
+	// maxFloorDistance gets a different token, which makes the quorum ask the other nodes again and
+	// would hide a stale grant.
 	beat := r.between(12*ms, 30*ms).Truncate(ms)
 	for i := range []int{3, 3, 3, 3, 3, 3, 4, 5}[r.intN(8)] {
 		p.Nodes = append(p.Nodes, NodePlan{Offset: r.between(-maxClockOffset, maxClockOffset), Rate: r.around(4000), Shares: true})
@@ -81,8 +81,8 @@ func drawRestart(r *randStream, node int, beat time.Duration) Fault {
 	return f
 }
 
-// wanderingFault draws trouble that moves from one of a client's links to another, so that the
-// client has to rely on changing majorities.
+// wanderingFault returns random faults that delay or cut a client's link to one node after another,
+// so that the client has to rely on changing majorities.
 func (p *Plan) wanderingFault(r *randStream, client int, beat time.Duration) (all []Fault) {
 	c := &p.Clients[client]
 	node := r.intN(len(p.Nodes))

@@ -7,17 +7,19 @@ import (
 	"github.com/distmutex/distmutex/test/faults/sim"
 )
 
-// duelsInFull is the number of duels in "make full".
+// duelsInFull is how many two-client plans (see sim.Duel) "make full" runs.
 const duelsInFull = 1000
 
-// faultsForDuels are the faults that the plans of sim.Make don't show.
+// faultsForDuels are the deliberate bugs that only the two-client plans of sim.Duel detect, and the
+// plans of sim.Make miss.
 var faultsForDuels = []plantedFault{
 	{"every renewal of a quarantined node counts", sim.Exclusion, duelsInFull, []edit{
 		{quorumPkg.in("checkRenewal"), "nr.checkQuarantine(ctx)", "error(nil)"},
 	}},
 }
 
-// All laws hold in duels.
+// No invariant may be violated in the plans of sim.Duel, in which two clients compete for one lock
+// under constant faults.
 func TestDuelsKeepAllLaws(t *testing.T) {
 	skipIfSingleSeed(t)
 	effort.Full(t, "duels")

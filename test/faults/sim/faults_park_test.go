@@ -2,7 +2,8 @@ package sim_test
 
 import "github.com/distmutex/distmutex/test/faults/sim"
 
-// parkFaults are faults in how a quorum parks a lock and ends a park.
+// parkFaults are deliberate bugs in how a quorum parks a key (keeps it locked without renewals),
+// and how it revokes a parked key.
 var parkFaults = []plantedFault{
 	{name: "a park without a majority succeeds", law: sim.Validity, maxSeeds: 1500, edits: []edit{
 		{quorumPkg.in("Park"), "switch {\ncase err == nil:", "if !backend.IsDefinite(err) {\nerr = nil\n}\nswitch {\ncase err == nil:"},

@@ -2,7 +2,7 @@ package sim_test
 
 import "github.com/distmutex/distmutex/test/faults/sim"
 
-// voteFaults are faults in how answers are counted.
+// voteFaults are deliberate bugs in how a quorum counts its nodes' answers.
 var voteFaults = []plantedFault{
 	{name: "half of the nodes are enough", law: sim.Exclusion, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "q := &Backend{majority: len(nodes)/2 + 1,", "q := &Backend{majority: max(1, len(nodes)/2),"},

@@ -18,7 +18,8 @@ var sharingFaults = []plantedFault{
 	}},
 }
 
-// These situations went wrong in other libraries.
+// These scenarios have caused bugs in other libraries' read-write locks. Here every caller must get
+// the lock, and no invariant may be violated.
 func TestReadersKeepAllLawsInKnownHardCases(t *testing.T) {
 	skipIfSingleSeed(t)
 	does := func(verb sim.Verb, pause, work time.Duration) []sim.Step {

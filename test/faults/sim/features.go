@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// drawSleepsAndCounters draws suspensions and short-lived counters. Like the other features in this
-// file, it has a random stream of its own, so the seeds of regression tests keep their schedules
-// when the feature is left out (see Former).
+// drawSleepsAndCounters randomly adds machine suspensions and short-lived token counters to the
+// plan. Like each feature in this file it uses its own random stream, so that removing it (see
+// Former) leaves the schedules of regression seeds unchanged.
 func (p *Plan) drawSleepsAndCounters() {
 	r := newRandStream(p.Seed, 10)
 	if r.percent(35) {
@@ -15,7 +15,8 @@ func (p *Plan) drawSleepsAndCounters() {
 			p.Faults = append(p.Faults, p.drawSleep(&r))
 		}
 	}
-	// A clock that has jumped by hours produces large tokens, which only a counter remembers.
+	// A clock that has jumped by hours produces very large tokens. Later tokens exceed them only
+	// while the token counter exists, so it must not expire.
 	leaps := p.Mode == Jump || p.Wild == Jumping
 	p.Fresh = r.percent(60) && p.Life < day && !leaps
 	if p.Wild == Jumping {
@@ -25,7 +26,7 @@ func (p *Plan) drawSleepsAndCounters() {
 	}
 }
 
-// drawSleep draws a time for which a client's machine is suspended.
+// drawSleep returns a fault that suspends a random client's machine for a random time.
 func (p *Plan) drawSleep(r *randStream) Fault {
 	f := Fault{Kind: Sleep, Client: r.intN(len(p.Clients)), At: r.below(faultsEnd * 3 / 4), By: r.between(ms, p.TTL/2)}
 	if r.percent(50) {
@@ -37,7 +38,7 @@ func (p *Plan) drawSleep(r *randStream) Fault {
 	return f
 }
 
-// drawQueues draws whether nodes keep queues.
+// drawQueues decides at random whether the nodes keep queues of waiters.
 func (p *Plan) drawQueues() {
 	r := newRandStream(p.Seed, 12)
 	p.Queues = r.percent(70)
@@ -99,7 +100,8 @@ func (p *Plan) drawExports() {
 // drawRevocations draws the programs that hold a lock for too long, and those that revoke it.
 func (p *Plan) drawRevocations() {
 	r := newRandStream(p.Seed, 17)
-	if p.Revokes = r.percent(30) && !p.Source; !p.Revokes { // nodes don't know the tokens of a Source
+	// Nodes don't know the tokens of a Source, so they can't revoke them.
+	if p.Revokes = r.percent(30) && !p.Source; !p.Revokes {
 		return
 	}
 	for i := range p.Clients {
@@ -111,19 +113,21 @@ func (p *Plan) drawRevocations() {
 	}
 }
 
-// drawParks draws whether nodes can park.
+// drawParks decides at random whether the nodes support Park, which keeps a key locked without
+// renewals.
 func (p *Plan) drawParks() {
 	r := newRandStream(p.Seed, 18)
 	p.Parks = r.percent(50)
 }
 
-// drawBatches draws whether nodes offer batches.
+// drawBatches decides at random whether the nodes support AcquireBatch.
 func (p *Plan) drawBatches() {
 	r := newRandStream(p.Seed, 22)
 	p.Batches = r.percent(75)
 }
 
-// drawCounterShortening draws whether a release shortens the counter.
+// drawCounterShortening decides at random whether a release shortens the lifetime of the key's
+// token counter.
 func (p *Plan) drawCounterShortening() {
 	r := newRandStream(p.Seed, 31)
 	p.Shortens = r.percent(40)
@@ -143,7 +147,8 @@ func (p Plan) Single() Plan {
 	return q
 }
 
-// Hinting is like Single, and also turns off the queues.
+// Hinting returns a copy of the plan that is reduced as by Single, and whose nodes keep no queues
+// of waiters.
 func (p Plan) Hinting() Plan {
 	q := p.Single()
 	q.Queues = false
@@ -165,7 +170,8 @@ func (p *Plan) drawLinger() {
 	}
 }
 
-// Prompt is like Hinting, and also turns off Linger.
+// Prompt returns a copy of the plan that is reduced as by Hinting, and whose clients don't use
+// Options.Linger.
 func (p Plan) Prompt() Plan {
 	q := p.Hinting()
 	for i := range q.Clients {
@@ -174,7 +180,8 @@ func (p Plan) Prompt() Plan {
 	return q
 }
 
-// Former is like Prompt, and also removes suspensions and short-lived counters.
+// Former returns a copy of the plan that is reduced as by Prompt, and has neither machine
+// suspensions nor short-lived token counters.
 func (p Plan) Former() Plan {
 	q := p.Prompt()
 	q.Faults = slices.DeleteFunc(q.Faults, func(f Fault) bool { return f.Kind == Sleep })

@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// quarantineEnds returns the time from which the node counts again, or zero if it counts now. n.mu
-// is held.
+// quarantineEnds returns when the node's quarantine ends, or zero if it is not quarantined. n.mu is
+// held.
 func (n *node) quarantineEnds() time.Duration {
 	until := n.dataLostAt + quarantineTime
 	if n.w.plan.Wild == Forgetful || n.w.now() >= until {

@@ -48,7 +48,8 @@ func (l *ledger) begin(c *client, key int, token backend.Token) *hold {
 		}
 		l.handOvers++
 	}
-	// MaxHold counts from when the caller has all keys, or the leader has described itself.
+	// For several keys, MaxHold starts when the caller has them all. For a leader, it starts after
+	// the call of Describe.
 	if isMultiKeyPart(key) || key == leaderKey {
 		h.maxHoldEnd = h.grantedAt + c.maxHold()
 	}
@@ -98,7 +99,8 @@ func (h *hold) check(m *mutex.Hold, ctx context.Context) bool {
 	return lasts && ctx.Err() == nil
 }
 
-// noteLoss is called when the hold's context ends by itself.
+// noteLoss records that the hold's context was cancelled, and reports a violation if the holder was
+// notified too late.
 func (h *hold) noteLoss() {
 	now := h.w.now()
 	h.w.log.mu.Lock()
@@ -111,7 +113,8 @@ func (h *hold) noteLoss() {
 		due = max(due, wake+ms) // the granting call was stopped on its way back
 	}
 	if h.w.wasStopped(h.client, h.start, h.grantedAt) {
-		due = max(due, h.grantedAt+ms) // the grant and the loss both come when the process resumes, in either order
+		// The grant and the loss both come when the process resumes, in either order.
+		due = max(due, h.grantedAt+ms)
 	}
 	if now > due {
 		h.w.log.recordBreach(Told, "%v ended at %v, and its holder was told at %v", h.owner, roundToMicros(valid), roundToMicros(now))
@@ -138,7 +141,8 @@ func (h *hold) checkUnlock(err error, kept time.Duration) {
 	switch {
 	case err == nil && !h.validAtUnlock:
 		h.w.log.recordBreach(Truth, "%v was unlocked without an error after its end", h.owner)
-	case err == nil && !h.w.wasStopped(h.client, h.start, h.grantedAt): // a stop would have used up a part of MinHold
+	// Skip a client that was stopped, since the stop used up a part of MinHold.
+	case err == nil && !h.w.wasStopped(h.client, h.start, h.grantedAt):
 		h.keep(kept)
 	case errors.Is(err, mutex.ErrNotLocked):
 		h.w.log.recordBreach(Truth, "%v is said not to be locked", h.owner)

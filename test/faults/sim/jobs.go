@@ -52,7 +52,8 @@ func (u *stepRun) lead(ctx context.Context, s *mutex.Session) error {
 		})
 		return lost
 	}, u.c.plan.MinHold)
-	// A loss that only the release finds comes after the work is done, and ends Lead.
+	// Lead must try to lead again after a loss that its function saw. It may return ErrLost only if
+	// the release discovers the loss, after the work is done.
 	if sawLoss && errors.Is(lost, mutex.ErrLost) && ctx.Err() == nil {
 		w.log.recordBreach(Truth, "client %d does not lead again after %v", u.c.id, lost)
 	}
@@ -93,9 +94,9 @@ func (w *world) checkJobRunsOnce() {
 	}
 }
 
-// jobRuns returns how often the job has run since the given time. A later run does not count if its
-// client tried again after a split vote: that can take longer than MinHold. The law of exclusion
-// checks that MinHold was kept.
+// jobRuns returns how often the job has run since the given time. It ignores an extra run by a
+// client that retried after a split vote, since the retry can take longer than MinHold. The
+// Exclusion check verifies MinHold separately.
 func (l *ledger) jobRuns(then time.Duration) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -20,7 +20,7 @@ const (
 	revokeKey  = numLocks - 4 // the lock that is revoked
 	nightlyKey = numLocks - 3 // the lock that a process parks before it ends
 
-	// SharedKey is the lock that has readers.
+	// SharedKey is the number of the key that clients use as a read-write lock.
 	SharedKey = numLocks - 2
 )
 

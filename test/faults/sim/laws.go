@@ -10,16 +10,20 @@ type Law string
 
 const (
 	Exclusion Law = "exclusion" // no two holds of a lock overlap, as far as their validity goes
-	Apart     Law = "apart"     // a reader and a writer never overlap; within one session, not even after a loss
-	Limit     Law = "limit"     // a semaphore never has more slots in use than its size
-	Tokens    Law = "tokens"    // a later hold has the larger token, and no two share one
-	Fence     Law = "fence"     // the resource never accepts a hold's write after a later hold has written
-	Validity  Law = "validity"  // a majority of the nodes keeps a lock for as long as its holder was told
-	Told      Law = "told"      // a holder is told by the end of validity that it lost the lock
-	Truth     Law = "truth"     // the result of a call matches what has happened
-	Protocol  Law = "protocol"  // no request for an owner is sent after its release
-	Progress  Law = "progress"  // with the faults over, everybody gets the lock
-	Quiet     Law = "quiet"     // when all is done, no key, no waiter and no goroutine is left
+
+	// Apart says that a reader and a writer never overlap. Within one session, that is true even
+	// after a loss.
+	Apart Law = "apart"
+
+	Limit    Law = "limit"    // a semaphore never has more slots in use than its size
+	Tokens   Law = "tokens"   // a later hold has the larger token, and no two share one
+	Fence    Law = "fence"    // the resource refuses a hold's write after a later hold's write
+	Validity Law = "validity" // a majority keeps a lock for as long as its holder was told
+	Told     Law = "told"     // a holder is told by the end of validity that it lost the lock
+	Truth    Law = "truth"    // the result of a call matches what has happened
+	Protocol Law = "protocol" // no request for an owner is sent after its release
+	Progress Law = "progress" // with the faults over, everybody gets the lock
+	Quiet    Law = "quiet"    // when all is done, no key, no waiter and no goroutine is left
 )
 
 // Breach is a violation of a law.

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// ledger is the history of a run: attempts, holds, what broke a law, and a hash of
-// all events with their instants.
+// ledger is the history of a run: attempts, holds, violated invariants, and a hash of all events
+// and their times.
 type ledger struct {
 	w *world
 
@@ -31,7 +31,7 @@ type ledger struct {
 	lines          []timelineEvent // the timeline; empty unless world.trace is set
 }
 
-// attempt is one owner, as the layer below package mutex saw it.
+// attempt records the backend calls that package mutex made for one lease owner, and their results.
 type attempt struct {
 	owner
 	calls         [numOps]int
@@ -39,9 +39,9 @@ type attempt struct {
 	start         time.Duration // the start of the first term
 	until         time.Duration // the end of its validity
 	parkedUntil   time.Duration // the end of its last confirmed park
-	timerDeadline time.Duration // like until, by the clock of timers, which stops during a suspension
+	timerDeadline time.Duration // like until, by the timers' clock, which stops in a suspension
 	firstToken    backend.Token
-	token         backend.Token // the latest token; the attempt owns all tokens from firstToken to this one
+	token         backend.Token // the latest token; the attempt owns firstToken through token
 	lastHold      *hold
 	answered      uint // the bit set of the nodes that granted or refused
 	refusals      uint
@@ -126,12 +126,12 @@ func (a *attempt) extend(w *world, start, ttl time.Duration) time.Duration {
 	return until
 }
 
-// validPartOf returns how much of a term a holder may rely on. It does not use the library's
-// formula, which it checks.
+// validPartOf returns how much of a TTL a holder may rely on. It repeats the library's formula
+// instead of calling it, so that a bug there is detected.
 func validPartOf(ttl time.Duration) time.Duration { return ttl - ttl/100 - 2*ms }
 
-// checkMajorityKeeps checks that a majority keeps the owner's lock until then. A node that lost the lock by
-// a fault counts as keeping it.
+// checkMajorityKeeps checks that a majority keeps the owner's lock until then. A node that lost the
+// lock by a fault counts as keeping it.
 func (l *ledger) checkMajorityKeeps(o owner, until time.Duration) {
 	if !l.w.plan.promisesValidity() || l.w.now() >= until {
 		return
@@ -173,7 +173,8 @@ func (l *ledger) recordLostOnNode(node int, o owner) {
 	l.attemptOf(o).losses |= 1 << node
 }
 
-// checkRefusal checks that an ErrHeld is definite.
+// checkRefusal checks that an ErrHeld is justified: a majority of the nodes answered, and at least
+// one refused.
 func (l *ledger) checkRefusal(o owner, split bool) {
 	l.mu.Lock()
 	if split && o.key == jobKey {
@@ -186,7 +187,8 @@ func (l *ledger) checkRefusal(o owner, split bool) {
 	}
 }
 
-// checkLoss checks that an ErrLost is definite.
+// checkLoss checks that an ErrLost is justified: so many nodes have lost the lease that no majority
+// has it.
 func (l *ledger) checkLoss(o owner) {
 	l.mu.Lock()
 	losses := l.attemptOf(o).losses

@@ -13,15 +13,16 @@ import (
 
 const simDir = "test/faults/sim"
 
-// namedSchedule names a test that plays a sequence of events which breaks a flawed design. When
-// edits plant that flaw, the test must fail, and print wantOutput.
+// namedSchedule pairs a deliberate bug with the test whose sequence of events exposes it. With the
+// edits applied to the source, that test must fail and print wantOutput.
 type namedSchedule struct {
 	name, pkg, test, wantOutput string
 	edits                       []edit
 }
 
-// namedSchedules are the schedules that doc/dev/background/cases.md explains. The rule that only
-// the owner's token is raised has no entry here, since the nodes enforce it.
+// namedSchedules has the design flaws that doc/dev/background/cases.md explains, each with the test
+// that exposes it. One rule has no entry, because the nodes enforce it: only a lock's owner can
+// raise its token.
 var namedSchedules = []namedSchedule{
 	{"tokens without a raise", "backend/quorum", "TestTokenIsRaisedOnAMajority", "tokens 2, then", skipRaise},
 	{"a late grant counted low", "backend/quorum", "TestLateGrantAboveTheTokenDoesNotCount", "answered after", []edit{
@@ -109,7 +110,8 @@ var (
 	noTombstones = []edit{{modelPkg.in("Refuses"), "|| l.HasTombstone(o, now)", ""}}
 )
 
-// The test of each named schedule fails when its flaw is planted.
+// Each subtest compiles one deliberate bug into the code, and runs the test that is listed for it.
+// That test must fail.
 func TestNamedSchedules(t *testing.T) {
 	skipUnlessLong(t)
 	for _, s := range slices.Concat(namedSchedules, mutexNamedSchedules, unsimulatedFaults) {
@@ -119,7 +121,8 @@ func TestNamedSchedules(t *testing.T) {
 			defer func() { <-buildSlots }()
 			binary := buildTestBinary(t, "named-"+strings.ReplaceAll(s.name, " ", "-"), overlayWith(t, s.edits), s.pkg)
 			defer os.Remove(binary)
-			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // a planted fault may hang the test
+			// A planted fault may hang the test.
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 			defer cancel()
 			// Repeat the test: in some tests, the order of goroutines hides the fault once in
 			// seventy runs.
@@ -133,8 +136,8 @@ func TestNamedSchedules(t *testing.T) {
 	}
 }
 
-// scriptMutants maps the same flaws to their mutants of the Redis scripts.
-// TestMutantsOfTheScriptsAreNoticed plants these mutants, provided that they are in its table.
+// scriptMutants maps design flaws to the names of the mutations that introduce them into the Redis
+// scripts. TestMutantsOfTheScriptsAreNoticed must have each of these mutations in its table.
 var scriptMutants = map[string]string{
 	"the last token of a range is not stored":  `a counter that is not stored"`,
 	"a client's clock is not clamped":          `a client's clock that is believed"`,

@@ -42,14 +42,14 @@ var (
 // messageFate is what happens to one message and its answer.
 type messageFate struct {
 	requestDelay, replyDelay time.Duration
-	duplicateDelay           time.Duration // if not zero, a copy of the request arrives this much later
+	duplicateDelay           time.Duration // if set, a copy of the request arrives this much later
 	requestLost, replyLost   bool
-	refused                  bool          // a node that is down refuses the connection instead of staying silent
-	jitter                   time.Duration // a short delay that gives the message an instant of its own
+	refused                  bool          // a node that is down refuses instead of staying silent
+	jitter                   time.Duration // a short delay that gives the message its own instant
 }
 
-// drawFate draws the fate of a message. The draw depends on the client, the node, the op, the
-// owner, and nth, the number of such messages before.
+// drawFate decides pseudo-randomly whether a message is delayed, lost or duplicated. The result
+// depends on the client, the node, the op, the owner, and nth, the number of such messages before.
 func (d *driver) drawFate(op op, o owner, nth int) messageFate {
 	p, now := d.w.plan, d.w.now()
 	r := newRandStream(p.Seed, 2, d.c.id, d.n.id, int(op), o.client, o.key, o.n, nth)
@@ -146,7 +146,8 @@ func (d *driver) reply(f messageFate, deliver func()) {
 	d.w.after(f.replyDelay, func() { d.deliver(f, deliver) })
 }
 
-// deliver hands an answer over, now or when the client goes on.
+// deliver passes a reply to the client, or drops it if the link is cut. A paused client gets the
+// reply when it resumes.
 func (d *driver) deliver(f messageFate, deliver func()) {
 	w, now := d.w, d.w.now()
 	if w.isCut(d.c.id, d.n.id, Replies, now) {

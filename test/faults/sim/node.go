@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redismodel"
 )
 
-// node is a simulated Redis server: its locks, a clock of its own by which they end, and the
-// quarantine and the queues of a node of a quorum.
+// node simulates one Redis server of a quorum. It has locks, its own clock by which they expire,
+// queues of waiters, and a quarantine after data loss.
 type node struct {
 	w               *world
 	id              int
@@ -23,8 +23,8 @@ type node struct {
 	dataLostAt      time.Duration
 	down            bool
 	armedFaults     []Fault                 // see Fault.Lurks
-	forgottenOwners map[owner]bool          // owners whose locks the node lost before their terms ended
-	releasedUntil   map[owner]time.Duration // for each released owner, the time until which it must get no grant
+	forgottenOwners map[owner]bool          // owners whose locks the node lost during their terms
+	releasedUntil   map[owner]time.Duration // until when each released owner must get no grant
 	waiting         []*listener
 	queues          [numLocks]queue
 }
@@ -78,7 +78,7 @@ func (n *node) clock() time.Duration {
 	return time.Duration(float64(n.w.now())*n.clockRate) + n.clockOffset
 }
 
-// save notes the state for a Rewind.
+// save takes a snapshot of the node's data, which a Rewind fault can restore.
 func (n *node) save() { n.snapshots = append(n.snapshots, snapshot{n.w.now(), n.data}) }
 
 // lock returns the current state of the key on this node.
@@ -140,9 +140,9 @@ func (n *node) renew(o owner, token backend.Token, term time.Duration) reply {
 	return r
 }
 
-// release deletes the owner's lock. With tombstone, an acquire that arrives later is refused. A
-// ticket leaves the queue. If the lease was granted, the lock is reserved for the first of the
-// queue.
+// release deletes the owner's lock, and removes the ticket, if any, from the queue. If tombstone is
+// set, the node rejects later acquires by that owner. If granted is set, it reserves the freed lock
+// for the first waiter.
 func (n *node) release(o owner, tombstone, granted bool, ticket string) reply {
 	release := n.lock(o.key).Release
 	if n.treatsAsReader(o) {
@@ -160,7 +160,9 @@ func (n *node) release(o owner, tombstone, granted bool, ticket string) reply {
 	case freed:
 		n.notifyWaiters(o.key, wakeUp{})
 	}
-	n.releasedUntil[o] = 1000 * day // a client asks for no tombstone only if no acquire can follow
+	// A client omits the tombstone only if no acquire is in flight, so any later grant to this
+	// owner is a bug.
+	n.releasedUntil[o] = 1000 * day
 	if tombstone {
 		n.addTombstone(o)
 	}

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// armFault keeps a fault for triggerArmedFault.
+// armFault saves a fault that triggerArmedFault will inject when two clients compete for a lock.
 func (n *node) armFault(f Fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.armedFaults = append(n.armedFaults, f)
 }
 
-// triggerArmedFault is called after a grant. If a node keeps the same lock for another client, it
-// applies the next lurking fault.
+// triggerArmedFault injects the node's next armed fault, if another client has the just-granted
+// lock on some other node.
 func (n *node) triggerArmedFault(granted owner) {
 	n.mu.Lock()
 	armed := len(n.armedFaults) > 0 && n.w.now()+n.armedFaults[0].For < faultsEnd

@@ -41,7 +41,8 @@ func (n *node) acquireShared(o owner, want backend.Lease, hint backend.Token, te
 	return r
 }
 
-// writerAhead reports whether a writer waits before the ticket, or has its turn.
+// writerAhead reports whether a writer with an earlier ticket is in the queue, or has the lock
+// reserved.
 func (q *queue) writerAhead(ticket string) bool {
 	before := func(other string) bool { return other != "" && !q.readers[other] && compareTickets(other, ticket) < 0 }
 	return before(q.turn) || slices.ContainsFunc(q.tickets, before)

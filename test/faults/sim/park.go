@@ -18,7 +18,7 @@ func (n *node) park(o owner, token backend.Token, d time.Duration) reply {
 	return r
 }
 
-// tokenOf returns the token by which an operator knows the holder of a lock.
+// tokenOf returns the token of the lock's holder, as Inspect reports it and Revoke expects it.
 func (n *node) tokenOf(key int) backend.Token {
 	switch l := n.lock(key); {
 	case l.Holder.n < 0: // revoked
@@ -61,8 +61,9 @@ func (d *driver) Park(ctx context.Context, held backend.Lease, park time.Duratio
 	return nil
 }
 
-// Inspect implements backend.Inspector, in plans with parks and for readers. The quorum needs it to
-// recognize leftovers, and to decide between two transfers.
+// Inspect implements backend.Inspector, but only if Plan.Parks is set or for the read-write lock.
+// The quorum uses it to recognize locks that remain on a minority of nodes, and to decide between
+// two competing transfers.
 func (d *driver) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if !d.w.plan.Parks && keyOf(key) != SharedKey {
 		return backend.Inspection{}, errors.ErrUnsupported
@@ -103,8 +104,8 @@ func (t *tap) Park(ctx context.Context, held backend.Lease, d time.Duration, by 
 	return err
 }
 
-// recordPark checks that a majority keeps a lock that the quorum has parked. The holder's validity
-// stays as it is, so the checks of a hold fail if package mutex adds a park to it.
+// recordPark records a successful Park, and checks that a majority keeps the key locked for that
+// long. It does not extend the holder's validity, so the checks fail if package mutex wrongly does.
 func (l *ledger) recordPark(o owner, start, d time.Duration) {
 	until := start + validPartOf(d) - l.w.clients[o.client].suspendedSince(start)
 	l.mu.Lock()
@@ -114,12 +115,12 @@ func (l *ledger) recordPark(o owner, start, d time.Duration) {
 	l.checkMajorityKeeps(o, until)
 }
 
-// checkNightlyJob runs, after the faults, a job that is parked for much longer than any term. Each
-// run of the job has its own short-lived session.
+// checkNightlyJob checks, after the faults, a job whose MinHold parks its key: the key stays locked
+// for much longer than any TTL. Each run of the job has its own short-lived session.
 //
-// The park has to outlast the restarts of a minority. If its session stays open, the park has to
-// outlast the restarts of all nodes. Finally an operator revokes the park while one node is down,
-// and removes that node's leftover.
+// The key must stay locked through restarts of a minority of the nodes, or of all nodes if the
+// session stays open. Finally the check revokes the lock while one node is down, and then removes
+// that node's stale copy.
 func (w *world) checkNightlyJob() {
 	if p := w.plan; !p.Parks || !p.promisesValidity() || p.Source || len(w.nodes) < 3 {
 		return // nodes don't know the tokens of a Source
@@ -178,8 +179,8 @@ func (c *client) closeNightly(s *mutex.Session) {
 	c.schedulePoint(int(opApp), 19)
 }
 
-// checkLeftoverIsNotHeld tries the job while so many nodes are down that a majority needs the node with the
-// leftover.
+// checkLeftoverIsNotHeld tries the job while so many nodes are down that a majority needs the node
+// with a stale copy of the lock. The error must be ErrUnavailable, not ErrHeld.
 func (c *client) checkLeftoverIsNotHeld(leftover *node) {
 	w, crash := c.w, Fault{Kind: Crash, For: time.Hour}
 	var down []*node
@@ -196,8 +197,9 @@ func (c *client) checkLeftoverIsNotHeld(leftover *node) {
 	time.Sleep(3 * w.plan.NodeTimeout) // time for the releases that these nodes missed
 }
 
-// revokeNightly revokes the parked job. If all nodes have the park, the node missed is down during
-// the revocation, and a second call removes its leftover.
+// revokeNightly revokes the nightly job's lock. If onAll says that every node has the lock, it
+// takes one node down during the revocation, and then checks that a second Revoke removes that
+// node's stale copy.
 func (c *client) revokeNightly(token backend.Token, onAll bool, missed *node) {
 	w := c.w
 	revoke := func() error {
@@ -216,7 +218,8 @@ func (c *client) revokeNightly(token backend.Token, onAll bool, missed *node) {
 		time.Sleep(2 * w.plan.NodeTimeout) // wait until no request to that node is in flight
 		missed.restart(crash)
 		c.checkLeftoverIsNotHeld(missed)
-		// The error is ErrLost if that node answers late. Anything that is left breaks Quiet.
+		// Revoke returns ErrLost if that node answers late. If the lock remains there,
+		// checkNothingLeft reports it.
 		if err := revoke(); err != nil && !errors.Is(err, backend.ErrLost) {
 			w.log.recordBreach(Progress, "client %d did not remove the leftover: %v", c.id, err)
 		}

@@ -9,30 +9,32 @@ import (
 const (
 	ms               = time.Millisecond
 	maxTTL           = 400 * ms   // the longest term of any client
-	maxFloorDistance = maxTTL / 4 // the largest distance that a node allows between a client's floor and its own clock
+	maxFloorDistance = maxTTL / 4 // how far a client's floor may be from a node's clock
 	maxClockOffset   = 25 * ms    // the largest error of a healthy node's clock
 	numSingleKeys    = 2          // the number of locks that are taken one at a time
 	faultsEnd        = 1500 * ms  // counted from the start of the run
 	day              = 24 * time.Hour
 )
 
-// quarantineTime is how long a node that may have lost data does not count. It covers the longest
-// term, and also the lost counters, which need 2*reach + 2*maxClockOffset.
+// quarantineTime is how long the quorum ignores a node that may have lost data. It covers the
+// longest TTL, and the time until the clock has passed the lost token counters, 2*maxFloorDistance
+// + 2*maxClockOffset.
 const quarantineTime = maxTTL + maxTTL/100 + 2*ms + 4*maxClockOffset
 
-// MinCounterLife is the shortest Plan.Life with which a counter outlasts the absence of a node that
-// forgot it.
+// MinCounterLife is the smallest safe Plan.Life. With it, a token counter survives on the other
+// nodes until a node that lost it is back in use.
 const MinCounterLife = 2*quarantineTime + maxTTL
 
-// shortenedCounterLife is how long a shortened counter outlives its token. No clock is set back here, so the
-// part that stands for CounterLife is only a millisecond.
+// shortenedCounterLife is how long a released key's token counter is kept after the clock has
+// reached its value. The added millisecond stands for redis.Options.CounterLife, and suffices
+// because no simulated clock is set back.
 const shortenedCounterLife = maxFloorDistance + ms
 
 // Mode says which kinds of faults a plan has, and so which laws apply.
 type Mode int
 
 const (
-	Rough   Mode = iota // faults of the network and of clients, freezes, and crashes that keep all data
+	Rough   Mode = iota // network and client faults, freezes, and crashes that keep all data
 	Amnesia             // like Rough, and nodes lose data and are quarantined
 	Jump                // like Rough, and one node's clock jumps far ahead
 	Beyond              // like Rough, with faults that no lease survives: see Wild
@@ -95,7 +97,7 @@ type NodePlan struct {
 type ClientPlan struct {
 	Offset      time.Duration // how far the client's wall clock is ahead
 	Rate        int           // how much too fast the client's clock runs, in parts per million
-	Loss        int           // the percentage of the client's messages that are lost, in each direction
+	Loss        int           // the percentage of the client's messages lost in each direction
 	TTL         time.Duration // if zero, Plan.TTL applies
 	NodeTimeout time.Duration // if zero, Plan.NodeTimeout applies
 	Retry       bool          // the client repeats calls that got no answer
@@ -124,7 +126,8 @@ func (p *Plan) exportTime() time.Duration {
 	return p.TTL
 }
 
-// longestPark is how long a node may keep a leftover.
+// longestPark returns the longest time for which MinHold or Export can leave a key locked on a node
+// without renewals.
 func (p *Plan) longestPark() time.Duration {
 	if p.Parks {
 		return max(p.Every, p.exportTime())

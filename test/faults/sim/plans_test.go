@@ -35,7 +35,7 @@ func cutFault(client int, nodes uint, from, to time.Duration) sim.Fault {
 	return sim.Fault{Kind: sim.Cut, Clients: 1 << client, Nodes: nodes, At: from, For: to - from}
 }
 
-// farAheadCounter is a counter that no clock reaches while the plan runs.
+// farAheadCounter is a value for a token counter that exceeds every clock-based token of the run.
 var farAheadCounter = sim.Stamp(10 * time.Second)
 
 // regressionPlans are sequences of events that each break a flawed design. Letters stand for
@@ -52,8 +52,9 @@ var regressionPlans = map[string]func() sim.Plan{
 		p.Faults[2].Way = sim.Requests
 		return p
 	},
-	// Two goroutines of A own up to 16 tokens above the granted token. B reaches only one of A's
-	// nodes, and B's clock is too low to raise its token.
+	// A reserves up to 16 extra tokens, to pass the lock between its two goroutines. B reaches only
+	// one of A's nodes, and its clock is behind the counters. B's token must still exceed all of
+	// A's.
 	"range of tokens": func() sim.Plan {
 		p := faultlessPlan(5, clientWith(holdOnce(ms, 10*ms, 1), holdOnce(5*ms, 10*ms, 1)), clientWith(holdOnce(80*ms, ms, 1)))
 		for i := range p.Nodes {
@@ -85,15 +86,17 @@ var regressionPlans = map[string]func() sim.Plan{
 		p.Faults = []sim.Fault{{Kind: sim.Die, Client: 1, At: 500 * ms}}
 		return p
 	},
-	// Nodes 0 and 1 have a counter that no clock reaches. A has the lock and releases it, which
-	// shortens the counters. B comes when they would have ended by the nodes' clocks alone.
+	// The token counters of nodes 0 and 1 are far ahead of all clocks. A locks and unlocks, which
+	// shortens the counters' lifetime. B comes after a counter without that lead would have
+	// expired, and must still get a larger token.
 	"token ahead of a shortened counter": func() sim.Plan {
 		p := faultlessPlan(3, clientWith(holdOnce(ms, 5*ms, 1)), clientWith(holdOnce(400*ms, ms, 1)))
 		p.Shortens = true
 		p.Nodes[0].Counter, p.Nodes[1].Counter = farAheadCounter, farAheadCounter
 		return p
 	},
-	// A has the lock and releases it. B, an hour behind, comes soon after.
+	// A locks and unlocks. B, whose clock is an hour behind, locks soon afterwards and must still
+	// get a larger token.
 	"slow clock and a shortened counter": func() sim.Plan {
 		b := clientWith(holdOnce(50*ms, ms, 1))
 		b.Offset = -time.Hour

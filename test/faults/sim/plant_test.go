@@ -7,13 +7,15 @@ import (
 	planter "github.com/distmutex/distmutex/test/internal/plant"
 )
 
-// An edit is a plant.Edit in the short form of this package's tables.
+// An edit replaces the text old with new in a package's source, to introduce a deliberate bug. It
+// is a short form of plant.Edit.
 type edit struct {
 	scope    scope
 	old, new string
 }
 
-// A scope is a package, with the packages in its internal directory and without tests.
+// A scope says where an edit applies: in the non-test files of a package and of its internal
+// packages.
 type scope struct {
 	dir      string // relative to the module
 	function string // if set, only functions and methods of this name

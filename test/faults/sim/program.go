@@ -95,7 +95,8 @@ func (u *stepRun) run() {
 	}
 }
 
-// do uses the resource of a key within run, which is Do or the like.
+// do calls run, a method such as Do or TryDo, with a function that writes to the key's resource. It
+// records the hold and checks the result.
 func (u *stepRun) do(ctx context.Context, key int, run func(context.Context, func(context.Context) error) error, kept time.Duration) error {
 	var rec *hold
 	err := run(ctx, func(hctx context.Context) error {

@@ -14,13 +14,13 @@ const reservationTTL = 100 * ms
 type queue struct {
 	tickets  []string // the first is next
 	turn     string
-	turnEnds time.Duration   // by the node's clock
+	turnEnds time.Duration   // measured by the node's clock
 	readers  map[string]bool // the tickets that belong to readers
 }
 
-// wakeUp is a node's message to the waiters for a key. Without a ticket, it says that the key is
-// free. Otherwise it is that ticket's turn or, with lookAgain, the ticket has become the first in
-// the queue.
+// wakeUp is a node's notification to the waiters for a key. Without a ticket, it says that the key
+// is free. With a ticket, it says that the lock is reserved for that waiter or, if lookAgain is
+// set, that the waiter is now first in the queue.
 type wakeUp struct {
 	ticket    string
 	lookAgain bool
@@ -51,7 +51,8 @@ func (n *node) removeListener(l *listener) {
 	}
 }
 
-// ahead compares two tickets, and is negative if a comes first. The empty ticket comes last.
+// compareTickets compares two tickets, and is negative if a comes first. The empty ticket comes
+// last.
 func compareTickets(a, b string) int {
 	if a == "" || b == "" {
 		return strings.Compare(b, a)
@@ -96,8 +97,8 @@ func (q *queue) drop(ticket string) {
 	q.tickets = slices.DeleteFunc(q.tickets, func(s string) bool { return s == ticket })
 }
 
-// reserveForFirstWaiter reserves the lock for the first waiter in the queue, and notifies that waiter. It
-// returns false if the queue is empty.
+// reserveForFirstWaiter reserves the lock for the first waiter in the queue, and notifies that
+// waiter. It returns false if the queue is empty.
 func (n *node) reserveForFirstWaiter(key int) bool {
 	q := n.queue(key)
 	if len(q.tickets) == 0 {
@@ -110,7 +111,8 @@ func (n *node) reserveForFirstWaiter(key int) bool {
 	return true
 }
 
-// wait joins the queue, or says that it is the caller's turn.
+// wait handles a Wait request. It replies statusYes if the caller should try to acquire now, and
+// otherwise adds the ticket to the queue.
 func (n *node) wait(o owner, ticket string) reply {
 	r := reply{status: statusNo, clock: n.clock()}
 	l, q := n.lock(o.key), n.queue(o.key)

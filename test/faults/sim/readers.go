@@ -150,7 +150,7 @@ func (l *ledger) checkPairWithReader(a, b *hold) {
 	}
 }
 
-// checkReaders checks that readers and writers get their turns when the faults are over.
+// checkReaders checks that both readers and writers can get the lock once the faults are over.
 func (w *world) checkReaders() {
 	p := w.plan
 	if !p.Readers || !p.promisesProgress() {
@@ -168,8 +168,8 @@ func (w *world) checkReaders() {
 		w.readTogether(live, patience)
 	}
 	if p.Clocks && (p.Waiters && p.Queues && sharing == 0 || (p.Queues || !p.Waiters) && sharing == len(p.Nodes)) {
-		// Each reader may get a different token, and then looks at the turnstile only after 32
-		// leases.
+		// Allow more time: with a token source, each reader may get a different token. Readers then
+		// check the turnstile, the key by which a waiting writer stops them, only after 32 leases.
 		if p.Source && !p.Waiters {
 			patience += 32 * p.TTL / 6
 		}
@@ -215,7 +215,8 @@ func (w *world) readTogether(clients []*client, patience time.Duration) {
 	} else if slices.ContainsFunc(holds, func(h *mutex.Hold) bool { return h.Err() == nil }) {
 		w.log.recordBreach(Apart, "a reader goes on after it was revoked")
 	}
-	time.Sleep(w.plan.TTL + w.plan.TTL/50) // a node outside the revocation's majority keeps the lock this long
+	// A node outside the revocation's majority keeps the lock this long.
+	time.Sleep(w.plan.TTL + w.plan.TTL/50)
 }
 
 // writeAmongReaders checks that one client can write although all clients keep starting overlapping
@@ -250,7 +251,8 @@ func (w *world) writeAmongReaders(clients []*client, patience time.Duration) {
 	all.Wait()
 }
 
-// Inspect is offered for the shared key only, since a reader's hold shows no token to revoke it by.
+// Inspect supports only the read-write lock. The simulation needs it there to learn the token for
+// Revoke, which a reader's hold does not expose.
 func (t *tap) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if keyOf(key) != SharedKey {
 		return backend.Inspection{}, errors.ErrUnsupported

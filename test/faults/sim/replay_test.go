@@ -18,9 +18,9 @@ var (
 
 const seedsPerChild = 100
 
-// The same seed produces the same events in the same instants. The children run this test binary,
-// since the race detector shuffles the runnable goroutines, which exposes any dependence on their
-// order.
+// Two runs of the same seed must produce the same events at the same times. The child processes
+// reuse this test binary to keep the race detector, which shuffles runnable goroutines and so
+// exposes any dependence on their order.
 func TestReplay(t *testing.T) {
 	skipUnlessLong(t)
 	self, err := os.Executable()

@@ -18,7 +18,8 @@ func (n *node) revoke(key int, token backend.Token) reply {
 		return n.revokeReaders(key, token)
 	}
 	r := reply{status: statusYes, clock: now}
-	nobody := owner{l.Holder.client, key, -int(token)} // keeps the client, so that its suspension still shortens the term
+	// Keep the client, so that its suspension still shortens the term.
+	nobody := owner{l.Holder.client, key, -int(token)}
 	switch {
 	case l.Holder == noOwner, l.Holder != nobody && n.tokenOf(key) != token:
 		r.status = statusFree
@@ -118,6 +119,7 @@ func (w *world) checkRevoke() {
 		w.log.recordBreach(Progress, "client %d did not revoke the hold of client %d: %v", b.id, a.id, err)
 	}
 	all.Wait()
-	time.Sleep(w.plan.TTL + w.plan.TTL/50) // a node outside the revocation's majority keeps the lock this long
+	// A node outside the revocation's majority keeps the lock this long.
+	time.Sleep(w.plan.TTL + w.plan.TTL/50)
 	w.waitAndCheckNothingLeft()
 }

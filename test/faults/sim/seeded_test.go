@@ -40,7 +40,8 @@ const rootDir = "../../.."
 // buildSlots limits how many faults are compiled and run at a time.
 var buildSlots = make(chan struct{}, runtime.NumCPU())
 
-// Each fault is found, by the law that it breaks.
+// Each subtest compiles one deliberate bug into the code. The simulation must then report a
+// violation of the invariant that is listed for that bug.
 func TestSeededFaults(t *testing.T) {
 	skipUnlessLong(t)
 	if len(plantedFaults) < 20 {
@@ -59,7 +60,8 @@ func findFaults(t *testing.T, faults []plantedFault, plans string) {
 			defer func() { <-buildSlots }()
 			binary := buildTestBinary(t, t.Name()[strings.Index(t.Name(), "/")+1:], overlayWith(t, f.edits), simDir)
 			defer os.Remove(binary)
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // a planted fault may hang the child
+			// A planted fault may hang the child.
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
 			all, err := runInChild(ctx, binary, plans, "-until="+string(f.law), fmt.Sprint("-schedules=", f.maxSeeds))
 			if err != nil {
@@ -74,8 +76,8 @@ func findFaults(t *testing.T, faults []plantedFault, plans string) {
 	}
 }
 
-// Only "make long" runs the planted faults. This quick test fails as soon as a change removes the
-// code that one of them edits.
+// Each planted fault is an edit of the source that introduces a bug, and only "make long" runs
+// them. This quick test checks that the code that they edit still exists.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
 	for _, f := range slices.Concat(plantedFaults, faultsForDuels) {
 		t.Run(f.name, func(t *testing.T) { overlayWith(t, f.edits) })

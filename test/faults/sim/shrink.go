@@ -84,7 +84,7 @@ var (
 	wildNames = [numWilds]string{"", ": nodes forget and count", ": clocks race", ": clocks leap", ": locks are stolen"}
 )
 
-// String is the schedule, readably.
+// String returns a readable description of the plan.
 func (p *Plan) String() string {
 	var s strings.Builder
 	fmt.Fprintf(&s, "seed %d, %s%s: %d nodes, term %v, node time-out %v, up to %v one way, %d%% late, %d%% twice, queues %t, parks %t, batches %t, shortened counters %t\n",

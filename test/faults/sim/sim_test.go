@@ -145,7 +145,8 @@ func TestSchedules(t *testing.T) {
 	wantNoBreaches(t, all)
 }
 
-// In this seed, two requests ask a node for its identity in the same instant.
+// In this seed, two requests ask a node for its identity at the same instant. Repeated runs must
+// still be identical.
 func TestSimultaneousIdentityRequestsAreDeterministic(t *testing.T) {
 	skipUnlessLong(t)
 	p := sim.Make(677)
@@ -161,7 +162,7 @@ func TestSimultaneousIdentityRequestsAreDeterministic(t *testing.T) {
 func TestSeedsThatBrokeALaw(t *testing.T) {
 	skipIfSingleSeed(t)
 	for _, s := range []int64{
-		100000293, 100000752, 100059936, 100189880, // an acquire followed a refill that had been undone
+		100000293, 100000752, 100059936, 100189880, // an acquire followed a refill that was undone
 		100074268, 100189612, 100371180, // MinHold of a grant that came late
 		100020348, 100365712, 100029991, 100345424, // a false alarm of the checks
 	} {

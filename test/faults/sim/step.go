@@ -33,7 +33,7 @@ type Step struct {
 	Key int
 
 	Pause   time.Duration // the wait before the step
-	Timeout time.Duration // the limit for getting the lock; this also tests cancellation at any moment
+	Timeout time.Duration // the limit for getting the lock; also tests cancellation at any moment
 	Writes  int           // how often the step writes to the resource
 	Work    time.Duration // the wait before each write
 	Stop    time.Duration // the wait between the last check of the hold and the last write

@@ -42,14 +42,15 @@ func (c *client) suspendedSince(since time.Duration) (d time.Duration) {
 	return d
 }
 
-// replaceClock makes the session ask the client's machine how long it was suspended, in place of
-// the kernel. No program may do that, so there is no option for it.
+// replaceClock makes the session read its suspended time from the simulated machine instead of the
+// kernel. It uses reflection, because package mutex deliberately has no option for this.
 func (c *client) replaceClock(s *mutex.Session) {
 	(*clock.Clock)(unexportedField(reflect.ValueOf(s), "clock").UnsafePointer()).Simulate(func() time.Duration { return c.suspendedSince(-1) })
 }
 
-// replaceOwners makes the session draw its owners from a stream for each key. With one stream, the
-// scheduler would decide which of a semaphore's slots gets which owner, and so which random pauses.
+// replaceOwners makes the session's lease owners deterministic, with a separate random stream for
+// each key. With a single stream, Go's scheduler would decide which semaphore slot gets which
+// owner, and with it which jitter.
 func (c *client) replaceOwners(s *mutex.Session) {
 	acquirer := unexportedField(reflect.ValueOf(s), "acquirer")
 	*(*func(string) string)(unexportedField(acquirer, "ownerFor").Addr().UnsafePointer()) = func(key string) string {
@@ -62,7 +63,8 @@ func (c *client) replaceOwners(s *mutex.Session) {
 	}
 }
 
-// staggerBatchRequests gives the quorum's requests for each key of a batch an instant of their own.
+// staggerBatchRequests delays the quorum's request for each key of a batch by a different time, so
+// that their order is deterministic.
 func (c *client) staggerBatchRequests() {
 	*(*func(string))(unexportedField(reflect.ValueOf(c.nodes), "beforeRequest").Addr().UnsafePointer()) = c.staggerByKey
 }

@@ -8,8 +8,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// tap is the layer right below package mutex. A client can be stopped there, and the ledger learns
-// of each call and its result. It is a mutex.Observer.
+// tap is the backend layer directly below package mutex. It records each call and its result in the
+// run's history, and lets a fault pause the client before and after the call. It also implements
+// mutex.Observer.
 type tap struct {
 	c     *client
 	inner backend.Backend
@@ -24,7 +25,8 @@ func newTap(c *client, inner backend.Backend) *tap {
 
 func (t *tap) Unwrap() backend.Backend { return t.inner }
 
-// begin records the start of a call, and passes a schedulePoint.
+// begin records the start of a call, and lets a fault pause the client there. It returns the call's
+// owner, and how many such calls that owner has made.
 func (t *tap) begin(op op, l backend.Lease) (owner, int) {
 	o := t.c.owner(l)
 	nth := t.c.w.log.countCall(op, o)
@@ -33,7 +35,7 @@ func (t *tap) begin(op op, l backend.Lease) (owner, int) {
 	return o, nth
 }
 
-// end records the result of a call, and passes a schedulePoint.
+// end records the result of a call, and lets a fault pause the client there.
 func (t *tap) end(op op, o owner, nth int, err error) {
 	t.c.w.log.recordReturn(t.c.id, op, o, err)
 	t.c.schedulePoint(int(op), o.client, o.key, o.n, nth, 1)
@@ -48,7 +50,7 @@ func (t *tap) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, e
 	return got, err
 }
 
-// recordAcquireResult has the ledger check the result of an attempt.
+// recordAcquireResult records a grant or a refusal, and checks it against the nodes.
 func (t *tap) recordAcquireResult(o owner, want, got backend.Lease, err error) {
 	switch log := t.c.w.log; {
 	case err == nil:
@@ -93,7 +95,8 @@ func (t *tap) Wait(ctx context.Context, want backend.Lease) (backend.Lease, erro
 func (t *tap) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	key, op := keyOf(e.Key), len(e.Op) // the lengths of the names tell the ops apart well enough
 	if e.Op == mutex.OpEnded && (isMultiKeyPart(key) || e.Reader) {
-		return ctx, func(error) {} // the scheduler chooses which goroutine reports this, so it must take no time
+		// The scheduler chooses which goroutine reports this event, so it must take no time.
+		return ctx, func(error) {}
 	}
 	t.c.schedulePoint(9, key, op)
 	return ctx, func(error) { t.c.schedulePoint(9, key, op, 1) }

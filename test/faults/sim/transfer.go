@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// transfer makes another owner the holder, with least as the floor of its token. The old owner gets
-// a tombstone in any case.
+// transfer moves the lock from one owner to another, whose token is no smaller than least. Even if
+// that fails, the node rejects later acquires by the old owner.
 func (n *node) transfer(from, to owner, least backend.Token, term time.Duration) reply {
 	now := n.clock()
 	r := reply{status: statusNo, clock: now, until: n.quarantineEnds()}
@@ -61,7 +61,8 @@ func (w waitingDriver) Transfer(ctx context.Context, from, to backend.Lease) (ba
 }
 
 func (t *tap) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-	if backend.ValidateTransfer(from, to) != nil { // the caller only asks whether transfers are supported
+	// An invalid call only asks whether transfers are supported.
+	if backend.ValidateTransfer(from, to) != nil {
 		return backend.Resolve(t.inner).Transfer(ctx, from, to)
 	}
 	o, nth := t.begin(opTransfer, to)

@@ -12,8 +12,8 @@ type waitingDriver struct{ backend.Backend }
 
 func (w waitingDriver) Unwrap() backend.Backend { return w.Backend }
 
-// Wait returns when the lock is free, was released or has expired, and after a while in any case.
-// With a ticket, it returns when it is that ticket's turn.
+// Wait returns when the lock is free, was released or has expired, and after a while in any case. A
+// caller with a ticket waits until it reaches the front of the queue.
 func (w waitingDriver) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	d, _ := backend.As[*driver](w.Backend)
 	o := d.owner(want)
@@ -52,8 +52,8 @@ func (n *node) pollLock(o owner, ticket string) reply {
 	return reply{status: statusNo, clock: now, left: l.Ends - now}
 }
 
-// await waits for a wake-up or a timer. It returns true if it is the caller's turn, and false if
-// the caller should poll again.
+// await waits for a notification or a timer. It returns true if the caller should try to acquire
+// the lock, and false if it should poll again.
 func (d *driver) await(ctx context.Context, o owner, nth int, r reply, ticket string, woken <-chan wakeUp) (bool, error) {
 	rolls := newRandStream(d.w.plan.Seed, 3, d.c.id, d.n.id, o.key, o.n, nth)
 	poll := time.NewTimer(min(rolls.between(200*ms, 400*ms), r.left+ms+time.Duration(r.queuePosition)*10*ms+rolls.below(10*ms)))

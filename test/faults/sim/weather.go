@@ -16,8 +16,8 @@ func (w *world) isCut(client, node int, way Way, now time.Duration) bool {
 	return false
 }
 
-// stops reports whether the fault stops the client's process. Before and after it
-// sleeps, a machine stops its processes with its clocks running.
+// stops reports whether the fault pauses the client's process. A Sleep does so too, because a
+// machine freezes its processes for a while before and after it is suspended.
 func (f *Fault) stops(client int) bool {
 	return (f.Kind == Stop || f.Kind == Sleep) && f.Client == client
 }

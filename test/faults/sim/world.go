@@ -58,8 +58,8 @@ type MessageCounts struct {
 	Twice    int // requests that arrived twice
 }
 
-// Run runs a plan in a bubble of its own. A bubble that can't end, because some
-// goroutine never does, panics: that breaks a law, too.
+// Run simulates a plan in its own synctest bubble, and returns the report. If a goroutine leaks,
+// synctest panics, and Run reports that panic as a violation.
 func Run(t *testing.T, p Plan, trace bool) (r Report) {
 	defer func() {
 		if e := recover(); e != nil {
@@ -84,8 +84,9 @@ func Run(t *testing.T, p Plan, trace bool) (r Report) {
 	return r
 }
 
-// longestRun ends a run in which a client is stuck. The bubble sees no deadlock while a timer keeps
-// firing, as that of a session with a hold does, and virtual time would go on for ever.
+// longestRun is the virtual time after which a run counts as stuck. Package synctest detects no
+// deadlock while a timer keeps firing, such as a hold's renewal timer, so the run would otherwise
+// never end.
 const longestRun = time.Hour
 
 func newWorld(p *Plan, trace bool) *world {
@@ -102,9 +103,9 @@ func newWorld(p *Plan, trace bool) *world {
 
 func (w *world) now() time.Duration { return time.Since(w.begun) }
 
-// after calls f after d, or in the next instant in which nothing else happens, since the scheduler
-// would choose between two goroutines that wake together. The caller must have an instant of its
-// own, for the same reason.
+// after calls f after the delay d, plus as many nanoseconds as it takes to reach an instant with no
+// other event. That keeps runs deterministic, since goroutines that wake together run in any order.
+// For the same reason, no two goroutines may call after at the same instant.
 func (w *world) after(d time.Duration, f func()) {
 	now := w.now()
 	w.mu.Lock()
@@ -145,7 +146,8 @@ func (w *world) run() {
 		})
 	}
 	programs.Wait()
-	time.Sleep(max(0, faultsEnd-w.now()) + quarantineTime + 2*maxTTL + w.plan.longestPark()) // the faults and their effects end
+	// Wait until the faults and their effects have ended.
+	time.Sleep(max(0, faultsEnd-w.now()) + quarantineTime + 2*maxTTL + w.plan.longestPark())
 	if !w.plan.Brief {
 		w.checkRecovery()
 		w.checkMultiKeyProgress()
@@ -174,7 +176,8 @@ func (w *world) checkRecovery() {
 	w.waitAndCheckNothingLeft()
 }
 
-// waitAndCheckNothingLeft waits until all unlocked keys are released, and checks that nothing is left.
+// waitAndCheckNothingLeft waits until all unlocked keys are released, and checks that nothing is
+// left.
 func (w *world) waitAndCheckNothingLeft() {
 	settle := 6*w.plan.Latency + 10*ms
 	for _, c := range w.plan.Clients {

@@ -265,7 +265,8 @@ func (m *Member) run(t testing.TB, args ...string) {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.Env = m.dir, log, log, []string{} // etcd reads its flags from the environment too
+	// Clear the environment, since etcd reads flags from it too.
+	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.Env = m.dir, log, log, []string{}
 	if m.exited, err = start(cmd); err != nil {
 		t.Fatal(err)
 	}
@@ -336,7 +337,8 @@ func (m *Member) Await(t testing.TB) {
 // Metric returns the value of one of the member's metrics, whose name includes its labels.
 func (m *Member) Metric(t testing.TB, name string) float64 {
 	t.Helper()
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: waitLimit} // without an HTTP proxy
+	// This transport uses no HTTP proxy.
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: waitLimit}
 	resp, err := client.Get("http://" + m.Addr + "/metrics")
 	if err != nil {
 		t.Fatal(err)
@@ -392,7 +394,8 @@ func (m *Member) Replace(t testing.TB) {
 		}
 	}
 	if err == nil {
-		// etcd derives a member's ID from its URL and the time in seconds.
+		// Wait until a second has passed since the member started, so that it gets a new ID. etcd
+		// derives the ID from the URL and the time in seconds.
 		time.Sleep(time.Until(m.started.Add(time.Second)))
 		_, err = client.MemberAdd(ctx, []string{m.peerURL})
 	}

@@ -32,7 +32,8 @@ func (m *Member) Freeze(t testing.TB) (thaw func()) {
 	if err := process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	// The process keeps answering until one of its threads has received the signal.
+	// Wait until the process has stopped. It keeps answering until one of its threads has received
+	// the signal.
 	for {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", process.Pid))
 		if err != nil {

@@ -132,7 +132,8 @@ func (c *Cluster) NewNamespace(t testing.TB, name string) *Namespace {
 	token := strings.TrimSpace(c.Kubectl(t, "", "create", "token", "-n", name, "distmutex"))
 	n := &Namespace{Name: name, Config: c.restConfig(token), Kubeconfig: c.writeKubeconfig(t, name+".account.kubeconfig", name, token), URL: "kubernetes://" + name}
 	n.Env = []string{"KUBECONFIG=" + n.Kubeconfig, "KUBERNETES_SERVICE_HOST=", "KUBERNETES_SERVICE_PORT="}
-	for deadline := time.Now().Add(waitLimit); ; time.Sleep(20 * time.Millisecond) { // RBAC reads from a cache
+	// Wait for the rights to apply, since RBAC reads from a cache.
+	for deadline := time.Now().Add(waitLimit); ; time.Sleep(20 * time.Millisecond) {
 		if _, err := httpGet(n.Config, "/apis/coordination.k8s.io/v1/namespaces/"+name+"/leases"); err == nil || time.Now().After(deadline) {
 			must(t, err)
 			return n

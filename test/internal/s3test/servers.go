@@ -65,7 +65,8 @@ func Garage(t testing.TB) *Server {
 	garage := func(args ...string) *exec.Cmd {
 		return s.isolatedCommand(path, append([]string{"-c", config}, args...)...)
 	}
-	s.Version, _, _ = strings.Cut(commandOutput(t, garage("--version")), " [") // a list of features follows
+	// Cut off the list of features that follows the version.
+	s.Version, _, _ = strings.Cut(commandOutput(t, garage("--version")), " [")
 	s.command = func() *exec.Cmd {
 		if err := os.WriteFile(config, fmt.Appendf(nil, garageConfig, ports.Reserve(t), SecretKey, Region, s.Addr), 0o600); err != nil {
 			t.Fatal(err)

@@ -51,7 +51,7 @@ func (s *Server) UsePq() { s.Driver, s.dsnFormat = "postgres", postgresDSN }
 // Open returns a pool that is closed when the test ends.
 func (s *Server) Open(t testing.TB) *sql.DB { return Open(t, s.Driver, s.DSN(s.Addr)) }
 
-// Open is sql.Open with a pool that is closed when the test ends.
+// Open calls sql.Open, and closes the pool when the test ends.
 func Open(t testing.TB, driver, dsn string) *sql.DB {
 	t.Helper()
 	db, err := sql.Open(driver, dsn)

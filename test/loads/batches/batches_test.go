@@ -119,8 +119,10 @@ func BenchmarkCosts(b *testing.B) {
 		}},
 		{name: "1000 holds", options: mutex.Options{RenewEvery: time.Second}, run: func(b *testing.B, r *meteredRedis, s *mutex.Session) {
 			lock(b, func() (*mutex.Holds, error) { return s.All(slotKeys(1000)...).Hold(b.Context()) })
-			time.Sleep(2500 * time.Millisecond)                             // until every hold has stored its description
-			r.reportCost(b, 3, "s", func() { time.Sleep(3 * time.Second) }) // about 1,000 renewals a second
+			// Wait until every hold has stored its description.
+			time.Sleep(2500 * time.Millisecond)
+			// The session makes about 1,000 renewals a second.
+			r.reportCost(b, 3, "s", func() { time.Sleep(3 * time.Second) })
 		}},
 	} {
 		for _, how := range []string{"batches", "single calls"} {

@@ -5,8 +5,9 @@ import (
 	"testing"
 )
 
-// fixedBound is a value that the current code has to reach, whatever the last release did. Unlike
-// an acceptedRegression it does not lapse, so a regression can't become the norm by being released.
+// fixedBound is an absolute limit on one metric, whatever the last released version achieved.
+// Unlike an acceptedRegression it never expires, so publishing a regression does not make it the
+// new standard.
 type fixedBound struct {
 	kinds        kindPattern
 	figure       figure
@@ -23,10 +24,10 @@ var fixedBounds = []fixedBound{
 	{kinds: "slow-keys/*", figure: lostLocks, worstAllowed: 0},
 	{kinds: "spell/*", figure: lostLocks, worstAllowed: 0},
 
-	// A caller that backs off keeps no place in the store's queue, since such places keep the lock
-	// idle, as the load "crowd" shows. On cas the caller loses its rank when a later waiter gets
-	// its turn, and a quorum in memory keeps no order. So those two stores have no bound on the
-	// share.
+	// A caller that backs off loses its place in the store's queue, because reserved places would
+	// leave the lock idle (see the load "crowd"). On cas it also loses its priority once a later
+	// waiter is served, and an in-memory quorum serves waiters in no order. So those two stores
+	// have no bound on smallestShare.
 	{kinds: "pausing-loop/*", figure: failedCalls, worstAllowed: 2},
 	{kinds: "pausing-loop/*", figure: lostLocks, worstAllowed: 0},
 	{kinds: "pausing-loop/memory", figure: smallestShare, worstAllowed: 50},

@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// baselineCommit, called "the mark" in the output, has no limiter, and keeps no place in a
-	// queue for a caller that has left. Its figures show what those two features cost.
+	// baselineCommit is an earlier version of distmutex that neither limits concurrent requests nor
+	// keeps a queue position for a caller that has left. Comparing with it shows what those two
+	// features cost. The output calls it "the mark".
 	baselineCommit = "8b9103b"
 
 	// regressedCommit is known to be worse than baselineCommit.
@@ -54,7 +55,8 @@ func TestReleases(t *testing.T) {
 type comparison struct {
 	today, last *builtVersion
 
-	// baseline is nil outside make long, since no verdict on the current code needs it.
+	// baseline is nil except in "make long", because it does not affect whether the current code
+	// passes.
 	baseline *builtVersion
 
 	lastCommit string
@@ -96,8 +98,8 @@ func (c comparison) run(t *testing.T) {
 	}
 }
 
-// wantKnownRegressionsDetected shows that the loads and the margins are sensitive enough to detect known
-// regressions.
+// wantKnownRegressionsDetected shows that the loads and the margins are sensitive enough to detect
+// known regressions.
 func wantKnownRegressionsDetected(t *testing.T, bad, good *builtVersion) {
 	for kind, f := range map[string]figure{
 		"slowdown/cas":     lostLocks,   // the limiter mistakes uneven latency for overload

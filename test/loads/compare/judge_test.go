@@ -10,10 +10,12 @@ import (
 type figure string
 
 const (
-	lostLocks     figure = "lost"   // held locks that were lost
-	failedCalls   figure = "failed" // calls that failed but should have succeeded
-	utilization   figure = "use"    // time that was spent working under a contended lock
-	smallestShare figure = "share"  // the fewest turns of any contender, relative to the mean
+	lostLocks   figure = "lost"   // held locks that were lost
+	failedCalls figure = "failed" // calls that failed but should have succeeded
+	utilization figure = "use"    // time that was spent working under a contended lock
+
+	// smallestShare is the fewest acquisitions by any contender, relative to the mean.
+	smallestShare figure = "share"
 )
 
 var figures = []figure{lostLocks, failedCalls, utilization, smallestShare}
@@ -42,9 +44,9 @@ func (f figure) margin(released float64) float64 {
 // The margin makes a false alarm rarer still.
 const maxRuns = 7
 
-// findRegressions returns the figures in which the candidate has regressed, each with its value in the
-// candidate's best run. A figure has regressed if that value is worse than the release's worst run
-// by more than the margin, and also worse than the accepted value, if there is one.
+// findRegressions returns the figures in which the candidate has regressed, each with its value in
+// the candidate's best run. A figure has regressed if that value is worse than the release's worst
+// run by more than the margin, and also worse than the accepted value, if there is one.
 //
 // A seed fixes a load, but neither the order of goroutines nor the product's jitter. So both
 // versions run again for as long as a figure seems to have regressed.

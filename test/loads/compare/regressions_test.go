@@ -27,8 +27,8 @@ func (p kindPattern) matches(kind string) bool {
 	return matches
 }
 
-// acceptedRegressionsFor returns the worst values that acceptedRegressions allow for a kind of load, when it
-// is compared with the given release.
+// acceptedRegressionsFor returns the worst values that acceptedRegressions allow for a kind of
+// load, when it is compared with the given release.
 func acceptedRegressionsFor(kind, release string) map[figure]float64 {
 	accepted := make(map[figure]float64)
 	for _, p := range acceptedRegressions {

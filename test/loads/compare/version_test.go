@@ -17,7 +17,7 @@ type builtVersion struct {
 	seeds   int
 
 	mu   sync.Mutex
-	runs map[string][]loadRun // by kind of load
+	runs map[string][]loadRun // keyed by the kind of load
 }
 
 // loadRun has a result for each seed of one kind of load.
@@ -58,7 +58,8 @@ func buildMeasure(t *testing.T, root string, seeds int) *builtVersion {
 		t.Fatal(err)
 	}
 	program := filepath.Join(t.TempDir(), "measure")
-	// Files that are named one by one get their imports from the module in root, wherever they are.
+	// Pass the files instead of their package, so that go build resolves their imports in the
+	// module at root.
 	commandOutput(t, "go", append([]string{"build", "-C", root, "-buildvcs=false", "-o", program}, files...)...)
 	return &builtVersion{program: program, seeds: seeds, runs: make(map[string][]loadRun)}
 }

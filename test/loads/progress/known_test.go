@@ -8,8 +8,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/progress"
 )
 
-// knownMisses lists the pairs of a system and a load that miss a bound for a reason that can't be
-// fixed. The other figures of these pairs are checked as usual. doc/limits.md names each reason.
+// knownMisses lists the combinations of backend and load that fail a progress check for a reason
+// that can't be fixed. Their other metrics are checked as usual. doc/limits.md explains each
+// reason.
 var knownMisses = []knownMiss{{
 	`.`, `deadlines for two (keys|slots)`, figures{progress.Share},
 	"a call that fails has to give back the locks that it has collected, or a deadline could not end a deadlock",

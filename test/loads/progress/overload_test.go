@@ -59,9 +59,9 @@ func TestRecommendedMaxInFlightLosesNoLocks(t *testing.T) {
 	}
 }
 
-// A holder can't tell an overload from a frozen store, so its error only says that no answer came.
-// The entries of troubleshooting.md for those words point to MaxInFlight. This test also shows that
-// the load really overloads the store.
+// With the default MaxInFlight, this load must lose locks, which proves that it overloads the
+// store. A holder can't tell an overload from a frozen store, so each error must say "no answer":
+// troubleshooting.md leads from those words to MaxInFlight.
 func TestLockLostInOverloadReportsNoAnswer(t *testing.T) {
 	effort.Full(t, "an overload that several processes share")
 	losses := batchJobOverload.run(t, 10*time.Second, func(int) int { return 0 })
@@ -243,8 +243,8 @@ func (f *overloadRun) batchJobAndLeader() []*mutex.Hold {
 	return own
 }
 
-// jobWithLongLocksAndLeader is like batchJobAndLeader, but the job also holds 900 locks with ten
-// times the TTL, which count as 90.
+// jobWithLongLocksAndLeader floods the store with a batch job while a leader holds locks. The job
+// also holds 900 locks with ten times the TTL, which need as many renewals as 90 ordinary locks.
 func (f *overloadRun) jobWithLongLocksAndLeader() []*mutex.Hold {
 	own := f.mustLockKeys(f.newSession(5), "own/", 5, f.ttl)
 	job := f.newSession(90)
@@ -265,15 +265,15 @@ func (f *overloadRun) smallJobsAndLeader() []*mutex.Hold {
 	return own
 }
 
-// peers makes each process hold some locks and wait for others. The store stays slow if only one of
-// the processes sends less.
+// peers runs a load in which each process holds some locks and waits for many others. No single
+// process can end this overload by sending fewer requests.
 func (f *overloadRun) peers() (own []*mutex.Hold) {
 	taken := f.keysHeldElsewhere(500)
 	var peers []*mutex.Session
 	for i := range f.processes {
 		peers = append(peers, f.newSession(10))
 		own = append(own, f.mustLockKeys(peers[i], fmt.Sprint("own/", i, "/"), 10, f.ttl)...)
-		time.Sleep(700 * time.Millisecond) // so that their renewals are not in step
+		time.Sleep(700 * time.Millisecond) // keep the peers' renewals out of step
 	}
 	f.waitForHeldKeys(peers, taken)
 	return own

@@ -28,9 +28,9 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// checkLoadOnSystem runs a load on a system, and fails if it misses a bound that knownMisses does not list.
-// A cell with a known miss is skipped even if it was lucky in this run, so that it never counts as
-// passed.
+// checkLoadOnSystem runs a load on a system, and fails if a metric is out of bounds and knownMisses
+// does not excuse it. A combination in knownMisses is marked as skipped even if it happens to meet
+// its bounds, so that it never counts as passed.
 func checkLoadOnSystem(t *testing.T, s system, load progress.Load) {
 	if load.Heavy {
 		effort.Long(t, "progress under heavy loads")

@@ -18,8 +18,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// All readers of a cas store write one record, so they get in each other's way unless they write
-// rarely. The tests here have figures that the table of loads lacks: throughput and latency.
+// The tests in this file measure the throughput and latency of read locks, which TestProgress does
+// not. On a cas store, all readers update the same record, so they conflict unless those updates
+// are rare.
 
 // distantTable is a memoryTable with a round trip of about a millisecond.
 type distantTable struct{ *memoryTable }
@@ -104,7 +105,8 @@ func TestReadThroughputGrowsWithProcesses(t *testing.T) {
 	}
 }
 
-// After a writer, all processes wait in the store's queue. They must not keep each other there.
+// A writer forces all reading processes into the store's queue. After it has unlocked, the queue
+// must drain, and read locks must become fast again.
 func TestReadersRecoverFromAWriter(t *testing.T) {
 	effort.Full(t, "a fleet of readers")
 	for _, layers := range [][]backend.Middleware{nil, {fencing.Middleware(fencing.NewCounter(0))}} {

@@ -32,7 +32,8 @@ func onRedis(o redis.Options) storeStarter {
 	}
 }
 
-// redisQuorum is like onRedis, but uses three guarded servers, each of which keeps a queue.
+// redisQuorum runs the real quorum backend against three miniredis servers. Each server has restart
+// detection, and keeps a queue of waiters.
 func redisQuorum(t *testing.T) progress.Open {
 	servers := []*miniredis.Miniredis{startRedis(t), startRedis(t), startRedis(t)}
 	return func(p *progress.Process) (backend.Backend, error) {
@@ -53,8 +54,8 @@ func startRedis(t *testing.T) *miniredis.Miniredis {
 	}
 	first.Close()
 
-	// Without a run_id a node is not guarded, and its Acquire ignores the queue. The uptime spares
-	// it the quarantine.
+	// Fake the reply to INFO. Without a run_id, a node has no restart detection, and its Acquire
+	// ignores the queue. The long uptime avoids the quarantine of a newly started server.
 	info := "run_id:" + rand.Text() + "\r\nuptime_in_seconds:86400\r\nrole:master\r\nmaster_replid:1\r\n"
 	age := redistest.ExpiryHook(m, time.Now)
 	m.Server().SetPreHook(func(c *server.Peer, command string, args ...string) (handled bool) {

@@ -26,7 +26,8 @@ type system struct {
 	requireEffort func(testing.TB, string) // effort.Full or effort.Long
 }
 
-// storeStarter makes empty stores, which end with the test.
+// storeStarter starts an empty store for the duration of a test, and returns a function that opens
+// a client of it.
 type storeStarter func(*testing.T) progress.Open
 
 const orderedAndSharing = progress.Ordered | progress.Sharing
@@ -49,7 +50,8 @@ var degradedQuorums = []system{
 	{"quorum with a slow node", quorumWith(slowNode), progress.Sharing, effort.Long},
 }
 
-// In a move, every second process uses both stores, and the others only one.
+// moveSystems test a migration between two stores with package move. Every second process uses both
+// stores, and the others use only one.
 var moveSystems = []system{
 	{"move beside old", moveBetween(inMemory, inMemory, oldStore), orderedAndSharing, effort.Full},
 	{"move beside new", moveBetween(inMemory, inMemory, newStore), orderedAndSharing, effort.Full},
@@ -105,8 +107,11 @@ func quorumWith(node storeStarter) storeStarter {
 }
 
 var (
-	deadNode = delayedStore(24 * time.Hour)        // silence is worse than a refused connection
-	slowNode = delayedStore(20 * time.Millisecond) // not slow enough to be set aside
+	// deadNode never answers, which is worse for the quorum than a refused connection.
+	deadNode = delayedStore(24 * time.Hour)
+
+	// slowNode is slow, but not so slow that the quorum stops using it.
+	slowNode = delayedStore(20 * time.Millisecond)
 )
 
 // delayedStore is a store in memory that lets each request wait for d.
@@ -126,7 +131,8 @@ func delayedStore(d time.Duration) storeStarter {
 func casWithNotifications(*testing.T) progress.Open { return onStore(newMemoryTable()) }
 func casWithPolling(*testing.T) progress.Open       { return onStore(struct{ cas.Store }{newMemoryTable()}) }
 
-// casWithCoarseClock knows the store's time to the second, as on Kubernetes and S3.
+// casWithCoarseClock starts a cas store whose clock has a resolution of one second, as on
+// Kubernetes and S3.
 func casWithCoarseClock(*testing.T) progress.Open {
 	coarse := newMemoryTable()
 	coarse.clockResolution = time.Second
@@ -156,8 +162,8 @@ const (
 	newStore
 )
 
-// moveBetween simulates a move between two stores. Processes with an even index use only the store
-// that alone selects, and the others use both.
+// moveBetween simulates a migration between two stores. Processes with an odd index use both
+// stores. The others use only one: oldStore or newStore, as the last argument says.
 func moveBetween(from, to storeStarter, alone int) storeStarter {
 	return func(t *testing.T) progress.Open {
 		open := [2]progress.Open{from(t), to(t)}

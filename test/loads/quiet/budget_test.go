@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// callBudget is what one call of a program may cost.
+// callBudget limits the spans and requests that one lock call of a program may produce.
 type callBudget struct {
 	program  program
 	spans    float64
@@ -22,19 +22,19 @@ func (r requestsByStore) on(s storeKind) float64 {
 	}[s]
 }
 
-// allowance is a limit that grows with the work and the time, so that it does not depend on the
-// machine's speed.
+// allowance is an upper limit on a count, such as requests or log lines. It grows with the number
+// of calls and the elapsed time, so that it does not depend on the machine's speed.
 type allowance struct {
 	perCall   float64
-	perSecond float64 // for each client
-	fixed     float64 // for each client
+	perSecond float64 // allowed for each client
+	fixed     float64 // allowed for each client
 }
 
 func (r allowance) limit(u usage) int64 {
 	return int64(r.perCall*float64(u.calls) + clientsPerProcess*(r.perSecond*u.took.Seconds()+r.fixed))
 }
 
-// budget holds an allowance for each count in a usage.
+// budget holds the upper limits on a process's log lines, connections, requests and spans.
 type budget struct {
 	stderr, slog       allowance // lines
 	opened, replaced   allowance // connections
@@ -42,7 +42,7 @@ type budget struct {
 	spans, failedSpans allowance
 }
 
-// usage is what a process has done during some time.
+// usage counts the log lines, connections, requests and spans of a process during one measurement.
 type usage struct {
 	took         time.Duration
 	longestStall time.Duration // the longest time for which the process or the test stood still

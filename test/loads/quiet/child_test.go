@@ -88,7 +88,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// child counts what its clients do.
+// child is the state of a child process: the counters of its calls, requests and spans.
 type child struct {
 	calls, requests, spans, failedSpans atomic.Int64
 	lastFailure                         atomic.Pointer[string]
@@ -155,7 +155,7 @@ func (c *child) openBackend(ctx context.Context, j childJob) (backend.Backend, e
 		}
 		config.Tracer = statementCounter{c}
 		db := stdlib.OpenDB(*config)
-		db.SetMaxOpenConns(4) // as in the manual
+		db.SetMaxOpenConns(4) // the manual uses this size
 		db.SetMaxIdleConns(4)
 		return sqldb.New(db, sqldb.PostgreSQL, &sqldb.Options{Timeout: requestTimeout})
 	case etcdClient:

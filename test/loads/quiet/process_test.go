@@ -73,7 +73,7 @@ func (p *childProcess) nextTotals() (next childTotals) {
 	return next
 }
 
-// waitLimit limits each wait for calls.
+// waitLimit is the longest time for which the test waits for a child process to complete its calls.
 const waitLimit = 3 * time.Minute
 
 // pollUntil takes snapshots until done returns true. It also returns the longest time by which a

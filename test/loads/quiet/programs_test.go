@@ -24,13 +24,15 @@ const (
 	givingUpProgram  program = "giving up"
 )
 
-// contends reports whether the program makes one call after the other.
+// contends reports whether the program's clients keep competing for the lock, by locking and
+// unlocking in a loop.
 func (p program) contends() bool { return p != idleProgram && p != leaderProgram }
 
 const (
 	clientsPerProcess = 3 // each has its own connections and session
 
-	// holdTime is long enough to leave most of the machine to other tests.
+	// holdTime is how long a client holds the lock. It is long enough that the clients use little
+	// CPU time, which other tests need.
 	holdTime = 20 * time.Millisecond
 )
 
@@ -79,13 +81,14 @@ func (c client) call(ctx context.Context, p program) error {
 }
 
 func (c client) lead(ctx context.Context) error {
-	c.calls.Add(1) // the first leader shows that the process has started
+	// Lead does not return, so count a call here to tell the test that the process has started.
+	c.calls.Add(1)
 	<-ctx.Done()
 	return nil
 }
 
-// lockOrGiveUp locks with a random deadline, which may expire at any point of Lock, and often does
-// before the caller's turn.
+// lockOrGiveUp calls Lock with a short random deadline. The deadline may expire at any stage of
+// Lock, and often does while the caller is still waiting.
 func (c client) lockOrGiveUp(ctx context.Context) error {
 	m := c.locks.Mutex(c.key)
 	limited, cancel := context.WithTimeout(ctx, rand.N(3*holdTime))

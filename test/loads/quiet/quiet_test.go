@@ -35,7 +35,8 @@ func budgetOf(c callBudget, s storeKind, h health) budget {
 	b := budget{
 		requests: allowance{perCall: c.requests.on(s), perSecond: 3 * s.serversPerLock(), fixed: 3 * s.serversPerLock()},
 		spans:    allowance{perCall: c.spans, perSecond: 1, fixed: 1},
-		opened:   allowance{fixed: 5 * s.serversPerLock()}, // a pool grows up to the client's four pipelines and two spares
+		// A pool grows up to the client's four pipelines and two spares.
+		opened: allowance{fixed: 5 * s.serversPerLock()},
 	}
 	switch c.program {
 	case idleProgram:
@@ -56,7 +57,9 @@ func budgetOf(c callBudget, s storeKind, h health) budget {
 	case h == nodeDown:
 		b.stderr = allowance{perSecond: 2, fixed: 3} // go-redis logs each failed dial
 		b.slog = allowance{fixed: 1}
-	case h == storeDown && c.program != idleProgram: // the back-offs of locks, renewals, releases and the subscription set the pace
+	// While the store is down, the back-offs of locks, renewals, releases and the subscription set
+	// the pace.
+	case h == storeDown && c.program != idleProgram:
 		b.stderr = allowance{fixed: 1}
 		b.slog = allowance{fixed: 1}
 		b.spans = allowance{perCall: 5, perSecond: 20, fixed: 10}
@@ -114,8 +117,9 @@ const (
 	// settlingTime is the time that a program gets to notice that a node is down, and to say so.
 	settlingTime = 4 * time.Second
 
-	// harmlessStallLimit is the longest pause of the machine that can't make a store seem silent
-	// for half a second. After such a silence, a client may report the store as unhealthy.
+	// harmlessStallLimit is the shortest stall of the machine that excuses an exceeded budget. A
+	// longer stall can make the store seem unresponsive for half a second, after which a client may
+	// report it as unhealthy.
 	harmlessStallLimit = 150 * time.Millisecond
 )
 
@@ -148,7 +152,8 @@ func checkProgram(t *testing.T, d deployment, p program, h health, b budget) {
 		calls = 0
 	}
 
-	// Only a stall excuses an excess. Its effects may last into the next window.
+	// An exceeded budget fails the test, unless the machine stalled during this measurement or the
+	// previous one. In that case, measure again.
 	var excess []string
 	for range 3 {
 		u := process.measureUsage(minWindow, calls)

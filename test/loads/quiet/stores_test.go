@@ -46,8 +46,8 @@ type deployment struct {
 	pickVictim func(proxies []*network.Proxy) *network.Proxy
 }
 
-// singleShardTag is a hash tag. A cluster has to keep a program's keys away from the primary that
-// goes down.
+// singleShardTag is a Redis hash tag that puts all of a program's keys on one shard, so that the
+// test can take another shard's primary down.
 const singleShardTag = "{quiet}"
 
 func (s storeKind) start(t *testing.T) deployment {
@@ -91,7 +91,8 @@ func startSentinels(t *testing.T, f redistest.Flavour) deployment {
 		addrs: func(proxies []string) []string {
 			return []string{"redis+sentinel://" + strings.Join(proxies[:n], ",") + "/" + redistest.Watched}
 		},
-		pickVictim: func(proxies []*network.Proxy) *network.Proxy { // the sentinel that the clients use most
+		// Pick the sentinel that the clients use most.
+		pickVictim: func(proxies []*network.Proxy) *network.Proxy {
 			return slices.MaxFunc(proxies[:n], func(a, b *network.Proxy) int { return a.Traffic().Requests - b.Traffic().Requests })
 		},
 	}
@@ -117,9 +118,9 @@ func startQuorum(t *testing.T, f redistest.Flavour) deployment {
 	return deployment{client: redisClient, servers: servers, addrs: urlsOf, pickVictim: firstProxy}
 }
 
-// connect puts a proxy in front of each server, and returns the proxies and childJob.Addrs. One
-// reply in ten is late, since a quiet loopback hides the races between nodes, and between a request
-// and its caller.
+// connect puts a proxy in front of each server, and returns the proxies and the addresses for the
+// child. The proxies delay one reply in ten, because instant replies over loopback would hide races
+// between nodes, and between a request and its caller.
 func (d deployment) connect(t *testing.T) (proxies []*network.Proxy, addrs []string) {
 	for i, server := range d.servers {
 		p, err := d.newProxy(server, uint64(i))

@@ -30,9 +30,9 @@ func TestEveryDependencyIsListed(t *testing.T) {
 	}
 }
 
-// moduleScopes maps each module that our builds contain to its widest scope. The scope is "build"
-// if a program that imports us gets the module, "root" if only the rest of the root module needs
-// it, and otherwise the folder of our module that needs it.
+// moduleScopes maps each third-party module to where it is needed: "build" if programs that import
+// distmutex link it, "root" if only the root module's other code and tests do, and otherwise the
+// folder of the submodule that needs it.
 func moduleScopes(t *testing.T) map[string]string {
 	scopes := map[string]string{}
 	add := func(scope string, pkgs []listedPackage) {

@@ -45,7 +45,8 @@ func importViolations(p listedPackage) (all []string) {
 	return all
 }
 
-// unwantedLibraries returns what a package should not bring into a user's program.
+// unwantedLibraries returns the forbidden dependencies that package p would link into a user's
+// program.
 func unwantedLibraries(name string, p listedPackage) (paths []string) {
 	links := func(library string) bool {
 		return slices.ContainsFunc(p.Deps, func(path string) bool { return isWithin(path, library) })
@@ -102,7 +103,7 @@ func fakePackage(name string, imports ...string) listedPackage {
 	return p
 }
 
-// Each planted fault must be found, or the check above checks nothing.
+// This tests the checker: importViolations must report each of these forbidden imports.
 func TestForbiddenImportsAreFound(t *testing.T) {
 	for _, c := range []struct{ name, imported string }{
 		{"backend", "retry"},

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// A helper with one user belongs beside that user, and a rig that only test/ uses belongs there.
+// Packages in internal/ must be shared. A helper with only one importer belongs beside that
+// importer, and a package that only test/ imports belongs in test/.
 func TestInternalHasOnlySharedPackages(t *testing.T) {
 	for _, v := range misplacedPackages(listPackages(t, ".")) {
 		t.Error(v)

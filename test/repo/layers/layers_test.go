@@ -19,9 +19,9 @@ const (
 	storeLayer      layer = "store"
 	lockLayer       layer = "lock"
 	extensionLayer  layer = "extension"
-	testKitLayer    layer = "test kit" // for the tests of our users
+	testKitLayer    layer = "test kit" // helpers for our users' tests
 	programLayer    layer = "program"
-	rigLayer        layer = "rig" // for our own tests
+	rigLayer        layer = "rig" // helpers for our own tests
 	testLayer       layer = "test"
 	unknownLayer    layer = "unknown"
 )
@@ -70,8 +70,9 @@ var layersBelow = map[layer][]layer{
 	rigLayer:        {helperLayer, contractLayer, rigLayer},
 }
 
-// componentOf returns the folder that groups a package with its parts. Each store, helper and rig
-// has its own. For other packages it is the top-level folder.
+// componentOf returns the root folder of the component that a package belongs to, such as
+// backend/redis for backend/redis/internal/client. Each store and each internal package is its own
+// component. For all other packages, it is the top-level folder.
 func componentOf(name string) string {
 	depth := 1
 	switch {
@@ -87,11 +88,13 @@ func componentOf(name string) string {
 // storeBases are the stores from which others are built.
 var storeBases = []string{"backend/cas", "backend/quorum"}
 
-// redsyncPools declares the interface of a pool, and has a folder for each client.
+// redsyncPools is the package that declares the redsync adapter's connection pool interface. It has
+// a subpackage for each Redis client library.
 const redsyncPools = "adapters/redsync/redis"
 
-// frozenHelpers are the helpers that released modules import. A user may upgrade the root module
-// alone, so these can't move, and our other library modules may import no further helper.
+// frozenHelpers are the internal packages that published versions of our other modules import. A
+// user may upgrade only the root module, so these packages can't move, and those modules must not
+// import any further internal package.
 var frozenHelpers = []string{"internal/bypass", "internal/inflight", "internal/limit", "internal/receipt", "internal/repair", "internal/sleep"}
 
 // mayImport reports whether the package name may import the package imported. The rule does not
@@ -104,9 +107,11 @@ func mayImport(name, imported string) bool {
 		return true
 	case name == "backend/memory": // a copy of it has to compile outside the module
 		return to == contractLayer
-	case isWithin(name, redsyncPools): // a program links only the client of its pool
+	// Each pool package must link only its own Redis client library.
+	case isWithin(name, redsyncPools):
 		return imported == redsyncPools
-	case isWithin(name, "backend/redis/internal") && isWithin(imported, "backend/redis"): // These parts have to stay independent.
+	// These parts have to stay independent.
+	case isWithin(name, "backend/redis/internal") && isWithin(imported, "backend/redis"):
 		return false
 	case from == storeLayer && isWithin(imported, storeBases...):
 		return !isWithin(name, storeBases...)
@@ -135,7 +140,8 @@ var confinedLibraries = map[string][]string{
 // packagesWithoutHTTP are the packages that every program links, so they must stay small.
 var packagesWithoutHTTP = []string{"backend", "backend/cas", "backend/memory", "backend/quorum", "backend/sqldb", "retry", "fencing", "mutex"}
 
-// clientsetPath links every API group of Kubernetes.
+// clientsetPath is an import that no library may use, because it links every API group of
+// Kubernetes.
 const clientsetPath = "k8s.io/client-go/kubernetes"
 
 // relativePath returns a package's path relative to rootModule, and whether the package is ours.

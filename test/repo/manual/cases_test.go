@@ -14,7 +14,8 @@ import (
 	"testing"
 )
 
-// knownFailureCount is the number of failures of other locks that the catalogue lists.
+// knownFailureCount is the number of bugs of other lock libraries that doc/dev/background/cases.md
+// lists.
 const knownFailureCount = 55
 
 // catalogueRow is one line of a table of doc/dev/background/cases.md.
@@ -25,8 +26,8 @@ type catalogueRow struct {
 	result    string
 }
 
-// Every known failure is in the catalogue once, and has a law, tests that exist,
-// and a result.
+// doc/dev/background/cases.md lists known bugs of other lock libraries. Each must appear once, with
+// the law that it breaks, existing tests that cover it, and a result.
 func TestCatalogueNamesATestForEveryKnownFailure(t *testing.T) {
 	var numbers []int
 	ids, laws := conformanceIDs(t), designLaws(t)
@@ -90,7 +91,7 @@ func TestNamedTestsExist(t *testing.T) {
 	}
 }
 
-// The check finds each kind of wrong name.
+// This tests the checker: testExists must accept real tests, and reject each kind of wrong name.
 func TestMissingTestsAreFound(t *testing.T) {
 	ids := conformanceIDs(t)
 	for name, want := range map[string]bool{

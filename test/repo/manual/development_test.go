@@ -38,7 +38,8 @@ func checkReadiness(ctx context.Context, s *mutex.Session, hostname string) erro
 	return s.Mutex("ready/"+hostname).Do(ctx, func(context.Context) error { return nil })
 }
 
-// sessionOnNewQuorum starts three servers, and does not declare them new.
+// sessionOnNewQuorum returns a session on three newly started servers. It does not call DeclareNew,
+// so by default the servers are quarantined.
 func sessionOnNewQuorum(t *testing.T, o *redis.Options) *mutex.Session {
 	flavour := redistest.Flavours()[0]
 	redistest.NeedsControl(t, flavour)

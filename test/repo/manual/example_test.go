@@ -26,7 +26,9 @@ func (r *report) write(_ context.Context, token fencing.Token, text string) erro
 	})
 }
 
-// In real time, the deadline could pass before Lock has found the key held.
+// A Lock that times out on a held key must return an error that matches both ErrHeld and
+// DeadlineExceeded. The test uses virtual time, since a real deadline could pass before Lock finds
+// the key held.
 func TestLockTimeoutMatchesErrHeldAndDeadlineExceeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)

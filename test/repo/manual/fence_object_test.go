@@ -145,12 +145,14 @@ func (p pausingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return http.DefaultTransport.RoundTrip(r)
 }
 
-// A holder is paused between its read and its write, and the next holder writes meanwhile.
+// A holder is paused between its read and its write, and the next holder writes meanwhile. The
+// paused holder's write must then fail with ErrStale.
 func TestFencedObjectRefusesAPausedWriter(t *testing.T) {
 	for name, c := range map[string]struct{ before, next string }{
 		"new-object":     {"", "report"},
 		"different-body": {"draft", "report"},
-		"same-body":      {"report", "report"}, // a token in the metadata would leave the ETag unchanged
+		// With the same body, a token in the metadata would leave the ETag unchanged.
+		"same-body": {"report", "report"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := startBucket(t, new(fakeS3))

@@ -44,8 +44,8 @@ func TestSharedTokenSourceRisesAcrossBackends(t *testing.T) {
 	}
 }
 
-// The table in doc/fencing.md says where each way of locking gets its token, and which calls give
-// 0.
+// Each way of locking must provide its token where the table in doc/fencing.md says, and the other
+// ways of reading a token must return 0.
 func TestEachWayOfLockingGivesItsTokenAsDocumented(t *testing.T) {
 	ctx := t.Context()
 	s, err := mutex.NewSession(memory.New(nil), nil)

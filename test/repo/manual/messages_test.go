@@ -13,8 +13,8 @@ import (
 // messagePattern matches the beginning of each error text and log message in source code.
 var messagePattern = regexp.MustCompile(`(?:errors\.New|fmt\.Errorf)\("([a-z][^"]+)|"(distmutex: [a-z][^"]+)`)
 
-// undocumentedMessages lists the beginnings of the messages that need no row in doc/troubleshooting.md,
-// grouped by reason.
+// undocumentedMessages lists the beginnings of the messages that need no row in
+// doc/troubleshooting.md, grouped by reason.
 var undocumentedMessages = []string{
 	// These are only prefixes of another error.
 	"identify %s", "declare %s new", "mutex: ", "no token was drawn", "another goroutine is waiting for the server",
@@ -23,12 +23,12 @@ var undocumentedMessages = []string{
 	"distmutex: the lock server is unavailable", "distmutex: the lock server is full", "distmutex: a job's lock",
 	"distmutex: a release has failed", "distmutex: a call has bypassed", "distmutex: processes disagree",
 	"distmutex: the backend has panicked", "distmutex: work that needs a lock",
-	// No call of package mutex returns them.
+	// No call of package mutex returns these messages.
 	"the lock server did not answer in time", "unexpected data from the server", "the backend panicked", "collecting starts again",
 	"the record has changed", "no listener is ready", "the endpoint answers no single keep-alive", "requests of this kind have failed",
 	"another client has taken over the sweep", "the lease is to be repeated outside its batch",
 	"the lease was granted for other options",
-	// They say what to do.
+	// These messages already tell the user what to do.
 	"a quarantine ", "the sentinels refuse the login",
 	"the database is in memory", "notifications do not arrive", "the connection does not commit",
 	"semaphore %q: another process allows", "its key has no expiry", "the user needs the right +scan", "the user may not read all",
@@ -36,29 +36,30 @@ var undocumentedMessages = []string{
 	"the server hangs up (if", "the server does not answer (if", "the server wants a password", "the lock's keys arrive in different slots",
 	"the server is a sentinel", "the server is a node of a cluster", "the server is a replica", "the server is too old",
 	"too few nodes answer to tell whether the token", "a proxy closes the connection at HELLO", "a statement that was given up may go on",
-	// They name a cause whose remedy is obvious.
+	// These messages name a cause whose remedy is obvious.
 	"distmutex: can't reach the lock server", "the server was replaced or emptied each time", "the ListenFunc returned", "no table",
 	"the file of the database was deleted", "the server is read-only", "the API server does not accept the credentials",
 	"all servers of the Ring are down", "the test has stopped the store", "nobody holds it", "runtime.Goexit was called",
-	// They say what is wrong with a URL.
+	// These messages say what is wrong with a URL.
 	"is neither true nor false", "is not a valid ", "contradicts another parameter",
 	"is not the URL of one server", "does not begin with redis", "has a path, a database", "has a malformed list of hosts",
 	"does not name the primary", "has an option that selects replicas", "the sentinels know no primary",
 	"is not separated from the one before",
-	// They say that a call came after Close, or that the context of Close ended.
+	// These messages say that a call came after Close, or that the context of Close ended.
 	"session closed", "the backend is closed", "the quorum is closed",
 	"close session", "closing a quorum", "close %s: calls are still in progress",
-	// They say what is wrong with a backend, store or token source that the user has written.
+	// These messages say what is wrong with a backend, store or token source that the user has
+	// written.
 	"a Swap with a wrong version must return", "the store returned a ", "it does not keep tokens", "the number of its results is wrong",
 	"the two stores don't agree on a token", "the source gave", "the lease was not valid any more when its token",
-	// They report no problem.
+	// These messages are informational, and report no problem.
 	"recovered", "distmutex: a fault is over", "distmutex: node in use again", "distmutex: a lock server is in use again",
 	"distmutex: waiters get notifications again", "distmutex: the server lets scripts publish again",
 	"distmutex: hold ended", "distmutex: lock acquired", "distmutex: lock renewed", "distmutex: lock released", "distmutex: lock revoked",
 }
 
-// Each row of doc/troubleshooting.md quotes the code, and each message has either a row or a reason
-// to have none.
+// Each message that doc/troubleshooting.md quotes must exist in the source. Each message in the
+// source must be on that page or in undocumentedMessages.
 func TestTroubleshootingPageMatchesErrorMessages(t *testing.T) {
 	page := readPages(t)["doc/troubleshooting.md"]
 	var rows []string
@@ -79,7 +80,8 @@ func TestTroubleshootingPageMatchesErrorMessages(t *testing.T) {
 	unused := slices.Clone(undocumentedMessages)
 	for _, m := range messages {
 		text := m[1] + m[2]
-		// A row of one word, such as "closed", does not stand for every message that has it.
+		// A one-word entry on the page, such as "closed", must match a whole message. Longer
+		// entries may match a part.
 		listed := func(row string) bool { return text == row || strings.Contains(row, " ") && strings.Contains(text, row) }
 		begins := func(s string) bool { return strings.HasPrefix(text, s) }
 		if slices.ContainsFunc(rows, listed) {

@@ -85,8 +85,9 @@ func TestFencingLayerNeedsItsSourceAndDisablesRevoke(t *testing.T) {
 	})
 }
 
-// Time is virtual, so the calls take only as long as their pauses. With -v, the test prints what it
-// measures.
+// In an outage, TryLock and Unlock must take about as long as the manual states for each retry
+// policy. Time is virtual, so only the retry delays count. With -v, the test prints its
+// measurements.
 func TestRetryTimesInAnOutageMatchTheManual(t *testing.T) {
 	const runs = 100
 	page := readPages(t)["doc/dev/parts/contract.md"]

@@ -52,8 +52,8 @@ func TestPlotShowsThePolicies(t *testing.T) {
 	}
 }
 
-// plotPolicies draws a panel for each policy, with a bar from the shortest to the longest of each
-// pause.
+// plotPolicies returns an SVG with a chart for each retry policy, which shows the range of each
+// successive retry delay.
 func plotPolicies() string {
 	const first, longest = 20 * time.Millisecond, time.Second
 	var svg strings.Builder

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// The suite runs on the manual's copy of the small backend, so the example must not differ from
-// that copy.
+// The example backend in package backend must be identical to small/small.go, because the
+// conformance suite runs only on the latter.
 func TestBackendExampleMatchesManual(t *testing.T) {
 	example, err := os.ReadFile(filepath.Join(repoRoot, "backend", "example_small_test.go"))
 	if err != nil {

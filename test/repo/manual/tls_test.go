@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// withAuthority makes a backend that trusts an authority of the program's own.
+// withAuthority opens a Redis backend that trusts the certificate authorities in pool.
 func withAuthority(ctx context.Context, url string, pool *x509.CertPool) (redis.Closer, error) {
 	return redis.Open(ctx, &redis.Options{TLS: &tls.Config{RootCAs: pool}}, url)
 }

@@ -13,9 +13,9 @@ import (
 // only the framework calls.
 var methodsWithoutExamples = []string{"Error", "String", "GoString", "LogValue", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "Shares", "Batches", "Quarantined", "Deployment"}
 
-// sharedExamples maps a name to the example that covers it, where the two differ. It lists
-// constructors that have several examples, types whose methods only pass a call on or read a field,
-// and methods that another method's example shows or mirrors.
+// sharedExamples maps an API name to the example that covers it, if that example has a different
+// name. Such names are constructors with several examples, types whose methods only forward a call
+// or read a field, and methods that a related method's example covers.
 var sharedExamples = map[string]string{
 	"Stack": "Resolve", "NewLayer": "NewLayer_log", "Call": "NewLayer_refuse", "Reply": "NewLayer_log",
 	"SyncRWMutex": "RWLocker", "RWMutex_RDo": "Session_RWMutex", "RWMutex_RUnlock": "RWMutex_RLock",

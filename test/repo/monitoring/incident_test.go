@@ -29,7 +29,8 @@ const (
 	storeLatencyCurve     = "Latency of the store, 99 %/releases"
 )
 
-// expectedReading is a comparison that a curve's value has to pass at a given time.
+// expectedReading is a PromQL comparison, such as "> 0", that a dashboard curve must satisfy at a
+// given time.
 type expectedReading struct{ curve, at, comparison string }
 
 var (
@@ -37,8 +38,8 @@ var (
 	outageReadings = []expectedReading{{unavailableCallsCurve, "20m", "> 0"}, {blockedCallsCurve, "20m", "== 0"}, {failedRenewalsCurve, "11m", "> 0"}}
 )
 
-// incidents lists events that can happen to a fleet. Each lists exactly the alerts that it has to
-// fire.
+// incidents lists events that can happen to several processes on one store, each with the exact set
+// of alerts that it must fire.
 var incidents = []struct {
 	name     string
 	alerts   []string
@@ -141,7 +142,8 @@ func (f *fleet) simulateNetwork(ctx context.Context, c backend.Call) (backend.Re
 	return c.Next(ctx)
 }
 
-// recordFleetMetrics is like recordMetrics, but runs a fleet.
+// recordFleetMetrics runs three processes on one store, calls inTrouble partway through, and
+// returns the time series that Prometheus would have scraped.
 func recordFleetMetrics(t *testing.T, inTrouble func(*testing.T, *fleet)) (all []series) {
 	synctest.Test(t, func(t *testing.T) {
 		var f fleet

@@ -50,8 +50,8 @@ var situations = []situation{
 	{"a lock is stuck", []string{"DistmutexWaitersPileUp"}, func(p *program) { p.runJob(p.Mutex("usual"), time.Hour) }},
 }
 
-// nightlySituations happen to a program that has taken no lock before, so its time series begin
-// only when the trouble does.
+// nightlySituations are events in a program that has taken no lock before, like a nightly job. Its
+// metrics therefore first appear during the event.
 var nightlySituations = []situation{
 	{"a nightly job runs", nil, func(p *program) { p.runJob(p.Mutex("job"), time.Minute) }},
 	{"a nightly job nearly loses its lock", []string{"DistmutexLockNearlyLost"}, func(p *program) {
@@ -71,7 +71,7 @@ var nightlySituations = []situation{
 	}},
 }
 
-// outageUnderLock begins the outage a second after the grant.
+// outageUnderLock starts a job, and takes all nodes down for d while the job holds its lock.
 func outageUnderLock(p *program, d time.Duration) {
 	p.goroutines.Go(func() { p.runJob(p.Mutex("job"), 30*time.Second) })
 	p.sleep(time.Second)

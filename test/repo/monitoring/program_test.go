@@ -25,7 +25,8 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// A program is scraped once a minute for 40 minutes. Its trouble begins after ten.
+// A simulated program is scraped once a minute for 40 minutes. The event under test begins after
+// ten minutes.
 const (
 	scrapeCount  = 40
 	troubleStart = 10 * time.Minute
@@ -68,7 +69,7 @@ func (p *program) sleep(d time.Duration) bool {
 // runJob works under a lock for d, or until it loses the lock.
 func (p *program) runJob(m *mutex.Leased, d time.Duration) { _ = m.Do(p.ctx, workFor(d)) }
 
-// runRequest is like runJob, but has a deadline of two seconds.
+// runRequest locks key and works for d, all within a deadline of two seconds.
 func (p *program) runRequest(key string, d time.Duration) {
 	ctx, cancel := context.WithTimeout(p.ctx, 2*time.Second)
 	defer cancel()
@@ -92,7 +93,8 @@ func (p *program) outage(d time.Duration, nodes ...*node) {
 	p.sleep(d)
 }
 
-// series is an input of promtool: a value for each scrape, with _ while there was none.
+// series is a time series in promtool's input format: a value for each scrape, with _ for a missing
+// sample.
 type series struct {
 	Series string `json:"series"`
 	Values string `json:"values"`

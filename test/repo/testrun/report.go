@@ -29,9 +29,9 @@ type report struct {
 	buildOutput map[string]string // compiler output, by package
 
 	passed      int
-	passedCases map[string]bool // by testID.caseID
+	passedCases map[string]bool // keyed by testID.caseID
 	failed      []testID
-	skipped     map[string][]testID // by reason
+	skipped     map[string][]testID // keyed by reason
 }
 
 // testID names a test, or a whole package if the name is empty.
@@ -51,7 +51,7 @@ type packageRun struct {
 
 type runningTest struct {
 	begun   time.Time
-	paused  bool // the test is waiting for its turn
+	paused  bool // the test is paused in t.Parallel
 	printed strings.Builder
 }
 
@@ -115,9 +115,9 @@ func (r *report) handlePackageEvent(s *packageRun, e event) {
 	}
 }
 
-// handleEarlyExit handles a package that has crashed or timed out while tests were running. None of
-// them need be the cause, which may be a goroutine of an earlier test. So the failure is that of
-// the whole package.
+// handleEarlyExit reports a package that crashed or timed out while tests were running. It records
+// the whole package as failed, not those tests, since the cause may be a goroutine of an earlier
+// test.
 func (r *report) handleEarlyExit(pkg string, s *packageRun) {
 	for _, name := range slices.Sorted(maps.Keys(s.running)) {
 		r.skip(testID{pkg, name}, notCheckedPrefix+": its package has ended early")

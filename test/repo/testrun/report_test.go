@@ -137,8 +137,8 @@ func TestHangIsShownWithItsStacks(t *testing.T) {
 	}
 }
 
-// The panic may come from a goroutine of an earlier test, so only the whole package is sure to
-// repeat it.
+// A crash must count as one failure of the whole package. The panic may come from a goroutine of an
+// earlier test, so rerunning a single test may not reproduce it.
 func TestCrashIsOneFailureOfThePackage(t *testing.T) {
 	got := outputFor(t,
 		`{"Action":"start","Package":"a"}`,

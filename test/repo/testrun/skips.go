@@ -19,7 +19,7 @@ const (
 	needsFaultHarness                 // a conformance case that no harness of this run supports
 	ranElsewhere                      // a conformance case that only some harnesses support
 	nothingToCheck                    // such as a case for a call that the backend does not offer
-	uncheckedHere                     // the test should have run, and this machine or this run did not let it
+	uncheckedHere                     // the test should have run, but this machine or run prevented it
 )
 
 // skipGroup is a skipped test, or a case of the conformance suite together with all the runs that
@@ -31,13 +31,13 @@ type skipGroup struct {
 	skips int
 }
 
-// needsHarnessPrefix begins the reason with which the suite skips a case that needs another field
-// of the harness.
+// needsHarnessPrefix starts the skip message of a conformance case that needs a field of the
+// Harness that is not set.
 const needsHarnessPrefix = notCheckedPrefix + ": set "
 
-// classifySkip returns the kind of a skip's reason. It also reports whether the conformance suite
-// gives that reason because of what a harness or its backend lacks. An unknown reason counts as
-// uncheckedHere.
+// classifySkip returns the category of a skip message, or uncheckedHere for an unknown message.
+// ofSuite is true if the conformance suite skipped a case because the harness or its backend lacks
+// a feature.
 func classifySkip(why string) (kind skipKind, ofSuite bool) {
 	begins := func(prefix string) bool { return strings.HasPrefix(why, prefix) }
 	switch {
@@ -97,8 +97,8 @@ func (r *report) skipGroupOf(id testID, why string) skipGroup {
 	return skipGroup{name: id.caseID(), kind: kind, why: why}
 }
 
-// summarySections are the lines of the summary for all kinds but uncheckedHere, below their
-// headings.
+// summarySections holds the summary's headings, and the text that follows the count for each kind
+// of skip. printUnchecked handles uncheckedHere separately.
 var summarySections = []struct {
 	heading string
 	lines   map[skipKind]string
@@ -140,7 +140,8 @@ func (r *report) summarizeSkips(listAll bool) {
 	}
 }
 
-// printUnchecked prints a line for each reason, since the user may be able to fix its cause.
+// printUnchecked prints the tests that could not run on this machine, grouped by reason, since the
+// user may be able to fix the cause.
 func (r *report) printUnchecked(gaps []skipGroup, listAll bool) {
 	if len(gaps) == 0 {
 		return

@@ -48,8 +48,8 @@ func repeatCommand(args []string) string {
 	return command
 }
 
-// runPatternsForMakeFull returns a line for each package in which effort.Full has skipped tests: the
-// package, a space, and a pattern for go test -run that selects them.
+// runPatternsForMakeFull returns a line for each package in which effort.Full has skipped tests:
+// the package, a space, and a pattern for go test -run that selects them.
 func (r *report) runPatternsForMakeFull() string {
 	patterns := make(map[string][]string)
 	for why, tests := range r.skipped {

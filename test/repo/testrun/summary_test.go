@@ -28,7 +28,8 @@ func TestRepeatCommandSelectsFailedSubtestWithSameFlags(t *testing.T) {
 	}
 }
 
-// The test runs itself with the pattern, to see what package testing makes of it.
+// The generated -run pattern must select exactly the tests that effort.Full skipped. To verify
+// that, the test runs its own binary with the pattern.
 func TestRunPatternSelectsTestsThatNeedMakeFull(t *testing.T) {
 	if os.Getenv("TESTRUN_CHILD") != "" {
 		for _, name := range []string{"a", "ab", "b|c (d", "c", "e/f", "e/g"} {

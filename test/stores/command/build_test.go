@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// The released programs are static, and client-go's clientset would double the time to build them.
+// dmutex must not need cgo, since its binaries are static. It must not import client-go's clientset
+// either, which would double the build time.
 func TestDmutexNeedsNoCgoAndNoClientset(t *testing.T) {
 	t.Parallel()
 	list := exec.Command("go", "list", "-deps", "-f", "{{if not .Standard}}{{.ImportPath}} {{len .CgoFiles}}{{end}}", "../../../cmd/dmutex")

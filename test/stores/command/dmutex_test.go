@@ -103,7 +103,8 @@ func (h host) awaitLine(name string) string {
 
 func (h host) start(args ...string) *dmutexProcess { return h.startWithWrapper(nil, args...) }
 
-// startWithWrapper starts a wrapper, with the path of dmutex and args as further arguments.
+// startWithWrapper starts dmutex with args through the command wrapper, or directly if wrapper is
+// nil.
 func (h host) startWithWrapper(wrapper []string, args ...string) *dmutexProcess {
 	h.t.Helper()
 	args = slices.Concat(wrapper, []string{h.program}, args)
@@ -133,15 +134,16 @@ func (h host) mustRun(args ...string) string {
 // timeoutPattern matches the messages that dmutex prints when a server does not answer in time.
 var timeoutPattern = regexp.MustCompile(`no answer (within|in time)|i/o timeout`)
 
-// mustRunWithRetry is like mustRun, but repeats the command after a server time-out, so the command must
-// be safe to repeat. A node of a quorum has only a second to answer, which a busy machine can
+// mustRunWithRetry is like mustRun, but repeats the command after a server time-out, so the command
+// must be safe to repeat. A node of a quorum has only a second to answer, which a busy machine can
 // exceed.
 func (h host) mustRunWithRetry(args ...string) string {
 	h.t.Helper()
 	return h.mustRunWithRetryAndStderr("", args...)
 }
 
-// mustRunWithRetryAndStderr is like mustRunWithRetry, but the command has to print wantStderr on stderr.
+// mustRunWithRetryAndStderr is like mustRunWithRetry, but the command has to print wantStderr on
+// stderr.
 func (h host) mustRunWithRetryAndStderr(wantStderr string, args ...string) string {
 	h.t.Helper()
 	var p *dmutexProcess

@@ -14,8 +14,8 @@ func init() {
 	situations = append(situations, &situation{"a lease is gone at its release", 0, testReleaseNoticesAMissingLease})
 }
 
-// Another process removes the lease, then acquires and releases the key. The first holder can
-// notice that only when it releases.
+// Another process removes the lease, then acquires and releases the key. The first holder's Release
+// must note in its receipt that the lease was gone.
 func testReleaseNoticesAMissingLease(t *testing.T, s *deployment) {
 	holder, other := s.connect(t, clientConfig{}), s.connect(t, clientConfig{})
 	acquire := func(b backend.Backend, owner string) (held backend.Lease) {

@@ -20,8 +20,8 @@ import (
 // waiters queue in the lock's own record.
 const firstCommitWithAllStores = "dd2b8bc"
 
-// firstCommitWithQueueRecord is the first released commit whose waiters on cas have a record of their
-// own.
+// firstCommitWithQueueRecord is the first released commit in which package cas stores its queue of
+// waiters in a separate record.
 const firstCommitWithQueueRecord = "8b9103b"
 
 func init() {
@@ -49,7 +49,7 @@ var buildReleased = sync.OnceValues(func() (string, error) {
 		build.Args = append(build.Args, "-race")
 	}
 	build.Dir = filepath.Join(strings.TrimSpace(string(dir)), "cmd/dmutex")
-	build.Env = append(os.Environ(), "GOWORK=") // the checkout's own go.work names its other modules
+	build.Env = append(os.Environ(), "GOWORK=") // the checkout's go.work names its other modules
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building the released dmutex: %w\n%s", err, out)
 	}
@@ -65,7 +65,8 @@ func (h host) oldDmutexStarter() func(args ...string) *dmutexProcess {
 	return h.start
 }
 
-// The released dmutex and today's exclude each other, see each other, and both get their turns.
+// An earlier version of dmutex and the current one must exclude each other and see each other's
+// locks, and neither may starve.
 func testInteropWithOldDmutex(t *testing.T, s *deployment) {
 	h := newHost(t, s.url, s.env...)
 	versions := []func(...string) *dmutexProcess{h.oldDmutexStarter(), h.start}
@@ -128,8 +129,9 @@ func testInteropWithOldDmutex(t *testing.T, s *deployment) {
 	}
 }
 
-// A sweep deletes only records that are many minutes old. So the test in testdata/mixed runs the
-// released and the current package cas together in virtual time.
+// This test runs testdata/mixed, which uses an earlier and the current version of package cas
+// together. It needs virtual time, since the cleanup sweep deletes only records that are many
+// minutes old.
 func TestReleasedCasInVirtualTime(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

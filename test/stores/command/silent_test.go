@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// The kernel accepts the listener's connections, but nobody reads from them.
+// The kernel accepts the listener's connections, but nobody reads from them. Doctor must time out
+// and report the server as broken.
 func TestDoctorGivesUpOnASilentServer(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -104,7 +104,8 @@ func testInspectionCreatesNothing(t *testing.T, s *deployment) {
 			waitFor(t, "word of the quarantine", func() bool {
 				p := h.start(args...)
 				switch code := p.awaitExitCode(); {
-				case code == 0 && time.Since(began) > quarantine: // The quarantine is over, so start new servers.
+				// If the quarantine is already over, start new servers.
+				case code == 0 && time.Since(began) > quarantine:
 					began = time.Now()
 					h, stored = hostOnEmptyStore(t, s)
 					return false
@@ -246,8 +247,8 @@ func testRoleForOneLease(t *testing.T, s *deployment) {
 	wantMatch(t, h.mustRunWithRetry("doctor", "--lock", "nightly"), "healthy +a lock was taken")
 }
 
-// Some hosts use the old store, some the new store, and some both, all at the same time. Each store
-// has its own password.
+// Some hosts use the old store, some the new store, and some both, each store with its own
+// password. The hosts that use both must exclude all the others.
 func TestDmutexKeepsExclusionDuringAMoveBetweenStores(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

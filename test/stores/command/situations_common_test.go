@@ -108,7 +108,8 @@ func (s *deployment) checkConnections(t *testing.T, w *faultDialer) {
 	}
 }
 
-// Each step waits for the one before, so a slow machine can't fall behind with renewals.
+// testManyHolds checks that 1,000 holds need only a bounded number of connections. It acquires,
+// renews and releases in separate phases, so a slow machine can't fall behind with renewals.
 func testManyHolds(t *testing.T, s *deployment) {
 	w := new(faultDialer)
 	b, leases := s.connect(t, clientConfig{dialer: w}), make([]backend.Lease, 1000)
@@ -139,7 +140,8 @@ func testManyHoldsOfASession(t *testing.T, s *deployment) {
 		if err != nil {
 			return err
 		}
-		for first := h.Until(); h.Until().Sub(first) < time.Second && h.Err() == nil; { // until it is renewed
+		// Wait until the hold is renewed.
+		for first := h.Until(); h.Until().Sub(first) < time.Second && h.Err() == nil; {
 			time.Sleep(time.Second)
 		}
 		return errors.Join(h.Err(), h.Unlock(t.Context()))
@@ -147,7 +149,8 @@ func testManyHoldsOfASession(t *testing.T, s *deployment) {
 	s.checkConnections(t, w)
 }
 
-// Each waiter has its own key, because waiters for the same key would queue inside the session.
+// testManyWaiters checks that 300 waiters need only a few connections and streams. Each waiter has
+// its own key, because waiters for the same key would queue inside the session.
 func testManyWaiters(t *testing.T, s *deployment) {
 	const n = 300
 	key := func(i int) string { return fmt.Sprint("awaited-", i) }
@@ -195,8 +198,9 @@ func testManyWaiters(t *testing.T, s *deployment) {
 	s.checkConnections(t, w)
 }
 
-// This test can't see how much work the server does for a cycle, so a store that keeps a history
-// needs a storeTest too.
+// testCycleCostDoesNotGrow checks that the traffic for a lock and unlock does not grow as a key is
+// reused. It can't see the server's own work, so a store that keeps a history also needs a
+// store-specific test.
 func testCycleCostDoesNotGrow(t *testing.T, s *deployment) {
 	w := new(faultDialer)
 	m := openSession(t, s.connect(t, clientConfig{dialer: w}), mutex.Options{}).Mutex("much-used")
@@ -213,13 +217,15 @@ func testCycleCostDoesNotGrow(t *testing.T, s *deployment) {
 	}
 	first := cheapest(20)
 	cheapest(100)
-	// A node of a quorum that lags behind misses some cycles.
+	// Allow a factor of two, since a lagging node of a quorum misses some cycles and makes them
+	// look cheaper.
 	if last := cheapest(20); last > 2*first {
 		t.Errorf("a cycle takes %d bytes, and took %d at first", last, first)
 	}
 }
 
-// Tokens go on rising after a change of the store only if all stores take them from the clock.
+// Each store must derive its tokens from the clock, so that tokens keep rising after a move to
+// another store.
 func testTokensFollowClock(t *testing.T, s *deployment) {
 	before := time.Now()
 	h, err := openSession(t, s.connect(t, clientConfig{}), mutex.Options{}).Mutex("clock").Hold(t.Context())
@@ -262,7 +268,9 @@ func wantAcquiredByPolling(t *testing.T, holder, waiter backend.Backend, key str
 	select {
 	case err := <-ended:
 		t.Fatalf("Do returned %v while the lock was held", err)
-	case <-time.After(time.Second): // After a stall, the waiter may not be waiting yet. The test then proves less, but does not fail.
+	// After a stall, the waiter may not be waiting yet. The test then proves less, but does not
+	// fail.
+	case <-time.After(time.Second):
 	}
 	must(t, held.Unlock(t.Context()))
 	must(t, <-ended)

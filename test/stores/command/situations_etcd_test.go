@@ -233,7 +233,8 @@ func testEtcdAuthTokensExpire(t *testing.T, _ *deployment) {
 	setEtcdPassword(t, s, user, testPassword)
 	renewAll(1)
 
-	// The second waiter meets a stream whose token has expired.
+	// The second waiter must still get the lock after the auth token of the shared watch stream has
+	// expired.
 	first := e.startWaiter(b, etcdLease("0"))
 	waitFor(t, "the login of the stream", func() bool { return e.logins.Load() > 0 })
 	must(t, b.Release(ctx, held[0]))
@@ -271,8 +272,8 @@ func testEtcdSilentMembers(t *testing.T, s *deployment) {
 	})
 }
 
-// The connection goes silent and the auth token expires. Both happen to a program that is idle for
-// five minutes behind a NAT gateway.
+// The connection starts dropping packets and the auth token expires, as happens after five idle
+// minutes behind a NAT gateway. Renew must recover.
 func testEtcdReloginAfterADeadConnection(t *testing.T, s *deployment) {
 	w, user := new(faultDialer), newEtcdUser(t, s, "locks")
 	e := newEtcdFixture(t, s.etcd.Endpoints(), user, grpcDialerOption(w))
@@ -344,7 +345,7 @@ func testEtcdProxy(t *testing.T, s *deployment) {
 			t.Errorf("got %+v and %v after a renewal, want the whole term", seen, err)
 		}
 		must(t, b.Release(ctx, held))
-		time.Sleep(time.Second) // let the spare lease age
+		time.Sleep(time.Second) // age the etcd lease that is kept for reuse
 		want.Owner = rand.Text()
 		held, err = b.Acquire(ctx, want)
 		must(t, err)
@@ -386,7 +387,8 @@ func testEtcdProxy(t *testing.T, s *deployment) {
 	})
 }
 
-// Until a compaction, etcd visits each key that a queue has ever had whenever it reads the queue.
+// Holders and waiters must reuse the same etcd keys. Until a compaction, each read of a queue makes
+// etcd visit every key that the queue has ever had.
 func testEtcdKeysAreReused(t *testing.T, s *deployment) {
 	e, ctx := newEtcdFixture(t, s.etcd.Endpoints(), "app"), t.Context()
 	var keys []string
@@ -486,7 +488,8 @@ func testEtcdTokenOffsetFollowsTheClock(t *testing.T, s *deployment) {
 		held = next
 	}
 
-	// A backend raises the offset once, and a clock that is behind it changes nothing.
+	// A backend raises the stored token offset only once, and not at all if tokens are already
+	// ahead of its clock.
 	before := offset()
 	if e.mustAcquire(b, "later"); offset() != before {
 		t.Errorf("a second grant has changed the offset from %s to %s", before, offset())

@@ -84,8 +84,8 @@ func withInterceptor(config *rest.Config, f func(*http.Request, http.RoundTrippe
 	return config
 }
 
-// namespaceWithRules creates a namespace whose Role has only the given rules, and returns a function that
-// opens backends in it. The rules must not allow listing Leases.
+// namespaceWithRules creates a namespace whose Role has only the given rules, and returns a
+// function that opens backends in it. The rules must not allow listing Leases.
 func (s *deployment) namespaceWithRules(t *testing.T, namespace, rules string) (open func() *cas.Backend) {
 	return s.namespaceWithRulesAndInterceptor(t, namespace, rules, func(r *http.Request, next http.RoundTripper) (*http.Response, error) { return next.RoundTrip(r) })
 }
@@ -188,7 +188,8 @@ func testRenewalChangesTheLeaseSpec(t *testing.T, s *deployment) {
 	}
 }
 
-// The server refuses the plugin's token, and then the plugin fails several times.
+// The server rejects the credential plugin's token, and then the plugin fails several times. A
+// standby must keep waiting, and become the leader afterwards.
 func testKubernetesAuthTokenExpires(t *testing.T, s *deployment) {
 	h := newHost(t, "")
 	plugin := h.writeFile("plugin", fmt.Sprintf(`cd %q; [ ! -e broken ] || { echo >>failures; exit 1; }

@@ -80,8 +80,8 @@ func openRedis(t *testing.T, addrs []string, c clientConfig, login func(*goredis
 	return b
 }
 
-// The server closes the connections. The credentials provider first fails, then returns the old
-// token, and only later the new token.
+// The server closes the connections. The credentials provider first fails, then returns the expired
+// token, and only later a new one. A standby must keep waiting, and become the leader afterwards.
 func testRedisAuthTokenExpires(t *testing.T, s *deployment) {
 	for _, addr := range s.redisAddrs {
 		redisDo(t, addr, "ACL", "SETUSER", "token", "on", ">old", "~*", "&*", "+@all")
@@ -111,8 +111,8 @@ func testRedisAuthTokenExpires(t *testing.T, s *deployment) {
 	})
 }
 
-// On a cluster a request that fails in a shared pipeline is repeated on the node's main pool, which
-// may be large.
+// On a cluster, a request that fails in a shared pipeline is retried on the node's main pool, which
+// may have many dead connections. Even so, at most one renewal may fail.
 func testRedisClusterGoesSilent(t *testing.T, s *deployment) {
 	const idle = 40
 	w, ctx := new(faultDialer), t.Context()
@@ -160,7 +160,7 @@ func testRedisWithoutChannels(t *testing.T, s *deployment) {
 }
 
 // After the switchover, the server's name resolves to the new primary, but the connections to the
-// former primary stay open.
+// former primary stay open. The first Acquire must still succeed.
 func testRedisSwitchover(t *testing.T, _ *deployment) {
 	urls := startRedis(t, 2)
 	former, next := strings.TrimPrefix(urls[0], "redis://"), strings.TrimPrefix(urls[1], "redis://")

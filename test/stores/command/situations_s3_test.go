@@ -83,7 +83,8 @@ func lockAndUnlock(t *testing.T, b backend.Backend, key string) error {
 	return openSession(t, b, mutex.Options{}).Mutex(key).Do(t.Context(), func(context.Context) error { return nil })
 }
 
-// By the client's clock the token is valid for another hour. The first attempts to replace it fail.
+// The server rejects a token that the client considers valid for another hour, and the first
+// attempts to refresh it fail. A standby must keep waiting, and become the leader afterwards.
 func testS3AuthTokenExpires(t *testing.T, s *deployment) {
 	var expired atomic.Bool
 	var fetches atomic.Int64
@@ -135,7 +136,8 @@ func testS3Encryption(t *testing.T, s *deployment) {
 
 func testS3Checksum(t *testing.T, s *deployment) {
 	must(t, lockAndUnlock(t, openS3(t, &s3.Options{Timeout: waitLimit}, s.strictS3(t, func(r *http.Request) (int, string) {
-		if r.Method == http.MethodPut && r.Header.Get("Content-Md5") == "" { // MinIO checks its value
+		// Only demand the header, since MinIO checks its value.
+		if r.Method == http.MethodPut && r.Header.Get("Content-Md5") == "" {
 			return http.StatusBadRequest, "InvalidRequest"
 		}
 		return 0, ""

@@ -74,7 +74,8 @@ func openTable(t *testing.T, db *sql.DB, d sqldb.Dialect, o sqldb.Options) *cas.
 }
 
 func deployPostgreSQL(t *testing.T) *deployment {
-	rules := filepath.Join(filepath.Dir(newCertificates(t).ca), "pg_hba.conf") // the server's user can read that folder
+	// Use the certificates' folder, which the server's user can read.
+	rules := filepath.Join(filepath.Dir(newCertificates(t).ca), "pg_hba.conf")
 	must(t, os.WriteFile(rules, []byte("host all postgres all trust\nhost all all all scram-sha-256\n"), 0o644))
 	must(t, os.Chmod(rules, 0o644))
 	pg := sqltest.PostgreSQL(t, "hba_file="+rules)
@@ -219,7 +220,8 @@ func testTenantSchemasAndMovedTable(t *testing.T, s *deployment) {
 	wantTableInSchemas(t, s, "tenants", `A "?$1'{table} moved`)
 }
 
-// traced hides a driver and its connections, as a package for tracing does.
+// These types wrap a SQL driver and its connections, hiding their concrete types as a tracing
+// library does.
 type (
 	tracedConnector struct{ driver.Connector }
 	tracedDriver    struct{ driver.Driver }
@@ -246,8 +248,8 @@ func pqConnector(t *testing.T, dsn string) *pq.Connector {
 	return connector
 }
 
-// The pooler uses its server connections in turn, so the two round trips of a lib/pq statement go
-// to different connections right away.
+// The pooler uses its server connections round-robin, so the two round trips of a lib/pq statement
+// go to different connections. Locking must still work.
 func testPqThroughPooler(t *testing.T, s *deployment) {
 	pooler := sqltest.PgBouncer(t, s.sql, "server_round_robin = 1", "ignore_startup_parameters = extra_float_digits")
 	direct, dsn := s.sql.DSN(s.sql.Addr), s.sql.DSN(pooler.Addr)
@@ -334,7 +336,8 @@ type pqDialer struct {
 	*faultDialer
 }
 
-// lib/pq never gives up on a silent connection, which would then occupy the pool's only slot.
+// lib/pq never times out on a dead connection, which would occupy the pool's only slot for ever.
+// The backend must free that slot, so that the next Renew succeeds.
 func testSilentPq(t *testing.T, s *deployment) {
 	t.Run("plain", func(t *testing.T) {
 		checkPqDropsADeadConnection(t, s, func(c driver.Connector) driver.Connector { return c })
@@ -395,14 +398,15 @@ func testPostgreSQLFormerPrimary(t *testing.T, s *deployment) {
 	}
 }
 
-// The replica repeats statements instead of copying rows, so it notices a write that depends on
-// read_only.
+// Holders must keep their locks when a replica is promoted. The test uses statement-based
+// replication, which would expose a write whose effect depends on read_only.
 func testMySQLSwitchover(t *testing.T, _ *deployment) {
 	first := sqltest.MySQL(t, "--log-bin=binlog", "--server-id=1", "--binlog-format=STATEMENT")
 	if !strings.HasPrefix(first.Version, "MariaDB") {
 		t.Skip("not checked: the test sets up replication as MariaDB does")
 	}
-	second := sqltest.MySQL(t, "--server-id=2", "--read-only", "--slave-skip-errors=1007") // both have created the database
+	// Skip error 1007, since both servers have created the database.
+	second := sqltest.MySQL(t, "--server-id=2", "--read-only", "--slave-skip-errors=1007")
 	primary, replica := first.Open(t), second.Open(t)
 	_, port, _ := net.SplitHostPort(first.Addr)
 	mustExec(t, replica, "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT="+port+", MASTER_USER='root', MASTER_SSL=0", "START SLAVE")
@@ -447,7 +451,8 @@ func testMySQLSwitchover(t *testing.T, _ *deployment) {
 	}
 }
 
-// Each connection gets its password from a hook, as it does with a cloud provider's auth tokens.
+// Each connection gets its password from a hook, as with a cloud provider's auth tokens. Lead must
+// wait while the hook fails or returns expired tokens.
 func testSQLAuthTokenOutage(t *testing.T, s *deployment) {
 	var fetches atomic.Int32
 	var outage atomic.Bool

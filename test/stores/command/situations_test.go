@@ -32,15 +32,15 @@ type situation struct {
 type storeTrait uint
 
 const (
-	traitNetworked           storeTrait = 1 << iota // the store is a server, with connections and credentials
-	traitPooler                                     // a pooler shares the server's connections among clients
+	traitNetworked           storeTrait = 1 << iota // a server with connections and credentials
+	traitPooler                                     // clients share connections through a pooler
 	traitProxy                                      // the store has a proxy of its own
 	traitReplicas                                   // a former primary can stay up as a replica
 	traitExpiringCredentials                        // the store's credentials can expire
-	traitNativeLock                                 // the store's ecosystem has a lock that uses the same names
-	traitNotifications                              // the store wakes waiters by a means that may be forbidden
-	traitConditionalWrites                          // an intermediate server can refuse each conditional write
-	traitToolSettings                               // the store's own tools take parameters, files or headers
+	traitNativeLock                                 // the ecosystem's own lock uses the same names
+	traitNotifications                              // the means of waking waiters may be forbidden
+	traitConditionalWrites                          // a gateway can refuse each conditional write
+	traitToolSettings                               // its tools take parameters, files or headers
 )
 
 var (

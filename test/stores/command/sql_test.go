@@ -150,8 +150,8 @@ func TestDmutexLocksThroughPgBouncer(t *testing.T) {
 	h.wantDoctorReport(0, "healthy +is behind a pooler, so waiters poll", "healthy +a lock was taken")
 }
 
-// The output of pg_dump empties search_path, and that setting stays on the pooler's server
-// connection.
+// Restoring a pg_dump empties search_path, and that setting stays on the pooler's server
+// connection. dmutex must then ask for an explicit schema before it creates its table.
 func TestDmutexNeedsASchemaToCreateItsTableWithAnEmptySearchPath(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -211,7 +211,8 @@ func TestDoctorDiagnosesMySQL(t *testing.T) {
 	h.wantDoctorReport(0, "AT RISK .*innodb_flush_log_at_trx_commit = 1")
 	mustExec(t, db, "SET GLOBAL innodb_flush_log_at_trx_commit = 1", "DELETE FROM mysql.user WHERE user = ''", "FLUSH PRIVILEGES",
 		"CREATE USER app", "GRANT SELECT, INSERT ON distmutex_locks TO app")
-	mustExec(t, db, "SET GLOBAL sql_safe_updates = 1") // it refuses an UPDATE or DELETE that uses no key
+	// With this setting, MySQL refuses an UPDATE or DELETE that uses no key.
+	mustExec(t, db, "SET GLOBAL sql_safe_updates = 1")
 	app := h.withURL("mysql://app@" + s.Addr + "/app")
 	app.wantDoctorReport(69, "BROKEN .*GRANT UPDATE, DELETE ON distmutex_locks")
 	mustExec(t, db, "GRANT UPDATE, DELETE ON distmutex_locks TO app")

@@ -71,7 +71,8 @@ func startCrowd(t *testing.T, key func(int) string) {
 	}
 }
 
-// maxUnconfirmed is how many releases may stay unconfirmed.
+// maxUnconfirmed returns how many Unlock calls may end with an unknown outcome: 2% of the
+// processes.
 func maxUnconfirmed() int { return *crowdSize / 50 }
 
 // newServers starts five servers and declares them new, so that a quorum does not quarantine them.
@@ -92,12 +93,13 @@ func newServers(t *testing.T) (urls []string) {
 	return urls
 }
 
-// lockOnce is one process of the crowd. It begins when its input ends.
+// lockOnce is the body of each of TestCrowd's subprocesses. It waits until stdin is closed, then
+// locks and unlocks key once.
 func lockOnce(t *testing.T, key string, urls []string) {
 	_, _ = io.Copy(io.Discard, os.Stdin)
 	var o redis.Options
-	// So few processes cause no overload. A late answer then only means that the machine has
-	// stalled.
+	// Use a long timeout if there are too few processes to cause an overload. A late answer then
+	// only means that the machine has stalled.
 	if maxUnconfirmed() == 0 {
 		o.Quorum.NodeTimeout = serverTimeout
 	}

@@ -16,14 +16,14 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// nightlyMaxTTL is shorter than the time between the hosts' starts, so only a parked lock lasts
-// from one host to the next.
+// nightlyMaxTTL is shorter than the time between the hosts' starts. So the lock lasts until the
+// next host starts only if it was parked, that is, kept without renewals.
 const nightlyMaxTTL = 4 * time.Second
 
 var hostInterval = flag.Duration("apart", nightlyMaxTTL+time.Second, "the time between the hosts of TestNightlyJobRunsOnce")
 
-// Three processes each start, call TryDo with a MinHold of an hour, and exit. A node of the quorum
-// restarts without its data in between.
+// Three processes each start, call TryDo with a MinHold of an hour, and exit. Only the first may
+// run the job, even if a node of the quorum restarts without its data in between.
 func TestNightlyJobRunsOnce(t *testing.T) {
 	if urls := os.Getenv("NIGHTLY_HOST"); urls != "" {
 		runNightlyHost(t, strings.Fields(urls))
@@ -59,7 +59,8 @@ func TestNightlyJobRunsOnce(t *testing.T) {
 // runNightlyHost is one process of TestNightlyJobRunsOnce. It exits without closing anything.
 func runNightlyHost(t *testing.T, urls []string) {
 	o := redis.Options{MaxTTL: nightlyMaxTTL}
-	o.Quorum.NodeTimeout = serverTimeout // a host tries only once, so one late answer would fail the test
+	// A host tries only once, so one late answer would fail the test.
+	o.Quorum.NodeTimeout = serverTimeout
 	b, err := redis.Open(t.Context(), &o, urls...)
 	if err != nil {
 		t.Fatal(err)

@@ -45,8 +45,8 @@ func TestLocksSurviveAPartitionedMember(t *testing.T) {
 	t.Run("HolderWithTheMinority", func(t *testing.T) { testHolderInAMinorityPartition(t, c) })
 }
 
-// clusterBackend returns a backend of all members. Its first try of a request outlasts a stall of
-// three seconds.
+// clusterBackend returns a backend that is connected to all members. Its timeout is long enough for
+// a request's first attempt to survive a stall of three seconds.
 func clusterBackend(t *testing.T, c *etcdtest.Cluster) *etcd.Backend {
 	return newBackend(t, c.Client(t), etcd.Options{Prefix: t.Name(), Timeout: 30 * time.Second})
 }
@@ -101,7 +101,7 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, pickMember func(test
 	defer end()
 	progress()
 	call := electionRetrier(t, c)
-	for range 3 { // so that each member is asked
+	for range 3 { // three calls reach every member
 		call(func(bool) error { return b.Renew(ctx, held) })
 	}
 	release := func(l backend.Lease) {
@@ -181,7 +181,8 @@ func testHolderInAMinorityPartition(t *testing.T, c *etcdtest.Cluster) {
 	wantError(t, "Check with the minority", alone.Check(ctx), backend.ErrUnavailable)
 }
 
-// An election restarts the time of a park. doc/stores/etcd.md warns of this.
+// An etcd leader election restarts the countdown of a parked lock (one kept without renewals).
+// doc/stores/etcd.md warns of this.
 func testElectionProlongsAPark(t *testing.T, c *etcdtest.Cluster) {
 	effort.Long(t, "that an election prolongs a park")
 	ctx, b := t.Context(), clusterBackend(t, c)

@@ -112,8 +112,9 @@ func testLateAcquire(t *testing.T, s fixture) {
 	}
 }
 
-// A member or a proxy may cancel a request that still takes effect. Its entry would be bound to a
-// spare lease, which later locks keep alive.
+// A member or a proxy may cancel a request that still takes effect after the etcd client has
+// retried it. The late request must leave no entry, since later locks would reuse the entry's etcd
+// lease and keep it alive.
 func testClientRetryLeavesNoEntry(t *testing.T, s fixture) {
 	s.cancelWrite.Store(true)
 	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newLease("key", longTTL))))
@@ -148,8 +149,8 @@ func (s fixture) newResendingBackend(t *testing.T, timeout time.Duration) (*etcd
 	return newBackend(t, p.client, etcd.Options{Prefix: s.prefix, Timeout: timeout}), p
 }
 
-// If writes take more than a tenth of Timeout, each takes effect and only its second copy is
-// answered.
+// If writes take more than a tenth of Timeout, the backend resends each write after it has taken
+// effect, and gets only the second reply. Park must still succeed.
 func testParkSurvivesResentWrites(t *testing.T, s fixture) {
 	b, p := s.newResendingBackend(t, time.Minute)
 	held := mustAcquire(t, b, newLease("key", longTTL))
@@ -160,7 +161,8 @@ func testParkSurvivesResentWrites(t *testing.T, s fixture) {
 	}
 }
 
-// All watches share one stream, and the member at its other end freezes.
+// All watches share one stream, and the member at its other end freezes. The backend must move the
+// watch to a new stream.
 func testSilentStream(t *testing.T, s fixture) {
 	b := newBackend(t, s.client, etcd.Options{Prefix: s.prefix, Timeout: 4 * time.Second})
 	var confirmed atomic.Bool
@@ -188,8 +190,8 @@ func testSilentStream(t *testing.T, s fixture) {
 	})
 }
 
-// If the entry stayed on the park's etcd lease, it would expire while the holder still relies on
-// its renewal.
+// A renewal for longer than the remaining parking time must move the lock's entry to a longer etcd
+// lease. Otherwise the entry would expire while the holder still relies on it.
 func testRenewalOutlastsPark(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.b, newLease("key", longTTL))
 	must(t, s.b.Park(t.Context(), held, 2*longTTL, backend.Holder{}))
@@ -200,7 +202,8 @@ func testRenewalOutlastsPark(t *testing.T, s fixture) {
 	s.wantLockedForTerm(t, held)
 }
 
-// A lease granted through the peer simulates a lease that the backend has forgotten.
+// If an owner waits for a lock that it already holds, Wait must return the existing grant.
+// Acquiring through the peer simulates a grant that the backend has forgotten.
 func testWaitByTheHolderReturnsItsGrant(t *testing.T, s fixture) {
 	want := newLease("key", longTTL)
 	held := mustAcquire(t, s.peer, want)
@@ -212,7 +215,8 @@ func testWaitByTheHolderReturnsItsGrant(t *testing.T, s fixture) {
 	s.wantNoKeys(t)
 }
 
-// The entry of a revoked holder stays where it is, so the next waiter needs another key.
+// A revoked holder's entry stays in etcd until its term ends, so the next waiter must use a
+// different etcd key.
 func testSlotOfARevokedHolder(t *testing.T, s fixture) {
 	held, err := s.b.Wait(t.Context(), newLease("key", longTTL))
 	must(t, err)
@@ -259,8 +263,8 @@ func testLateTransfer(t *testing.T, s fixture) {
 	must(t, s.peer.Renew(t.Context(), from))
 }
 
-// A lease granted through the peer simulates a lease that the backend has forgotten, as happens
-// during a long park.
+// A delayed Release request must not free a lock that was renewed since. Acquiring through the peer
+// simulates a lease that the backend has forgotten, as happens when a lock stays parked for long.
 func testLateRelease(t *testing.T, s fixture) {
 	for key, granter := range map[string]*etcd.Backend{"known": s.b, "forgotten": s.peer} {
 		held := mustAcquire(t, granter, newLease(key, longTTL))
@@ -367,8 +371,8 @@ func testLostReplies(t *testing.T, s fixture) {
 	}
 }
 
-// After a lost reply, a holder normally revokes its etcd lease. A holder whose lock was revoked
-// must not.
+// After a lost reply, a holder normally cleans up by revoking its etcd lease. It must not do so if
+// an operator has revoked its lock, since the key has to stay locked until the term ends.
 func testRevokedAfterLostReply(t *testing.T, s fixture) {
 	want := newLease("key", longTTL)
 	s.loseReply.Store(true)
@@ -462,8 +466,8 @@ func testShorterTerm(t *testing.T, s fixture) {
 	}
 }
 
-// There are more waiters than the front of the queue holds. Some give up, holders raise their
-// tokens, and etcd's history is compacted.
+// Waiters must get the lock in order, even though the queue is longer than its front section, some
+// waiters give up, holders raise their tokens, and etcd's history is compacted.
 func testWaitersAreServedInOrder(t *testing.T, s fixture) {
 	ctx := t.Context()
 	held := mustAcquire(t, s.b, newLease("key", longTTL))
@@ -513,7 +517,7 @@ func testWaitersAreServedInOrder(t *testing.T, s fixture) {
 func testCancelledWatch(t *testing.T, s fixture) {
 	var cancelled atomic.Bool
 	s.onReceive(func(m any) {
-		if r, ok := m.(*pb.WatchResponse); ok && len(r.Events) > 0 { // as after a compaction
+		if r, ok := m.(*pb.WatchResponse); ok && len(r.Events) > 0 { // simulate a compaction
 			r.Canceled, r.CompactRevision, r.Events = true, r.Header.Revision, nil
 			cancelled.Store(true)
 		}

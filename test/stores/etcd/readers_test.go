@@ -63,7 +63,8 @@ func testThousandReaders(t *testing.T, s fixture) {
 	readers := make([]backend.Lease, 1000)
 	mustRunConcurrently(t, len(readers), func(i int) (err error) {
 		want := newReader()
-		want.TTL = time.Hour // nobody renews them, and a busy machine takes minutes for these requests
+		// Nobody renews these leases, and a busy machine takes minutes for the requests.
+		want.TTL = time.Hour
 		readers[i], err = s.b.Acquire(t.Context(), want)
 		return err
 	})
@@ -109,7 +110,8 @@ func testLostReaderWaitsAgain(t *testing.T, s fixture) {
 	must(t, s.peer.Renew(t.Context(), writer))
 }
 
-// The test writes a spent mark to simulate a Revoke that has failed halfway.
+// The test simulates a Revoke that failed halfway, by writing only its tombstone (a "spent" key).
+// The reader's next Renew must complete the revocation and return ErrLost.
 func testReaderFinishesARevoke(t *testing.T, s fixture) {
 	reader := mustAcquire(t, s.b, newReader())
 	_, err := s.client.Put(t.Context(), s.prefix+"locks/key/spent/another", "")
@@ -156,8 +158,8 @@ func testRevokedReadersKeepNewOnesOut(t *testing.T, s fixture) {
 	wantError(t, "Revoke with the token of earlier readers", err, backend.ErrLost)
 }
 
-// The queue holds, in order: a reader, a writer, more readers than fit into the queue's front, a
-// writer and a reader.
+// Consecutive readers in the queue must get the lock together. The queue holds, in order: a reader,
+// a writer, more readers than fit into its front section, a writer and a reader.
 func testReadersEnterTogether(t *testing.T, s fixture) {
 	early := mustAcquire(t, s.b, newReader())
 	gone := mustAcquire(t, s.b, newReader())
@@ -231,7 +233,8 @@ func testLateReader(t *testing.T, s fixture) {
 }
 
 func testReaderCostsWhatAWriterDoes(t *testing.T, s fixture) {
-	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newReader()))) // raises the offset, and leaves a spare lease
+	// A first cycle raises the offset, and leaves a spare lease.
+	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newReader())))
 	mustAcquire(t, s.b, newReader())
 	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newReader())))
 	s.writes.Store(0)
@@ -242,7 +245,7 @@ func testReaderCostsWhatAWriterDoes(t *testing.T, s fixture) {
 	}
 }
 
-// The readers come and go, so that each overlaps the next.
+// Each of a session's readers overlaps the next. They must end up sharing one lease.
 func testSessionReadsUnderOneLease(t *testing.T, s fixture) {
 	rw := newSession(t, s.b, &mutex.Options{TTL: longTTL}).RWMutex("key")
 	previous, err := rw.RHold(t.Context())
@@ -263,7 +266,7 @@ func testSessionReadsUnderOneLease(t *testing.T, s fixture) {
 	must(t, previous.Unlock(t.Context()))
 }
 
-// A session takes an equal token as proof that no writer has come between two readers.
+// Readers may have the same token only if no writer came between them, since sessions rely on that.
 func testReadersTokens(t *testing.T, s fixture) {
 	ctx := t.Context()
 	wantToken := func(what string, got, of backend.Lease, same bool) {
@@ -352,8 +355,8 @@ func testOldestReaderIsDescribed(t *testing.T, s fixture) {
 	}
 }
 
-// The released client's Revoke marks only the oldest reader. The other readers are revoked when
-// they renew.
+// Revoke in the earlier distmutex version revokes only the oldest reader. The other readers must
+// lose their locks when they next renew.
 func testOldClientRevokesReaders(t *testing.T, s fixture, operate func(verb string) string) {
 	wantAnswer := func(verb, want string) {
 		t.Helper()

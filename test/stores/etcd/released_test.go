@@ -20,9 +20,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// testInteropWithOldClients lets current clients contend with clients of the last release. It also has
-// the last release without read locks revoke current readers. In each list of commits, all but the
-// first run only in make long.
+// testInteropWithOldClients lets current clients contend with clients of the last released version.
+// It also has the last version without read locks revoke current readers. In each list of commits,
+// all but the first run only in make long.
 func testInteropWithOldClients(t *testing.T, s fixture) {
 	const withoutReaders = "dd2b8bc"
 	each := func(part string, commits []string, test func(t *testing.T, s fixture, program string)) {
@@ -70,9 +70,9 @@ func buildReleased(t *testing.T, commit string) string {
 	return program
 }
 
-// Released and current clients share a queue that is longer than its front. The current clients
-// keep restarting, so the token offset rises while clients of both kinds hold and wait. Then
-// readers join them.
+// Clients of an earlier and the current version must exclude each other and get rising tokens in
+// one long queue. The current clients keep restarting, so the token offset rises while clients of
+// both kinds hold and wait. Then readers join them.
 func testContention(t *testing.T, s fixture, program string) {
 	var inside, reading, last, lastRead, releasedTurns, todaysTurns, readersTurns atomic.Int64
 	work := func(token int64, turns *atomic.Int64) {

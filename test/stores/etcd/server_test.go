@@ -54,7 +54,8 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	})
 }
 
-// The etcd lease of a park lasts up to a month, so a failed call must not leave it to expire.
+// Park creates an etcd lease that lasts up to a month. If Park fails, the backend must revoke that
+// lease instead of leaving it to expire.
 func TestFailedParkLeavesNoLease(t *testing.T) {
 	t.Parallel()
 	ctx, p := t.Context(), newInterceptor(t, etcdtest.Start(t, etcdtest.Options{}).Endpoints())

@@ -13,7 +13,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-// The term is so long that, if Close waited for it, Close's context would expire first.
+// Once the etcd client is closed, Session.Close must fail at once. If it retried for the whole
+// term, its context would expire first.
 func TestSessionClosesPromptlyAfterItsClient(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Connect(t, clientv3.Config{Endpoints: etcdtest.Start(t, etcdtest.Options{}).Endpoints()})

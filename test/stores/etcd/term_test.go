@@ -44,9 +44,9 @@ func (s fixture) termAndParkLeases(t *testing.T) (term, park clientv3.LeaseID) {
 	return parse(record.Term), parse(record.Park)
 }
 
-// A grant through the peer simulates a grant that the backend has forgotten. A repeated call then
-// creates a new etcd lease, but finds the entry on the old lease. Keeping one lease alive does not
-// prolong the other.
+// A repeated Acquire creates a new etcd lease, but finds the lock's entry on the old lease. Keeping
+// one lease alive does not prolong the other, yet each grant must last its whole term. Acquiring
+// through the peer simulates a grant that the backend has forgotten.
 func testEntryOnAnotherLease(t *testing.T, s fixture) {
 	want := newLease("key", longTTL)
 	mustAcquire(t, s.peer, want)
@@ -61,8 +61,8 @@ func testEntryOnAnotherLease(t *testing.T, s fixture) {
 	s.wantLockedForTerm(t, mustAcquire(t, s.b, newLease("key", longTTL)))
 }
 
-// After the release, the etcd lease becomes a spare. Its age has to count from the last keep-alive
-// that was answered.
+// After Release, the backend keeps the etcd lease for reuse. The lease's age must count from the
+// last successful keep-alive, not from a failed one.
 func testSpareLeaseAfterFailedRenewal(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.b, newLease("key", longTTL))
 	time.Sleep(2100 * time.Millisecond)
@@ -92,7 +92,8 @@ func testWaitForLongerTerm(t *testing.T, s fixture) {
 			case *pb.LeaseKeepAliveResponse:
 				err = release()
 			case *pb.TxnResponse:
-				if ends && r.Responses[0].GetResponseRange().GetCount() == 1 && len(r.Responses) == 5 { // the waiter sees only itself
+				// End the term when the waiter sees only itself.
+				if ends && r.Responses[0].GetResponseRange().GetCount() == 1 && len(r.Responses) == 5 {
 					err = endTerm()
 				}
 			}
@@ -151,8 +152,8 @@ func testWaiterDeletedWithoutAWatchEvent(t *testing.T, s fixture) {
 	testDeletedWaiter(t, s)
 }
 
-// If a park is shorter than the term, the entry stays on the term's etcd lease. Only the entry's
-// value then shows which park is in effect.
+// If a lock is parked for less than its term, its entry must stay on the term's etcd lease. The
+// parking time is then recorded only in the entry's value.
 func testParksWithinTheTerm(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.b, newLease("key", 10*longTTL))
 	for _, c := range []struct{ park, want time.Duration }{{2 * longTTL, 2 * longTTL}, {longTTL, 2 * longTTL}, {3 * longTTL, 3 * longTTL}} {
@@ -180,7 +181,8 @@ func testParksWithinTheTerm(t *testing.T, s fixture) {
 	}
 }
 
-// Revoke ends a park. The lock stays taken for the holder's term, and the waiter is not touched.
+// Revoking a parked lock cancels the parking time. The lock must stay taken for the rest of the
+// holder's term, and the waiter must keep its place.
 func testRevokeOfAParkedLock(t *testing.T, s fixture) {
 	ctx := t.Context()
 	for _, termIsOver := range []bool{false, true} {
@@ -217,8 +219,8 @@ func testRevokeOfAParkedLock(t *testing.T, s fixture) {
 	}
 }
 
-// A revoked or transferred owner may repeat its request until its term is over, and must not get a
-// new entry.
+// A revoked or transferred owner may retry its request until its term is over. The tombstone (a
+// "spent" key) that rejects such a retry must therefore outlast the term.
 func testTombstonesOutlastTheTerm(t *testing.T, s fixture) {
 	ctx := t.Context()
 	first := mustAcquire(t, s.b, newLease("other", 2*longTTL))
@@ -252,8 +254,8 @@ func testTombstonesOutlastTheTerm(t *testing.T, s fixture) {
 	}
 }
 
-// A Revoke that has marked readers has succeeded, even if their terms end before it reads them
-// again.
+// Once Revoke has flagged the readers as revoked, it must report success, even if their leases
+// expire before it reads them again.
 func testReadersEndDuringRevoke(t *testing.T, s fixture) {
 	for _, unanswered := range []bool{false, true} {
 		b, p := s.newResendingBackend(t, time.Minute)
@@ -273,8 +275,8 @@ func testReadersEndDuringRevoke(t *testing.T, s fixture) {
 	}
 }
 
-// If nobody else writes to the server, the revoked writer's mark has exactly the same revision as
-// the reader's grant.
+// On an otherwise idle server, the revoked writer's tombstone has the same revision as the waiting
+// reader's grant. The reader must not conclude that it was revoked too.
 func TestReaderGrantedByARevokeIsNotItselfRevoked(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, etcdtest.Start(t, etcdtest.Options{}))

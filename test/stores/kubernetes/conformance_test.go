@@ -57,8 +57,8 @@ func testConformance(t *testing.T, c testCluster) {
 	conformance.Run(t, h)
 }
 
-// shiftDateHeader shifts the Date header of replies. A Go server's clock can't be set from outside, and
-// that header is all that the backend sees of the server's clock.
+// shiftDateHeader shifts the Date header of replies. A Go server's clock can't be set from outside,
+// and that header is all that the backend sees of the server's clock.
 func shiftDateHeader(ahead *atomic.Int64) func(http.RoundTripper) http.RoundTripper {
 	return func(next http.RoundTripper) http.RoundTripper {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {
@@ -77,7 +77,8 @@ func shiftDateHeader(ahead *atomic.Int64) func(http.RoundTripper) http.RoundTrip
 	}
 }
 
-// dropAuthHeader removes the token of each request while on is true.
+// dropAuthHeader returns middleware that removes each request's Authorization header while on is
+// true.
 func dropAuthHeader(on *atomic.Bool) func(http.RoundTripper) http.RoundTripper {
 	return func(next http.RoundTripper) http.RoundTripper {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {

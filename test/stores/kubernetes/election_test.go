@@ -253,7 +253,7 @@ func testMixedFleet(t *testing.T, c testCluster) {
 				if cancel(); err != nil {
 					t.Error(err)
 				}
-				time.Sleep(time.Second) // so that the key is sometimes free for a candidate
+				time.Sleep(time.Second) // leave the key free for a candidate now and then
 			}
 		})
 	}

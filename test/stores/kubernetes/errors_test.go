@@ -20,8 +20,8 @@ import (
 	"github.com/distmutex/distmutex/backend/kubernetes"
 )
 
-// testEachRoleVerbIsRequired removes one verb at a time from the shipped Role. The other tests show that
-// the complete Role is enough.
+// testEachRoleVerbIsRequired removes one verb at a time from the shipped Role. The other tests show
+// that the complete Role is enough.
 func testEachRoleVerbIsRequired(t *testing.T, c testCluster) {
 	var role struct {
 		Rules []struct{ APIGroups, Resources, Verbs []string }
@@ -39,11 +39,12 @@ func testEachRoleVerbIsRequired(t *testing.T, c testCluster) {
 		o := kubernetes.Options{Report: func(err error) { reported <- err }}
 		c.deleteAllLeases(t)
 		admin := openBackend(t, c.Admin, c.Name, kubernetes.Options{Retain: -1})
-		must(t, admin.Check(t.Context())) // without a control record the store is new, and no sweep is due
+		// Without a control record the store counts as new, and no sweep is due.
+		must(t, admin.Check(t.Context()))
 		mustAcquire(t, admin, key, "holder")
 		b := c.newBackend(t, o)
 		defer b.Close(t.Context())
-		// This call starts a sweep.
+		// This call starts a sweep, which lists Leases and deletes unused ones.
 		if _, err := b.Acquire(t.Context(), newLease("free", "a")); err != nil {
 			return err
 		}
@@ -92,7 +93,8 @@ func testQuota(t *testing.T, c testCluster) {
 	must(t, b.Release(t.Context(), mustAcquire(t, b, "old", "a")))
 	const leases = "count/leases.coordination.k8s.io"
 	c.Kubectl(t, "", "create", "quota", "-n", c.Name, "few", "--hard", leases+"=2")
-	c.Kubectl(t, "", "patch", "quota", "-n", c.Name, "few", "--subresource=status", "--type=merge", // as its controller would
+	// Set the quota's status, as its controller would.
+	c.Kubectl(t, "", "patch", "quota", "-n", c.Name, "few", "--subresource=status", "--type=merge",
 		"-p", fmt.Sprintf(`{"status":{"hard":{%q:"2"},"used":{%[1]q:"2"}}}`, leases))
 	keys := 0
 	eventually(t, "a new key is ErrFull", func() bool {

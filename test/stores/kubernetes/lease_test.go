@@ -108,7 +108,7 @@ func testRecreatedLease(t *testing.T, c testCluster) {
 	wantError(t, b.Release(t.Context(), held), backend.ErrLost)
 	must(t, other.Renew(t.Context(), next))
 
-	// Without its record, a Lease stays locked for as long as its spec says.
+	// If our record annotation is removed, the Lease must stay locked for as long as its spec says.
 	c.patchLease(t, "recreated", `{"metadata":{"annotations":null}}`)
 	_, err := b.Acquire(t.Context(), newLease("recreated", "c"))
 	wantError(t, err, backend.ErrHeld)
@@ -164,7 +164,7 @@ func testListAndSweep(t *testing.T, c testCluster) {
 	c.patchLease(t, "unused", `{"metadata":{"labels":{"distmutex.github.io/format":"2"}}}`)
 	reported := make(chan error, 1)
 	mustAcquire(t, openBackend(t, withClockADayAhead(paged), c.Name, kubernetes.Options{Report: func(err error) { reported <- err }}), "new", "a")
-	wantError(t, receiveError(t, reported), cas.ErrBadRecord) // at the end of the sweep
+	wantError(t, receiveError(t, reported), cas.ErrBadRecord) // reported when the sweep ends
 	var all coordinationv1.LeaseList
 	must(t, c.leaseRequest("GET").Do(t.Context()).Into(&all))
 	var got []string
@@ -214,7 +214,8 @@ func testWatchWakes(t *testing.T, c testCluster) {
 			defer mu.Unlock()
 			return slices.Clone(reads)
 		}
-		eventually(t, "a waiter is woken when the Lease is "+key, func() bool { // a loaded machine may need several tries
+		// A loaded machine may need several tries.
+		eventually(t, "a waiter is woken when the Lease is "+key, func() bool {
 			held := mustAcquire(t, holder, key, "holder")
 			if key == "resigned" {
 				c.patchLease(t, key, `{"spec":{"holderIdentity":"old-pod"}}`)

@@ -31,7 +31,8 @@ func TestConformance(t *testing.T) {
 		// Only one machine answers, so there is no clock skew. Allowing for skew would only make
 		// the cases slower.
 		o := &s3.Options{Timeout: 10 * time.Second, Skew: time.Nanosecond}
-		if strings.Contains(t.Name(), "/list") { // List may read every object, and the other cases leave many
+		// List may read every object, and the other cases leave many.
+		if strings.Contains(t.Name(), "/list") {
 			o.Prefix = "lists"
 		}
 		b := openBackend(t, client, o)

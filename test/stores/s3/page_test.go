@@ -79,8 +79,9 @@ func testPolicy(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// With the manual's lifecycle rule, the expiry date that the server reports lies beyond the longest
-// park. With a shorter rule, the backend reports a problem.
+// With the manual's lifecycle rule, a lock's object must not expire before backend.MaxPark, the
+// longest time for which a lock can be kept without renewals. With a shorter rule, the backend must
+// report a problem.
 func testLifecycle(t *testing.T, server *s3test.Server) {
 	client, bucket := server.Client(t), newBucket(t, server, "expiring")
 	var config types.BucketLifecycleConfiguration

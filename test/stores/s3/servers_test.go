@@ -82,7 +82,8 @@ func testPrefixes(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// Many new backends probe an empty folder at once, and then want the same key.
+// Many new backends start on an empty folder at once, and try to acquire the same key. Exactly one
+// must succeed, and the others must get ErrHeld.
 func testColdStarts(t *testing.T, server *s3test.Server) {
 	errs := make([]error, 32)
 	var wg sync.WaitGroup
@@ -153,12 +154,14 @@ func testDeletedObject(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// The clock of a synctest bubble is in the year 2000, so the server refuses the first signature.
+// The client's clock is in the year 2000, under synctest, so the server rejects its first
+// signature. Locking must work with the SDK's clock correction, and fail with advice without it.
 func testSkewedClient(t *testing.T, server *s3test.Server) {
 	o := &s3.Options{Prefix: "skewed"}
 	skewed := func(correct bool) *awss3.Client {
 		return server.Client(t, func(o *awss3.Options) {
-			o.HTTPClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // an idle connection would stop the clock
+			// An idle connection would stop the clock.
+			o.HTTPClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 			o.DisableClockSkewCorrection = !correct
 		})
 	}

@@ -22,7 +22,8 @@ func testConformance(t *testing.T, d *database) {
 	client := func(t testing.TB, db *sql.DB) backend.Backend {
 		o := sqldb.Options{Table: table, Timeout: 10 * time.Second}
 		if listens {
-			// The listener bypasses the link, whose faults are meant for requests.
+			// Connect the listener directly, since the injected network faults are meant only for
+			// requests.
 			o.Listen = listenTo(d.dsn)
 		}
 		b := d.newBackend(t, db, o)

@@ -50,7 +50,8 @@ type outputLine struct {
 	text string
 }
 
-// Three processes run each program. The first process that starts working is killed.
+// Three processes run each example program. The first process that starts working is killed, and
+// the others must take over.
 func testCookbook(t *testing.T, d *database) {
 	must(t, buildPrograms())
 	t.Run("cron", func(t *testing.T) {

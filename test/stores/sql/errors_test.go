@@ -139,7 +139,8 @@ func testPgBouncerErrors(t *testing.T, d *database) {
 	must(t, err)
 	wantError(t, d.tryAcquire(t, small.DSN(small.Addr), o), backend.ErrUnavailable)
 	must(t, tx.Rollback())
-	eventually(t, "the pooler answers", func() bool { // a stall can exceed the pooler's time-out too
+	// Repeat the call, since a stall can exceed the pooler's time-out too.
+	eventually(t, "the pooler answers", func() bool {
 		err = d.tryAcquire(t, small.DSN(small.Addr), o)
 		return !errors.Is(err, backend.ErrUnavailable)
 	})

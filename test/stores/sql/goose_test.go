@@ -21,8 +21,8 @@ import (
 // If migrateEnv is set, the test binary migrates the database with that DSN.
 const migrateEnv = "DISTMUTEX_TEST_MIGRATE"
 
-// Three processes migrate through PgBouncer. The first to reach migration 2 is killed in it, while
-// the others wait.
+// Three processes migrate through PgBouncer, and the first to reach migration 2 is killed there.
+// The others must take over, and each migration must be committed exactly once.
 func testGoose(t *testing.T, d *database) {
 	db := d.openPool(t, "")
 	mustExec(t, db, "CREATE TABLE runs (n serial, version int, pid int)")
@@ -83,7 +83,8 @@ func runMigrations(dsn string) error {
 					time.Sleep(time.Hour)
 				}
 			}
-			time.Sleep(100 * time.Millisecond) // without a lock, the other survivor would run it too
+			// Without a lock, the other survivor would now run the migration too.
+			time.Sleep(100 * time.Millisecond)
 			return err
 		}}, nil))
 	}

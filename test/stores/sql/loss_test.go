@@ -15,7 +15,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// With these settings, the server would keep ordinary commits only in memory for up to ten seconds.
+// With these settings, the server keeps ordinary commits only in memory for up to ten seconds.
+// Granted locks must still survive a crash.
 func TestLocksSurviveACrashWithSynchronousCommitOff(t *testing.T) {
 	effort.Full(t, "a crash of PostgreSQL")
 	t.Parallel()

@@ -14,7 +14,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// traced hides the connections of a driver, as a package for tracing does.
+// These types wrap a SQL driver's connections, hiding their concrete type as a tracing library
+// does.
 type (
 	tracedConnector struct{ driver.Connector }
 	tracedConn      struct {
@@ -34,8 +35,8 @@ func (c tracedConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	return tracedConn{conn, conn.(driver.ExecerContext), conn.(driver.QueryerContext), conn.(driver.NamedValueChecker)}, nil
 }
 
-// The pooler keeps no prepared statements, and uses its server connections in turn. So any two
-// round trips of a statement go to different connections.
+// The pooler keeps no prepared statements, and sends each round trip of a statement to a different
+// server connection. Locking must still work in every query mode of pgx.
 func testModesOfPgx(t *testing.T, d *database) {
 	admin := d.primary.Open(t)
 	mustExec(t, admin, "ALTER DATABASE postgres SET bytea_output = escape")
@@ -71,8 +72,8 @@ func testModesOfPgx(t *testing.T, d *database) {
 	}
 }
 
-// There is no table yet, and another client has left its role on the pooler's connection. That
-// changes what $user in the default path means.
+// Another client has left its role on the pooler's connection, which changes what $user in the
+// default search_path means. The backend must refuse to create its table there.
 func testFirstUseAfterALeakedRole(t *testing.T, d *database) {
 	pooler := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1")
 	stranger := pooler.Open(t)
@@ -113,8 +114,8 @@ func testLoginWithADefaultRole(t *testing.T, d *database) {
 	must(t, try(uniqueName()))
 }
 
-// The table is in the schema of $user. Then the role or the search_path changes, so that a second
-// table could be created in the schema public.
+// The table is in the schema of $user. After the role or the search_path changes, the backend must
+// return ErrSearchPath instead of creating a second table in the schema public.
 func testTableOfAnotherRole(t *testing.T, d *database) {
 	server := sqltest.PostgreSQL(t)
 	admin := server.Open(t)
@@ -143,7 +144,8 @@ func testTableOfAnotherRole(t *testing.T, d *database) {
 	}
 }
 
-// There is no table yet, and another client has left its search_path on the pooler's connection.
+// Another client has left its search_path on the pooler's connection. The backend must refuse to
+// create its table in that client's schema.
 func testFirstUseAfterALeakedSearchPath(t *testing.T, d *database) {
 	pooler := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1", "ignore_startup_parameters = extra_float_digits")
 	stranger := pooler.Open(t)

@@ -27,8 +27,8 @@ func testClosedPgxPool(t *testing.T, d *database) {
 	checkSessionClosesAfterClient(t, d.newBackend(t, db, sqldb.Options{Table: uniqueName(), Retain: -1}), pool.Close)
 }
 
-// checkSessionClosesAfterClient closes the client during a hold, and then closes the session. The term is so
-// long that, if Close waited for it, Close's context would expire first.
+// checkSessionClosesAfterClient closes the client during a hold, and then closes the session. The
+// term is so long that, if Close waited for it, Close's context would expire first.
 func checkSessionClosesAfterClient(t *testing.T, b backend.Backend, closeClient func()) {
 	s, err := mutex.NewSession(b, &mutex.Options{TTL: 5 * time.Minute, Report: func(string, error) {}})
 	must(t, err)

@@ -115,8 +115,8 @@ func testStatementCounts(t *testing.T, d *database) {
 	})
 }
 
-// A client that has been writing without reading first must get no lock once its connection stops
-// writing or committing.
+// Acquire must fail once its connection becomes read-only or stops committing, even on the fast
+// path that writes without reading first.
 func testAcquireFailsWhenWritesStopCommitting(t *testing.T, d *database) {
 	changes := map[sqldb.Dialect][][2]string{
 		sqldb.PostgreSQL: {{"SET default_transaction_read_only = on", "SELECT 1"}},
@@ -140,7 +140,8 @@ func testAcquireFailsWhenWritesStopCommitting(t *testing.T, d *database) {
 	}
 }
 
-// Tokens follow the database's clock, whether a grant reads it or not.
+// Tokens must keep rising after the rows are deleted, since they come from the database's clock,
+// whether or not Acquire reads first.
 func testTokensAfterDeletions(t *testing.T, d *database) {
 	db, o := d.openPool(t, ""), sqldb.Options{Table: uniqueName()}
 	clients := []backend.Backend{d.newBackend(t, db, o), d.newBackend(t, db, o)}

@@ -24,7 +24,7 @@ func testListAndSweep(t *testing.T, d *database) {
 	}
 	const old = `'{"format":1,"nonce":"N","token":1}'` // last locked in 1970
 	literal := map[bool]string{true: `'\x%x'`, false: "x'%x'"}[d.dialect == sqldb.PostgreSQL]
-	// The full number is more rows than one statement filters.
+	// At full effort, there are more unused rows than a single statement examines.
 	unused := effort.Rounds(21_000)
 	var rows []string
 	for i := range unused {
@@ -53,7 +53,8 @@ func testListAndSweep(t *testing.T, d *database) {
 		t.Errorf("List reads %d rows, want the %d that have an owner", read, len(keys))
 	}
 
-	mustExec(t, db, fmt.Sprintf("UPDATE %s SET record = %s WHERE name = "+literal, table, old, "distmutex-control")) // a sweep is due
+	// Make a sweep due.
+	mustExec(t, db, fmt.Sprintf("UPDATE %s SET record = %s WHERE name = "+literal, table, old, "distmutex-control"))
 	next := d.newBackend(t, db, sqldb.Options{Table: table, Report: func(err error) { t.Error(err) }})
 	mustAcquire(t, next, "new", "a")
 	used := len(keys) + 2

@@ -148,7 +148,8 @@ func testInspectCountsReaders(t *testing.T, d *database) {
 			t.Fatalf("Inspect: %+v, %v; want Held %v with %d readers", seen, err, held, readers)
 		}
 	}
-	must(t, b.Release(ctx, mustAcquire(t, b, "k", "writer"))) // so the first reader's grant needs no read
+	// After this cycle, the first reader's grant needs no read.
+	must(t, b.Release(ctx, mustAcquire(t, b, "k", "writer")))
 	var readers []backend.Lease
 	for _, owner := range []string{"a", "b", "c"} {
 		want := newLease("k", owner)

@@ -12,7 +12,8 @@ type Batch interface {
 	Command(ctx context.Context, parts []*Part) goredis.Cmder
 }
 
-// A Part is a request that shares a command with other parts of an equal Batch.
+// A Part is one request within a batched command. Parts whose Batch values are equal are merged
+// into one command.
 type Part struct {
 	Batch Batch
 	Keys  []string
@@ -34,7 +35,8 @@ const (
 	minBatchedRequests = 4
 )
 
-// mergeParts returns the commands for some parts, and stores its command in each part.
+// mergeParts groups parts by Batch and returns one command for each group. It also records in each
+// part which command carries it.
 func mergeParts(ctx context.Context, parts []*Part) (cmds []goredis.Cmder) {
 	var groups [][]*Part
 	for _, p := range parts {

@@ -27,9 +27,9 @@ type Client struct {
 	// URL.
 	Wrapped bool
 
-	// Below is the topology of the client of go-redis that Redis is or wraps. Below decides only
-	// how waiters queue and where they subscribe. Requests go through the wrapper, which may change
-	// or redirect them.
+	// Below is the topology of the underlying go-redis client, after unwrapping the field Redis if
+	// necessary. It decides only how waiters queue and where they subscribe. Requests go through
+	// the wrapper, which may change or redirect them.
 	Below Topology
 
 	AlwaysBusy bool // for tests: Busy is true for any number of requests
@@ -133,8 +133,8 @@ func hasProvider(client goredis.UniversalClient) bool {
 	return false
 }
 
-// doInOwnPipeline is like Do, but gives the commands a pipeline of their own. It is for a wrapper, whose
-// Process has to see each command, and for commands whose node is not known.
+// doInOwnPipeline sends commands without sharing a pipeline with other callers. Do uses it for a
+// wrapped client, whose Process has to see each command, and for commands whose node is not known.
 func (c *Client) doInOwnPipeline(ctx context.Context, cmds ...goredis.Cmder) error {
 	p := newPipeline(1, c.flusherFor(cmds))
 	p.add(request{ctx: ctx, cmds: cmds})

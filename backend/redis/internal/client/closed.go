@@ -23,8 +23,8 @@ func (c *Client) isOpen() bool {
 	var err error
 	switch {
 	case c.Below == Cluster:
-		// A command would go to a node of the slot map, which may be the retired one. A
-		// subscription without channels takes one of the present nodes.
+		// Test with an empty subscription, which picks one of the current nodes. A command would be
+		// routed by the slot map, possibly to the node whose client was closed.
 		sub := c.cluster.Subscribe(ended)
 		defer sub.Close()
 		err = sub.Ping(ended)

@@ -22,7 +22,7 @@ import (
 type checkedConn struct {
 	net.Conn
 	lastRead          time.Time // zero if nothing was read yet
-	certificateWanted bool      // the server asked for a client certificate, and the client has none
+	certificateWanted bool      // the server asked for a certificate, and the client has none
 }
 
 // skipCheckWindow is for how long after the last read a connection is not checked. It covers

@@ -19,7 +19,8 @@ func TestTLSConnectionsDialedAheadAreUsed(t *testing.T) {
 		ca := redistest.NewCA(t)
 		_, port := redistest.StartTLS(t, f, ca)
 		c := &tls.Config{RootCAs: ca.Pool, ServerName: "localhost"}
-		client := goredis.NewClient(&goredis.Options{ // as Open makes it for rediss://…?min_idle_conns=3
+		// Open makes such a client for rediss://…?min_idle_conns=3.
+		client := goredis.NewClient(&goredis.Options{
 			Addr: "localhost:" + port, TLSConfig: c, MinIdleConns: 3, MaxRetries: -1, Dialer: client.Dialer(time.Minute, c),
 		})
 		defer client.Close()

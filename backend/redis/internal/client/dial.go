@@ -30,8 +30,8 @@ type dialPacer struct {
 	holderWaits bool // DialSoon was called since the last dial
 }
 
-// DialSoon is called before a holder's request. If the server is dead, the next dial then does not
-// have to wait for the usual second.
+// DialSoon lets the next dial of a dead server happen sooner than the usual once a second. Call it
+// before a request that a lock's holder makes.
 func (c *Client) DialSoon() {
 	c.dials.mu.Lock()
 	defer c.dials.mu.Unlock()

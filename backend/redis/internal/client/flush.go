@@ -8,8 +8,8 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// silentConnTimeout is how long a request may lack a reply before the idle connections are flushed. It
-// is less than the second that one attempt of a renewal gets.
+// silentConnTimeout is how long a request may lack a reply before the idle connections are flushed.
+// It is less than the second that one attempt of a renewal gets.
 const silentConnTimeout = 750 * time.Millisecond
 
 // connPool names one of the two pools that go-redis has for a server.
@@ -18,10 +18,10 @@ type connPool struct {
 	pipelined bool // the pool serves pipelines; otherwise it is the main pool
 }
 
-// flushIdleConns sends TIME on up to maxConns idle connections of a pool, in the background. It is
-// called when a request has had no reply for long. If that request's connection has gone silent,
-// the idle connections probably have too, and go-redis can't be told to drop them. But while they
-// are busy, the next request gets a new connection, instead of trying the silent ones one by one.
+// flushIdleConns occupies up to maxConns idle connections with a TIME command in the background, so
+// that the next request dials a new connection. It is called when a reply is overdue: if one
+// connection has silently died, the idle ones probably have too, and go-redis can't be told to drop
+// them. Requests would otherwise try them one by one.
 func (c *Client) flushIdleConns(p connPool, maxConns uint32) {
 	stats := p.server.PoolStats()
 	if p.pipelined && stats.PipelineStats != nil {
@@ -44,8 +44,9 @@ func (c *Client) flushIdleConns(p connPool, maxConns uint32) {
 	})
 }
 
-// flusherFor returns a function that flushes the pool which doInOwnPipeline uses for cmds. Without shared
-// pipelines each request takes a connection, so all of that pool may be idle.
+// flusherFor returns a function that calls flushIdleConns on the pool that doInOwnPipeline uses for
+// cmds. It sets no limit: each such request takes its own connection, so the whole pool may be
+// idle.
 func (c *Client) flusherFor(cmds []goredis.Cmder) func() {
 	var key string
 	if len(cmds) > 0 {

@@ -23,7 +23,8 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 		return false
 	}
 	o := c.single.Options()
-	refuses, _ := Await(ctx, c, func(ctx context.Context) (bool, error) { // use Await, since a Dialer may ignore ctx
+	// Use Await, since a Dialer may ignore ctx.
+	refuses, _ := Await(ctx, c, func(ctx context.Context) (bool, error) {
 		ctx, cancel := context.WithTimeout(ctx, max(o.DialTimeout, dialTimeout))
 		defer cancel()
 		var conns [2]net.Conn
@@ -39,15 +40,16 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 			c.probeServed.Store(true)
 			conns[i] = nc
 		}
-		older, newer := conns[0], conns[1] // a restart that closes the newer connection closes the older too
+		// A restart that closes the newer connection closes the older too.
+		older, newer := conns[0], conns[1]
 		_, err := exchange(newer, "*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n")
 		return IsHangUp(err) && respondsToReadCommand(older), nil
 	})
 	return refuses
 }
 
-// respondsToReadCommand reports whether a read command is answered, or refused for lack of a password. It
-// does not send PING, since a proxy may answer PING without a server.
+// respondsToReadCommand reports whether a read command is answered, or refused for lack of a
+// password. It does not send PING, since a proxy may answer PING without a server.
 func respondsToReadCommand(nc net.Conn) bool {
 	reply, _ := exchange(nc, "*2\r\n$4\r\nPTTL\r\n$9\r\ndistmutex\r\n")
 	return strings.HasPrefix(reply, ":") || strings.HasPrefix(reply, "-NOAUTH")

@@ -21,11 +21,12 @@ func (c *Client) execute(ctx context.Context, cmds []goredis.Cmder, pipelined bo
 	execute(ctx, c.Redis, c.pinAll(cmds), pipelined)
 }
 
-// pinAll pins each command that has a key (see pin), if go-redis itself may run the client's hooks
-// again. Commands without a key keep their types, which a cluster needs to combine the replies of
-// its nodes.
+// pinAll protects each command that has a key against getting a hook's prefix twice (see pin), if
+// go-redis may rerun the client's hooks. Commands without a key are not wrapped, since a cluster
+// needs their types to combine the replies of its nodes.
 func (c *Client) pinAll(cmds []goredis.Cmder) []goredis.Cmder {
-	if c.Below == Direct || c.Below == Sentinels { // such a client runs its hooks only once, even if it retries
+	// These kinds of client run their hooks only once, even if they retry.
+	if c.Below == Direct || c.Below == Sentinels {
 		return cmds
 	}
 	all := slices.Clone(cmds)

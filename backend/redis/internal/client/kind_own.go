@@ -43,8 +43,8 @@ func (c *Client) Misfit(ctx context.Context, err error) error {
 	return misfit
 }
 
-// adviceFromErrorText implements Misfit for the errors whose text shows the reason. go-redis has no types
-// for them.
+// adviceFromErrorText returns advice on the client's settings if the text of err shows a known
+// misconfiguration, and otherwise nil. go-redis has no types for those errors.
 func (c *Client) adviceFromErrorText(err error) error {
 	text := strings.ToLower(err.Error())
 	switch {
@@ -66,8 +66,8 @@ func (c *Client) adviceFromErrorText(err error) error {
 	return nil
 }
 
-// detectSentinelMismatch finds out whether a server lacks a command because it is a sentinel, or is expected to be
-// one.
+// detectSentinelMismatch returns advice if the server is a sentinel and the client expects a data
+// server, or the other way round. Either mistake causes "unknown command" errors.
 func (c *Client) detectSentinelMismatch(ctx context.Context) error {
 	if c.Below != Direct && c.Below != Sentinels {
 		return nil
@@ -82,10 +82,9 @@ func (c *Client) detectSentinelMismatch(ctx context.Context) error {
 	return nil
 }
 
-// transportHint returns advice for a client without a reply so far, if err is what a wrong
-// TLSConfig would cause. A server that is down can cause the same errors, so that advice is
-// conditional. Only another connection could tell the cases apart, and it would have to go around
-// the program's Dialer.
+// transportHint returns advice on TLSConfig if the client has never had a reply and err looks like
+// a TLS mismatch. The advice is tentative, since a server that is down can cause the same errors.
+// Telling them apart would take a connection that bypasses the program's Dialer.
 func (c *Client) transportHint(err error) error {
 	var config *tls.Config
 	switch {

@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// explainNonTLSServer returns the explanation for a rediss URL of a server without TLS, which calls
-// answer once it has read a request.
+// explainNonTLSServer returns the result of ExplainKind for a rediss URL that leads to a fake
+// server without TLS. The server calls answer once it has read a request.
 func explainNonTLSServer(ctx context.Context, t *testing.T, answer func(net.Conn)) error {
 	t.Helper()
 	var served sync.WaitGroup

@@ -28,8 +28,8 @@ func pin(cmd goredis.Cmder) goredis.Cmder {
 	return p
 }
 
-// valueSetter has the method with which a hook passes the reply back, if it has sent a copy of a
-// script's command.
+// valueSetter is a command whose result can be set. A hook that sends a copy of a script's command
+// uses SetVal to pass the reply back to the original.
 type valueSetter interface{ SetVal(any) }
 
 type settablePinnedCmd struct {
@@ -41,7 +41,7 @@ type pinnedCmd struct {
 	goredis.Cmder
 
 	mu        sync.Mutex
-	lastArgs  []any // the arguments at the last review
+	lastArgs  []any // the arguments at the last check for prefixes
 	edits     []prefixEdit
 	attempted bool
 }
@@ -71,8 +71,8 @@ func (p *pinnedCmd) Args() []any {
 	return p.Cmder.Args()
 }
 
-// undoRepeatedPrefixes notes the prefixes that were added since the last review, and undoes those that are
-// repeated.
+// undoRepeatedPrefixes records the prefixes that hooks have added since its last call, and removes
+// any that were added twice.
 func (p *pinnedCmd) undoRepeatedPrefixes() {
 	args := p.Cmder.Args()
 	for i := range min(len(args), len(p.lastArgs)) {
@@ -90,15 +90,16 @@ func (p *pinnedCmd) undoRepeatedPrefixes() {
 	}
 }
 
-// isRepeatedPrefix reports whether e adds a prefix that the argument still has from an earlier attempt. If
-// the hook has removed its prefix in between, the result is the same as before.
+// isRepeatedPrefix reports whether e adds a prefix that the argument still has from an earlier
+// attempt. If the hook has removed its prefix in between, the result is the same as before.
 func (p *pinnedCmd) isRepeatedPrefix(e prefixEdit) bool {
 	samePrefix := func(earlier prefixEdit) bool { return earlier.index == e.index && earlier.prefix == e.prefix }
 	return p.attempted && slices.ContainsFunc(p.edits, samePrefix) && !slices.Contains(p.edits, e)
 }
 
-// Pinning returns a Scripter that pins each Eval and EvalSha, if client is a cluster or a Ring. Any
-// other client is returned as it is, since a program's own type may override those methods.
+// Pinning returns a Scripter whose keys don't get a hook's prefix again when a cluster or a Ring
+// retries (see pin). Any other client is returned unchanged, since a program's own type may
+// override Eval and EvalSha.
 func Pinning(client goredis.UniversalClient) goredis.Scripter {
 	switch client.(type) {
 	case *goredis.ClusterClient, *goredis.Ring:
@@ -107,11 +108,13 @@ func Pinning(client goredis.UniversalClient) goredis.Scripter {
 	return client
 }
 
-// pinningScripter is a client that pins its scripts. It builds each command with a pipeline that is
-// never sent.
+// pinningScripter wraps each script command with pin, so that a retry can't prefix its keys twice.
+// It builds each command with a pipeline that is never sent.
 type pinningScripter struct {
 	goredis.Scripter
-	client goredis.UniversalClient // embedding its hundreds of methods would take seconds to compile
+
+	// client is not embedded, since its hundreds of methods would take seconds to compile.
+	client goredis.UniversalClient
 }
 
 func (p pinningScripter) Eval(ctx context.Context, script string, keys []string, args ...any) *goredis.Cmd {

@@ -20,8 +20,11 @@ type pipeline struct {
 	inline   [1]request // backs requests, so that one request needs no allocation
 	sends    int        // how often send was called
 
-	mu   sync.Mutex
-	done chan struct{} // made by doneChan, so a prompt reply to a lazy context needs none
+	mu sync.Mutex
+
+	// done is created on demand by doneChan, which saves an allocation if the reply is prompt and
+	// the caller's context is lazy.
+	done chan struct{}
 
 	doneOrSlow sync.WaitGroup // ends with the pipeline, or after contextWatchDelay if that is earlier
 	slowTimer  *time.Timer
@@ -31,7 +34,8 @@ type pipeline struct {
 	expired chan struct{} // closed finishGrace after users has reached zero
 }
 
-// contextWatchDelay is how long a reply may take before its callers watch their lazy contexts.
+// contextWatchDelay is how long a caller with a lazy context waits for a reply before it also
+// watches for cancellation. A lazy context allocates its Done channel only when it is watched.
 const contextWatchDelay = 10 * time.Millisecond
 
 // newPipeline returns an empty pipeline with room for size requests. It calls onSuspect if the
@@ -228,6 +232,7 @@ func execute(ctx context.Context, client goredis.UniversalClient, cmds []goredis
 	_ = pipe.BatchProcess(ctx, cmds...)
 	sent, err := pipe.Exec(ctx)
 	if err != nil && !slices.ContainsFunc(sent, func(c goredis.Cmder) bool { return c.Err() != nil }) {
-		setErrors(sent, err) // go-redis gives the commands no error if the server refuses the connection
+		// If the server refuses the connection, go-redis gives the commands no error.
+		setErrors(sent, err)
 	}
 }

@@ -30,7 +30,7 @@ type pipeliner struct {
 	lastSize          int         // the number of requests in the last pipeline
 	requests          int         // the number of requests in all pipelines that wait or are in flight
 	waiting           []*pipeline // the pipelines that are not sent yet, oldest first
-	singleSenderUntil time.Time   // until then one sender is the limit, since another got no connection
+	singleSenderUntil time.Time   // only one sender runs until then, as another got no connection
 	spareTimer        *time.Timer // runs startSpare when a pipeline has waited for spareSenderDelay
 }
 
@@ -67,7 +67,7 @@ func newPipeliner(c *Client, server *goredis.Client) *pipeliner {
 // program may block all connections of its own client's main pool.
 func (p *pipeliner) avoidsMainPool() bool { return !p.client.owned }
 
-// do implements Client.Do and Client.Share for one server.
+// do adds a request to a pipeline, and waits until it is answered or its context ends.
 func (p *pipeliner) do(r request) error { return p.add(r).wait(r.ctx) }
 
 // add puts a request into the last pipeline that waits, or into a new one.
@@ -188,8 +188,9 @@ func (p *pipeliner) takeNext() (next *pipeline) {
 	return next
 }
 
-// putBack lets a pipeline that got no connection of its own wait for one that is open. Sending at
-// once is only faster, and must not fail a request that the open connection can serve.
+// putBack requeues a pipeline that could not get a new connection, and limits the pipeliner to one
+// sender for a while. Extra connections are only an optimization, so their lack must not fail a
+// request that an open connection can serve.
 func (p *pipeliner) putBack(unsent *pipeline) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -199,8 +200,8 @@ func (p *pipeliner) putBack(unsent *pipeline) {
 	p.readySenders++
 }
 
-// noteAnswered makes the sender of a pipeline ready for the next one. That comes before the callers
-// are woken, or their next requests would start another sender.
+// noteAnswered marks a pipeline's sender as ready for the next pipeline. Call it before waking the
+// callers, or their next requests would start another sender.
 func (p *pipeliner) noteAnswered(answered *pipeline) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -57,7 +57,8 @@ func timeBurst(t *testing.T, n int, takes func(n int32) time.Duration) []time.Du
 
 const roundTrip = 30 * time.Millisecond
 
-// A session renews up to 256 holds at once.
+// A session renews up to 256 holds at once. A burst of up to that size must finish within two round
+// trips.
 func TestBurstTakesTwoRoundTrips(t *testing.T) {
 	for n := 2; n <= 256; n++ {
 		synctest.Test(t, func(t *testing.T) {

@@ -43,7 +43,8 @@ func withWait(ctx context.Context, cmds []goredis.Cmder) ([]goredis.Cmder, *gore
 	return cmds, nil
 }
 
-// failUnconfirmed gives an error to the commands for which the reply to WAIT is not enough.
+// failUnconfirmed sets an error on each Replicated command if WAIT has failed or too few replicas
+// have confirmed.
 func failUnconfirmed(cmds []goredis.Cmder, wait *goredis.IntCmd) {
 	n, err := wait.Result()
 	if IsReply(err) && (goredis.HasErrorPrefix(err, "UNBLOCKED") || strings.Contains(err.Error(), "WAIT cannot be used")) {

@@ -17,8 +17,8 @@ type Node struct {
 	Native    atomic.Pointer[NativeDelete] // nil until it is detected
 	Detecting atomic.Bool                  // a request that detects Native is in progress
 
-	// Tenure is the primary's last tenure whose quarantine was over: see failover_tenure.go in
-	// package redis.
+	// Tenure identifies the server's latest period as primary that is known to be out of
+	// quarantine: see failover_tenure.go in package redis.
 	Tenure atomic.Pointer[string]
 
 	pipelines *pipeliner
@@ -68,7 +68,8 @@ func (c *Client) Route(key string) *Node {
 func (c *Client) routeUnwrapped(key string) *Node {
 	var server *goredis.Client
 	switch {
-	case c.Below == Cluster && c.credentialsAccepted.Load(): // before the first reply, go-redis may block to fetch the slots
+	// Ask a cluster only after its first reply. Before that, go-redis may block to fetch the slots.
+	case c.Below == Cluster && c.credentialsAccepted.Load():
 		server, _ = c.cluster.MasterForKey(context.Background(), key)
 	case c.Below == Ring:
 		server, _ = c.ring.GetShardClientForKey(key)
@@ -130,9 +131,9 @@ func firstKey(args []any) (key string) {
 	return key
 }
 
-// Subscriber returns the subscriber at a key's primary, since only there PUBLISH counts the
-// subscription. For a client with one primary it returns all, the subscriber of the whole client. A
-// shard gets a subscriber of its own, with the same settings.
+// Subscriber returns the subscriber that is connected to key's primary, since PUBLISH counts only
+// the subscribers of its own server. With a single primary that is the parameter all. Otherwise
+// each shard gets its own subscriber, with the same settings as all.
 func (c *Client) Subscriber(key string, all *wake.Subscriber) (*wake.Subscriber, error) {
 	n := c.routeUnwrapped(key)
 	switch {

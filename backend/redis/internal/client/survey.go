@@ -24,9 +24,9 @@ type shardSurvey struct {
 	othersServe atomic.Bool // the result of the last survey
 }
 
-// OtherShardsServe is called when key's shard is unavailable. It reports whether another shard of
-// the cluster was in service after the last such failure. It never blocks, and asks again in the
-// background.
+// OtherShardsServe reports whether the rest of the cluster seems to work while key's shard is
+// unavailable. It never blocks: it returns the result of the previous check, and starts a new check
+// in the background.
 func (c *Client) OtherShardsServe(key string) bool {
 	if c.Topology != Cluster {
 		return false
@@ -37,8 +37,9 @@ func (c *Client) OtherShardsServe(key string) bool {
 	return c.survey.othersServe.Load()
 }
 
-// surveyShards sends a read of key to a few primaries. A primary that does not have the key's slot
-// answers MOVED, unless the whole cluster is down. The read needs no more rights than a lock does.
+// surveyShards checks whether other shards still work, and stores the result. It sends a read of
+// key to a few primaries: one that lacks the key's slot answers MOVED, unless the whole cluster is
+// down. The read needs no more permissions than a lock does.
 func (c *Client) surveyShards(key string) {
 	ctx, cancel := context.WithTimeout(context.Background(), surveyInterval)
 	defer cancel()

@@ -33,7 +33,8 @@ func startTLS(t *testing.T, auth tls.ClientAuthType) (addr string, trust *tls.Co
 	return "localhost:" + port, &tls.Config{RootCAs: roots}
 }
 
-// Nodes of a cluster announce addresses for which their certificates are not valid.
+// Cluster nodes announce addresses for which their certificates are not valid, so a certificate for
+// a host in the URL must be accepted too.
 func TestCertificateForAHostOfTheURLIsAccepted(t *testing.T) {
 	t.Parallel()
 	addr, trust := startTLS(t, tls.NoClientCert)
@@ -54,8 +55,8 @@ func TestCertificateForAHostOfTheURLIsAccepted(t *testing.T) {
 	}
 }
 
-// The server's reason comes after the handshake, and may be overtaken by the end of the
-// connection.
+// The server's TLS alert comes after the handshake, and races with the closing of the connection.
+// The error must always say that a client certificate is needed.
 func TestMissingClientCertificateIsReported(t *testing.T) {
 	t.Parallel()
 	addr, trust := startTLS(t, tls.RequireAnyClientCert)

@@ -94,7 +94,7 @@ func (c *Client) InCluster() bool { return c.inCluster.Load() }
 type Routing int
 
 const (
-	OneKey  Routing = iota // the keys of one lock: a Ring sends a command to the server of its first key
+	OneKey  Routing = iota // the keys of one lock: a Ring routes a command by its first key
 	OneSlot                // the keys of one slot of a cluster
 	AnyKeys                // any keys, since there is one primary
 )

@@ -39,7 +39,8 @@ func (s *spareClient) choose(own *goredis.Client) *goredis.Client {
 		o.MinIdleConns = 0
 		o.ClientSideCache = nil
 		o.ClientSideCacheConfig = nil
-		o.MaintNotificationsConfig = noMaintNotifications() // don't share this config, since the program's client changes it
+		// Don't share this config, since the program's client changes it.
+		o.MaintNotificationsConfig = noMaintNotifications()
 		s.client = goredis.NewClient(&o)
 	}
 	return s.client

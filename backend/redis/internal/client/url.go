@@ -150,7 +150,7 @@ func newClusterClient(scheme, rest string, base TLSSource) (*Client, error) {
 	// Turn routing policies off, since all commands name their keys. With policies, go-redis would
 	// send COMMAND before each command if the user lacks the right to COMMAND.
 	o.DisableRoutingPolicies = true
-	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in newServerClient
+	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // see newServerClient
 	return newOwning(goredis.NewClusterClient(o)), nil
 }
 
@@ -189,7 +189,7 @@ func newSentinelClient(scheme, rest string, base TLSSource) (*Client, error) {
 	o.ContextTimeoutEnabled = true
 	setDefaultTimeouts(&o.DialTimeout, &o.ReadTimeout)
 	o.TLSConfig, o.Dialer = base.apply(withoutServerName(o.TLSConfig), o.DialTimeout, hostsOf(o.SentinelAddrs)...)
-	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in newServerClient
+	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // see newServerClient
 	// Allow a whole dial several time-outs. The Dialer still has the original time-out for each
 	// connection.
 	if o.DialTimeout > 0 {
@@ -236,7 +236,8 @@ func parseMultiHostURL(scheme, rest, port string) (*url.URL, error) {
 	}
 	for _, k := range []string{"pool_size", "pipeline_pool_size", "min_idle_conns", "max_idle_conns", "max_active_conns"} {
 		if n, err := strconv.ParseInt(cmp.Or(q.Get(k), "0"), 10, 32); err != nil || n < -1 {
-			return nil, errOption // go-redis would panic, for some of these options only when it connects
+			// Such a value makes go-redis panic, for some options only when it connects.
+			return nil, errOption
 		}
 	}
 	q["addr"] = addrs[1:]

@@ -52,9 +52,9 @@ func (w *clockWatch) observe(low, high time.Duration, now time.Time, length time
 	return by
 }
 
-// watchClock adds a reading of the server's clock. If that clock ran ahead, the server is
-// quarantined. The returned function ends the quarantine again if it was our clock that had
-// stopped. Call that function after the reply has been judged.
+// watchClock records a reading of the server's clock, and quarantines the server if that clock has
+// jumped ahead. The returned function lifts the quarantine if it turns out that the local clock had
+// stopped instead. Call it after deciding whether the current reply counts.
 func (g *Guard) watchClock(server, sent, got time.Time) (reconsider func()) {
 	low, high := g.clocks.bounds(server, sent, got)
 	length := g.clocks.longestTTL()
@@ -110,7 +110,7 @@ func (c *quorumClocks) raiseMaxTTL(maxTTL time.Duration) {
 // bounds returns the least and the most by which a server's clock may be ahead of ours, counted
 // from the epoch.
 func (c *quorumClocks) bounds(server, sent, got time.Time) (low, high time.Duration) {
-	at := server.Sub(c.epoch.Round(0)) // by the wall clock
+	at := server.Sub(c.epoch.Round(0)) // Round(0) makes Sub use the wall clock
 	return at - got.Sub(c.epoch), at - sent.Sub(c.epoch)
 }
 

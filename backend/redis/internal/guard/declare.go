@@ -23,8 +23,8 @@ func (g *Guard) noteUse(s snapshot, known lastSeen) {
 	}
 }
 
-// provesPriorUse reports whether the snapshot proves that the server was in use, and is not a new server
-// in its first quarantine.
+// provesPriorUse reports whether the snapshot proves that the server was in use, and is not a new
+// server in its first quarantine.
 func (s snapshot) provesPriorUse(known lastSeen) bool {
 	switch {
 	case known.generation != "" && known.generation != s.marker.generation:
@@ -56,8 +56,8 @@ func (g *Guard) CheckNew(ctx context.Context) error {
 	return err
 }
 
-// DeclareNew writes the marker of a server that has never lost locks, so that it counts at
-// once.
+// DeclareNew stores a marker saying that the server has never lost locks, so that it skips the
+// first quarantine.
 func (g *Guard) DeclareNew(ctx context.Context) error {
 	_, err := g.onConn(ctx, func(conn *goredis.Tx) error {
 		s, err := g.snapshot(ctx, conn)

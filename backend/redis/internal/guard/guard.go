@@ -24,14 +24,18 @@ import (
 
 // Config describes a server to its Guard.
 type Config struct {
-	Watch   func(ctx context.Context, f func(*goredis.Tx) error, keys ...string) error // client.Client.Watch
-	Server  string                                                                     // the server's name, for the log
+	// Watch is the method client.Client.Watch.
+	Watch func(ctx context.Context, f func(*goredis.Tx) error, keys ...string) error
+
+	// Server is the server's name, for the log.
+	Server string
+
 	Log     *slog.Logger
 	MaxTTL  time.Duration // the longest term of this client's locks
 	Durable bool          // the operator vouches that a restart loses nothing
 
-	// Optional lets a server that refuses the guard, or is too old for it, count unguarded with a
-	// warning. Otherwise that is an error.
+	// Optional makes it a warning instead of an error if the server denies the guard's commands or
+	// is too old for them. The server is then used without quarantines.
 	Optional bool
 
 	// Scripts returns the texts of the scripts for one server process: for one lock, and for many.
@@ -48,14 +52,14 @@ type Guard struct {
 	mu      sync.Mutex
 	current *Process // nil if the server is not identified
 
-	// firstNamedAt is when Name first returned the result of the last check, or zero if it has not
-	// yet.
+	// firstNamedAt is when the result of the last identity check was first used, by a call of Name.
+	// It is zero until then.
 	firstNamedAt time.Time
 
 	stale       bool   // a call has failed since the last check
 	reportedID  string // the run_id that was last returned to the quorum
 	known       lastSeen
-	intactSince time.Time // since when the server has kept all locks, by our clock
+	intactSince time.Time // the server has kept all locks since this time on our clock
 	clock       clockWatch
 	skewedUntil time.Time // the end of the quarantine for a clock that ran ahead
 	warned      bool      // the warning that the server is not guarded was logged
@@ -151,7 +155,8 @@ func (g *Guard) Quarantined(p *Process, now time.Time) error {
 	case err != nil:
 		return err
 	case g.current == nil || g.current.generation != p.generation || g.current.runID != p.runID,
-		g.reportedID != "" && g.reportedID != p.runID: // p may be the server of another node too, until the quorum has compared it
+		// Until the quorum has compared its ID, p may be the server of another node too.
+		g.reportedID != "" && g.reportedID != p.runID:
 		return &quorum.UncountedError{Reason: quorum.Recovering}
 	}
 	return nil

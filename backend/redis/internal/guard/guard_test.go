@@ -8,7 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// The caller gave up before the check ended, and comes back after a long pause.
+// The caller gives up before the server's identity check ends, and returns after a long pause. The
+// result must still be cached, and expire a second after its first use.
 func TestCachedIdentityExpiresOnlyAfterFirstUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := guard.NewCheckedGuard()

@@ -58,12 +58,15 @@ func (g *Guard) onConn(ctx context.Context, f func(*goredis.Tx) error) (unguarda
 		return f(conn)
 	})
 	switch {
-	case !called && (err == nil || errors.Is(err, errors.ErrUnsupported)): // any other error may be temporary
+	// Only nil and ErrUnsupported count here, since any other error may be temporary.
+	case !called && (err == nil || errors.Is(err, errors.ErrUnsupported)):
 		return "the client does not implement Watch", nil
 	case err == nil:
 		return "", nil
-	case strings.Contains(err.Error(), "Watch requires at least one key"): // go-redis has no type for this error
-		return "the client reaches several servers", nil // the marker and a lock may be on different servers
+	// Match the text, since go-redis has no type for this error.
+	case strings.Contains(err.Error(), "Watch requires at least one key"):
+		// The marker and a lock may be on different servers.
+		return "the client reaches several servers", nil
 	case g.Optional && isGuardUnsupported(err):
 		return err.Error(), nil
 	}
@@ -206,8 +209,8 @@ func (g *Guard) setCurrentLocked(p *Process) {
 	g.stale = false
 }
 
-// acceptUnguarded returns the Process of a server that can't be guarded, or ErrSwitched if a guarded
-// server has answered at this address before.
+// acceptUnguarded returns the Process of a server that can't be guarded, or ErrSwitched if a
+// guarded server has answered at this address before.
 func (g *Guard) acceptUnguarded(s snapshot) (*Process, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

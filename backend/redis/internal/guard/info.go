@@ -30,7 +30,8 @@ func (i Info) Field(name string) string {
 
 // Calls returns how often the server has run a command, by the section commandstats.
 func (i Info) Calls(command string) (n int) {
-	_, _ = fmt.Sscanf(i.Field("cmdstat_"+command), "calls=%d", &n) // a command that never ran has no line
+	// A command that never ran has no line, which leaves n zero.
+	_, _ = fmt.Sscanf(i.Field("cmdstat_"+command), "calls=%d", &n)
 	return n
 }
 

@@ -12,8 +12,9 @@ const (
 	// allowedSkew is by how much the clocks of two machines may differ.
 	allowedSkew = time.Second
 
-	// maxMarkerWriteDelay is the longest time in which a marker reaches the server. Replies are matched
-	// with the previous marker meanwhile, so a new marker may seem older than the last reply.
+	// maxMarkerWriteDelay is the longest time that writing a new marker may take. Other clients
+	// still see the previous marker meanwhile, so the new marker's timestamp may be that much
+	// before their last reply.
 	maxMarkerWriteDelay = time.Second
 
 	// maxMarkerAge is the age of a marker whose server has never lost locks. It is longer than any
@@ -62,8 +63,8 @@ type lastSeen struct {
 	localTime  time.Time // the same moment by our clock
 }
 
-// judge returns the marker that the server should have, and for how long it has kept all
-// locks.
+// judge decides whether the server may have lost data since the client last saw it. It returns the
+// marker to store there, and for how long the server has kept all its locks.
 func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact time.Duration) {
 	m = s.marker
 	maxTTL = max(maxTTL, m.maxTTL)

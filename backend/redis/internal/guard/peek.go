@@ -29,8 +29,8 @@ func (g *Guard) quarantineOf(s snapshot, now time.Time) error {
 	since := g.intactSince
 	switch {
 	case s.marker.runID != s.runID && g.reportedID != s.runID && s.hasLongUptime(m.maxTTL):
-		// The server restarted long ago, so the locks that it lost have ended, and the restart is
-		// ignored. The next Acquire begins a quarantine, but there may never be an Acquire.
+		// Ignore a restart that was so long ago that all lost locks have expired. Only an Acquire
+		// would start the quarantine, and there may never be one.
 	case m.generation != g.known.generation && now.Add(-intact).After(since):
 		since = now.Add(-intact)
 	}

@@ -48,7 +48,7 @@ var storeKinds = []storeKind{
 // target is the servers or files that a configuration names. Creating a target sends no request.
 type target interface {
 	open(ctx context.Context, log *slog.Logger) (Backend, error)
-	examine(ctx context.Context, lock string) []doctor.Finding // lock names the lock that doctor takes
+	examine(ctx context.Context, lock string) []doctor.Finding // doctor takes the named lock
 }
 
 // setting is a value, and where the user wrote it.
@@ -83,8 +83,8 @@ func configErrorf(origin, format string, args ...any) error {
 	return &Error{origin, fmt.Sprintf(format, args...)}
 }
 
-// Open connects to the backend. Problems that no call returns go to log. If a URL is wrong, the
-// error is an *Error.
+// Open connects to the backend. Background problems, which no call can return as an error, go to
+// log. If a URL is wrong, the error is an *Error.
 func (c Config) Open(ctx context.Context, log *slog.Logger) (Backend, error) {
 	return c.open(ctx, func(t target) (Backend, error) { return t.open(ctx, log) })
 }
@@ -139,7 +139,7 @@ func storeKindOf(u setting) (*storeKind, error) {
 	return nil, configErrorf(u.origin, "the URL of a backend begins with one of %s", strings.Join(known, " "))
 }
 
-// reportTo returns a function that logs the errors which no call of a backend returns.
+// reportTo returns a callback that logs a backend's background errors as warnings.
 func reportTo(log *slog.Logger, server string) func(error) {
 	return func(err error) { log.Warn("warning", "server", server, "error", err) }
 }

@@ -120,7 +120,7 @@ func readPEM(r io.Reader) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if bytes.Contains(raw, []byte("-----BEGIN")) { // so it is not UTF-16
+	if bytes.Contains(raw, []byte("-----BEGIN")) { // a file with these bytes is not UTF-16
 		return text.Read(strings.NewReader(strings.ReplaceAll(string(raw), "\x00", "\n")))
 	}
 	return text.Read(bytes.NewReader(raw))

@@ -175,7 +175,8 @@ func (e *etcdTarget) connect() (*clientv3.Client, error) {
 	if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		code = known.Code()
 	}
-	refusedTLS := strings.Contains(err.Error(), "x509: ") || strings.Contains(err.Error(), "tls: ") // gRPC keeps only the text
+	// Match the text, since gRPC keeps nothing else of the error.
+	refusedTLS := strings.Contains(err.Error(), "x509: ") || strings.Contains(err.Error(), "tls: ")
 	if errors.Is(err, context.DeadlineExceeded) || code == codes.DeadlineExceeded || code == codes.Unavailable && !refusedTLS {
 		err = backend.Unavailable(err)
 	}

@@ -57,8 +57,8 @@ func examineURL(t *testing.T, url string) []doctor.Finding {
 	return c.Examine(t.Context(), "a")
 }
 
-// wrongClockFinding is the finding for dateAnHourAhead. The header has whole seconds, and a reply
-// may be late.
+// wrongClockFinding matches doctor's finding for a server whose Date header is dateAnHourAhead. It
+// allows some error, since the header has whole seconds and a reply may be late.
 const wrongClockFinding = `at_risk has a clock that is (59m|1h0m)\S+ off`
 
 func dateAnHourAhead() []string {
@@ -152,7 +152,8 @@ func TestURLOfS3SetsTheEncryptionHeaders(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close(t.Context())
-	for err = backend.ErrUnavailable; errors.Is(err, backend.ErrUnavailable); { // a stall can make an attempt time out
+	// Repeat the call, since a stall can make an attempt time out.
+	for err = backend.ErrUnavailable; errors.Is(err, backend.ErrUnavailable); {
 		_, err = b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "me", TTL: time.Minute})
 	}
 	if len(sent) == 0 || <-sent != "aws:kms alias/locks" || !strings.Contains(explain.Error(err), "?sse=") {
@@ -317,7 +318,7 @@ func TestDoctorReportsSlowAndSilentServers(t *testing.T) {
 	})
 }
 
-// silentBackend lets each request end without an answer after 5 s.
+// silentBackend simulates an unresponsive server: each request times out after 5 s.
 type silentBackend struct{ backend.Backend }
 
 func (silentBackend) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {

@@ -53,7 +53,8 @@ type configParser struct {
 	settings
 	origin string // file:line of the current line
 
-	// setAsVariable records which URL settings were written as shell variables, such as DMUTEX_BACKEND.
+	// setAsVariable records which URL settings were written as shell variables, such as
+	// DMUTEX_BACKEND.
 	setAsVariable map[string]bool
 }
 
@@ -114,10 +115,11 @@ func (p *configParser) set(s *setting, name, value string) error {
 	return nil
 }
 
-// addURLs adds the URLs of a line to the list of the setting name.
+// addURLs validates the URLs of one line and appends them to list. name is the setting that the
+// line assigns.
 func (p *configParser) addURLs(list *[]setting, name string, values []string, isVariable bool) error {
-	// Refuse a second line: in a shell the last assignment wins, but here the lines would add up to
-	// a quorum.
+	// Reject a second line if either is written as a shell variable. In a shell the last assignment
+	// wins, but here the URLs would be combined into a quorum.
 	if len(*list) > 0 && (isVariable || p.setAsVariable[name]) {
 		variable := map[string]string{"backend": BackendVariable, "move-to": MoveToVariable}[name]
 		return fmt.Errorf("%s has a %s already: with %s, write all URLs on one line", (*list)[0].origin, name, variable)

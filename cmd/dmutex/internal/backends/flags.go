@@ -212,7 +212,8 @@ var passwordParameter = regexp.MustCompile(`(?i)password[\s+]*=`)
 func hasPassword(u string) bool {
 	_, query, _ := strings.Cut(u, "?")
 	for pair := range strings.SplitSeq(query, "&") {
-		if plain, err := url.PathUnescape(pair); err == nil { // every store's parser refuses or drops a pair with a bad escape
+		// Every store's parser refuses or drops a pair with a bad escape.
+		if plain, err := url.PathUnescape(pair); err == nil {
 			pair = plain
 		}
 		if passwordParameter.MatchString(pair) {

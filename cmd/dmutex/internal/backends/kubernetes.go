@@ -39,7 +39,7 @@ func parseKubernetes(c Config) (target, error) {
 		return nil, l.errorf("the URL has to name a namespace and nothing else: write kubernetes://NAMESPACE")
 	}
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.MigrationRules = nil // they would write files
+	rules.MigrationRules = nil // migration would write files
 	if rules.ExplicitPath = l.params["kubeconfig"]; rules.ExplicitPath != "" && !filepath.IsAbs(rules.ExplicitPath) {
 		rules.ExplicitPath = filepath.Join(c.dir, rules.ExplicitPath)
 	}

@@ -14,16 +14,17 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// autoCreatingTarget is a target whose first use creates a table, a file or a folder. The first user
-// would own it, so a read-only command must not create it. The other targets write nothing for
-// Inspect and List.
+// autoCreatingTarget is a target that creates a table, a file or a folder on first use. Read-only
+// commands must avoid that, because whoever ran them would become the owner. The other targets
+// write nothing for Inspect and List.
 type autoCreatingTarget interface {
 	// openExisting returns a backend that creates nothing for Inspect and List.
 	openExisting(ctx context.Context, log *slog.Logger) (*readOnlyBackend, error)
 }
 
-// OpenToLook returns a backend that is only for Inspect and List, and creates nothing. Where a
-// table, file or folder is missing, all locks are free, and it calls say once.
+// OpenToLook opens the backend read-only, for Inspect and List, and creates nothing. If the table,
+// file or folder is missing, the backend reports all locks as free, and calls say once with a
+// notice.
 func (c Config) OpenToLook(ctx context.Context, say func(string)) (Backend, error) {
 	log := slog.New(slog.DiscardHandler)
 	return c.open(ctx, func(t target) (Backend, error) {

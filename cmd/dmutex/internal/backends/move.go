@@ -47,7 +47,8 @@ func resolveDestination(to []setting, dir string) (Config, error) {
 	switch {
 	case len(to) > 1:
 		return Config{}, configErrorf(to[1].origin, "the new store is named by URLs or by one config file")
-	case to[0].value == "" || isMissing(to[0].value): // the error omits the value, which may be a mistyped URL with a password
+	// This error omits the value, which may be a mistyped URL with a password.
+	case to[0].value == "" || isMissing(to[0].value):
 		return Config{}, configErrorf(to[0].origin, "it names neither a URL, such as redis://host, nor a config file that exists")
 	}
 	s, err := readConfigFile(to[0].value)
@@ -71,7 +72,8 @@ func (c Config) Stores() []Config {
 	return []Config{c, next}
 }
 
-// open opens each store with open, and returns a backend that uses them all.
+// open calls the given function to open the store. During a move it opens both stores, and returns
+// a backend that uses both.
 func (c Config) open(ctx context.Context, open func(target) (Backend, error)) (Backend, error) {
 	from, err := open(c.target)
 	if err != nil || c.moveTo == nil {

@@ -94,7 +94,7 @@ func configureMySQLTLS(config *mysql.Config, l parsedURL, given *certificates) e
 		return l.errorf("the URL does not require TLS, although a certificate was given: remove its ssl-mode")
 	}
 	if mode == "REQUIRED" && given.hasAuthority() {
-		mode = "VERIFY_CA" // an authority that was named is never ignored
+		mode = "VERIFY_CA" // never ignore a CA that the user gave
 	}
 	switch mode {
 	case "DISABLED":
@@ -119,7 +119,8 @@ func configureMySQLTLS(config *mysql.Config, l parsedURL, given *certificates) e
 func verifyChain(roots *x509.CertPool) func(tls.ConnectionState) error {
 	return func(s tls.ConnectionState) error {
 		o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-		for _, cert := range s.PeerCertificates[1:] { // a client always receives at least one certificate
+		// A client always receives at least one certificate.
+		for _, cert := range s.PeerCertificates[1:] {
 			o.Intermediates.AddCert(cert)
 		}
 		_, err := s.PeerCertificates[0].Verify(o)

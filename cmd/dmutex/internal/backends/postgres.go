@@ -48,8 +48,8 @@ func parsePostgres(c Config) (target, error) {
 		config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	}
 	if len(hosts) > 1 && config.ConnectTimeout == 0 {
-		// Otherwise a silent host would use up the 5 s of each call, and the next would never be
-		// tried.
+		// Limit the time per host. Otherwise an unresponsive host would use up the call's whole 5 s
+		// timeout, and the next host would never be tried.
 		config.ConnectTimeout = min(max(3*time.Second/time.Duration(len(hosts)-1), time.Second), 2*time.Second)
 	}
 	d.name, d.listen = strings.Join(hosts, ","), newListenFunc(server)
@@ -85,7 +85,8 @@ func newPostgresServer(l parsedURL, c Config) (*postgresServer, error) {
 		l.params["user"] = l.user
 	}
 	config, err := pgx.ParseConfig(postgresURL(l))
-	if err == nil && config.RuntimeParams["hostaddr"] != "" && isSocket(config.Host) { // nothing names a host
+	// If nothing names a host, use hostaddr.
+	if err == nil && config.RuntimeParams["hostaddr"] != "" && isSocket(config.Host) {
 		l.params["host"] = config.RuntimeParams["hostaddr"]
 		config, err = pgx.ParseConfig(postgresURL(l))
 	}
@@ -162,7 +163,8 @@ func newListenFunc(server *postgresServer) sqldb.ListenFunc {
 			return err
 		}
 		defer conn.Close(context.WithoutCancel(ctx))
-		// A pooler greets its clients with a process ID that it has made up.
+		// Detect a connection pooler: the process ID that it sends at startup is made up, and
+		// differs from the server's.
 		var pid uint32
 		if err := conn.QueryRow(ctx, "SELECT pg_backend_pid()").Scan(&pid); err != nil {
 			return err

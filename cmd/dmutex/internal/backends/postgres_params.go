@@ -29,8 +29,8 @@ var refusedPostgresParams = []string{
 	"oauth_issuer", "oauth_client_id", "oauth_client_secret", "oauth_scope",
 }
 
-// criticalPostgresParams choose the server or the table, or secure the connection. Their misspellings
-// need no check here, since the server refuses a setting that it does not know.
+// criticalPostgresParams choose the server or the table, or secure the connection. Their
+// misspellings need no check here, since the server refuses a setting that it does not know.
 var criticalPostgresParams = []string{
 	"table", "host", "hostaddr", "port", "dbname", "user", "service", "options", "search_path", "target_session_attrs",
 	"sslmode", "sslrootcert", "sslcert", "sslkey", "ssl_min_protocol_version", "channel_binding", "require_auth",

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/doctor"
 )
 
-// redisTarget is the servers that one Redis URL, or the URLs of a quorum, name.
+// redisTarget is a target for Redis: either one URL, or the URLs of a quorum.
 type redisTarget Config
 
 func (c redisTarget) options(log *slog.Logger) (o *redis.Options, urls []string) {
@@ -43,7 +43,8 @@ func (c redisTarget) examine(ctx context.Context, _ string) []doctor.Finding {
 }
 
 func (c redisTarget) declareNew(ctx context.Context) error {
-	b, err := c.open(ctx, slog.New(slog.DiscardHandler)) // open first, so that a misspelt parameter is refused
+	// Open the backend first, so that a misspelt parameter is refused.
+	b, err := c.open(ctx, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
@@ -54,7 +55,8 @@ func (c redisTarget) declareNew(ctx context.Context) error {
 	return b.(interface{ DeclareNew(context.Context) error }).DeclareNew(ctx)
 }
 
-// asksForQuarantine reports whether a URL that redis.Open has accepted has a quarantine.
+// asksForQuarantine reports whether a URL's parameters enable the quarantine after a restart. The
+// URL must have been accepted by redis.Open.
 func asksForQuarantine(address string) bool {
 	_, query, _ := strings.Cut(strings.TrimSpace(address), "?")
 	params, _ := url.ParseQuery(query)
@@ -91,8 +93,8 @@ func parseRedis(c Config) (target, error) {
 		authority := rest[:strings.IndexAny(rest+"/", "/?#")]
 		at := strings.LastIndexByte(authority, '@')
 		user, own, _ := strings.Cut(authority[:max(at, 0)], ":")
-		// An @ further on may end a password that is not escaped. redis.Open refuses that URL as it
-		// is.
+		// An @ after the host suggests a password with unescaped characters. Leave such a URL
+		// unchanged, so that redis.Open rejects it.
 		misplaced := at < 0 && scheme != "unix" && strings.Contains(rest, "@")
 		if c.password != "" && own == "" && !misplaced {
 			c.urls[i].value = scheme + "://" + user + url.UserPassword("", c.password).String() + "@" + rest[at+1:]

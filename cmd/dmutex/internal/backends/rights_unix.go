@@ -9,8 +9,9 @@ import (
 
 func systemConfigPath() string { return "/etc/dmutex.conf" }
 
-// checkFilePermissions refuses a config file with which others could redirect the locks, or that shows them
-// a password. Its group may read it, so that several users can share it.
+// checkFilePermissions rejects a config file that other users can modify, since they could redirect
+// the locks. It also rejects a world-readable file with a password. The file's group may read it,
+// so that several users can share it.
 func checkFilePermissions(f *os.File, hasPassword bool) error {
 	info, err := f.Stat()
 	if err != nil {

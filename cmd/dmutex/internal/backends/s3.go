@@ -78,7 +78,8 @@ func s3Client(l parsedURL, c Config) (*awss3.Client, error) {
 	case u.Scheme == "http" && c.certs != nil:
 		return nil, l.errorf("the endpoint does not use TLS, although a certificate was given: begin it with https, or give no certificate")
 	}
-	pathStyle, err := l.boolParam("path-style", endpoint != "") // few servers have a DNS name for each bucket
+	// An endpoint implies path style, since few servers have a DNS name for each bucket.
+	pathStyle, err := l.boolParam("path-style", endpoint != "")
 	if err != nil {
 		return nil, err
 	}

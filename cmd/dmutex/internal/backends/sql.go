@@ -18,7 +18,7 @@ import (
 type sqlTarget struct {
 	dialect   sqldb.Dialect
 	connector driver.Connector
-	name      string // for messages
+	name      string // the name used in messages
 	table     string
 	listen    sqldb.ListenFunc
 }
@@ -53,7 +53,8 @@ func (d *sqlTarget) openExisting(_ context.Context, log *slog.Logger) (_ *readOn
 	o, reader := &readOnlyBackend{table: "the table " + d.table + " in " + d.name}, *d
 	if file, ok := d.connector.(sqliteFile); ok {
 		reader.connector = sqliteReader{file}
-		if file.checkFolder() == nil { // locking never creates the folder, so a missing folder remains an error
+		// Locking never creates the folder, so a missing folder remains an error.
+		if file.checkFolder() == nil {
 			o.path = string(file)
 		}
 	}
@@ -97,7 +98,9 @@ type pooledBackend struct {
 
 func (b *pooledBackend) Close(ctx context.Context) error {
 	if err := b.Backend.Close(ctx); err != nil {
-		return err // closing the pool would wait for the same statements, and without a limit
+		// Skip closing the pool, which would wait for the same unfinished statements without a
+		// timeout.
+		return err
 	}
 	return b.db.Close()
 }

@@ -25,7 +25,8 @@ func (r sqliteReader) Connect(ctx context.Context) (_ driver.Conn, err error) {
 	if err := r.checkFolder(); err != nil {
 		return nil, err
 	}
-	path, err := filepath.EvalSymlinks(string(r.sqliteFile)) // the -wal file is next to the link's target
+	// The -wal file is next to the link's target.
+	path, err := filepath.EvalSymlinks(string(r.sqliteFile))
 	if err != nil {
 		return nil, err
 	}

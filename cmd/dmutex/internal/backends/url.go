@@ -20,7 +20,7 @@ type parsedURL struct {
 	origin         string
 	scheme         string
 	user, password string
-	hosts          string // as written, with escapes
+	hosts          string // the text as written, with its escapes
 	path           string // without the first slash
 	params         map[string]string
 
@@ -59,8 +59,8 @@ func (c Config) parseURL() (l parsedURL, err error) {
 	return l, l.parseTail(strings.TrimPrefix(tail, "/"))
 }
 
-// freeTextParam matches the parameters whose values often have an @. No password is likely to
-// contain such a name between a ? and an =.
+// freeTextParam matches query parameters whose values often contain a legitimate @, so that the @
+// is not mistaken for the end of a password. A password itself is unlikely to match this pattern.
 var freeTextParam = regexp.MustCompile(`([?&](user|dbname|password|sslpassword|(fallback_)?application_name|options|passfile|sslcert|sslkey)=)[^&]*`)
 
 func withoutFreeText(u string) string { return freeTextParam.ReplaceAllString(u, "$1") }
@@ -82,7 +82,8 @@ func (c Config) checkURL() error {
 // options.
 var misjoinedParam = regexp.MustCompile(`(-c +|[;?&, ])([\w-]+)=`)
 
-// recordMisjoinedParams looks for parameters within a path or a value that still has its escapes.
+// recordMisjoinedParams records anything in part that looks like a parameter after a wrong
+// separator, such as ";table=". part is a path or a value, still escaped.
 func (l *parsedURL) recordMisjoinedParams(part string) {
 	for _, match := range misjoinedParam.FindAllStringSubmatch(part, -1) {
 		if separator, name := match[1], match[2]; !strings.HasPrefix(separator, "-c") {
@@ -104,7 +105,9 @@ func (l *parsedURL) parseTail(tail string) error {
 	l.recordMisjoinedParams(path)
 	for pair := range strings.FieldsFuncSeq(query, func(r rune) bool { return r == '&' }) {
 		name, value, _ := strings.Cut(pair, "=")
-		if name == "" || value == "" { // an unset shell variable must not select different locks
+		// Reject an empty name or value, so that an unset shell variable can't silently select
+		// different locks.
+		if name == "" || value == "" {
 			return l.errorf("a parameter of the URL has no name or no value: write ?name=value&name=value, and a & in a value as %%26")
 		}
 		if name = unescape(name); l.params[name] != "" {
@@ -130,8 +133,9 @@ func (l parsedURL) allowOnlyParams(names ...string) error {
 	return l.checkSeparators(names...)
 }
 
-// checkSeparators refuses each of the named parameters after a wrong separator. There it would have
-// no effect, and would change a prefix, a file's name or another value.
+// checkSeparators returns an error if one of the named parameters follows a wrong separator, such
+// as ";" instead of "&". The parameter would otherwise be read as part of a prefix, a file name or
+// another value.
 func (l parsedURL) checkSeparators(names ...string) error {
 	letters := strings.NewReplacer("-", "", "_", "").Replace
 	for _, found := range l.misjoinedParams {

@@ -105,7 +105,8 @@ func TestBadURLsAreRefusedWithoutRevealingPasswords(t *testing.T) {
 	}
 }
 
-// Each of these mistakes would drop a parameter, or select other locks.
+// A mistyped separator or parameter name would drop the parameter or select different locks, so it
+// must be rejected.
 func TestNoParameterIsDroppedInSilence(t *testing.T) {
 	isolateEnv(t, "AWS_REGION=r")
 	for _, c := range []struct{ path, other, param string }{
@@ -117,7 +118,8 @@ func TestNoParameterIsDroppedInSilence(t *testing.T) {
 		{"s3://bucket/team", "endpoint=https://h/", "sse=AES256"},
 		{"s3://bucket/team", "region=r", "path-style=true"},
 	} {
-		before := map[string]string{c.path: "?"} // maps each beginning of the URL to the separator that should follow it
+		// Map each beginning of the URL to the separator that should follow it.
+		before := map[string]string{c.path: "?"}
 		if c.other != "" {
 			before[c.path+"?"+c.other] = "&"
 		}
@@ -127,7 +129,8 @@ func TestNoParameterIsDroppedInSilence(t *testing.T) {
 					url := start + separator + param
 					_, err := Flags{URLs: []string{url}}.Resolve(nil)
 					isRight := separator == right && param == c.param
-					serverRefuses := strings.HasPrefix(url, "postgres") && strings.HasPrefix(separator, right) // see test/stores/command
+					// The server's refusal is tested in test/stores/command.
+					serverRefuses := strings.HasPrefix(url, "postgres") && strings.HasPrefix(separator, right)
 					if isRight && err != nil || !isRight && !serverRefuses && err == nil {
 						t.Errorf("%s: got the error %v", url, err)
 					}
@@ -140,7 +143,7 @@ func TestNoParameterIsDroppedInSilence(t *testing.T) {
 // Each wrong URL gets advice, and is accepted once it is corrected as advised.
 func TestAdviceOnURLsWorks(t *testing.T) {
 	isolateEnv(t)
-	for _, c := range []struct{ wrong, advice, right string }{ // $1 is the recipe in the advice
+	for _, c := range []struct{ wrong, advice, right string }{ // $1 is the fix that the advice suggests
 		{"etcd://", `write (\S+)`, "$1"},
 		{"mysql://h", `write (\S+)`, "$1"},
 		{"mysql://a,b/x", `write (\S+)`, "$1"},

@@ -85,7 +85,8 @@ func (a *acquireRequest) execute(ctx context.Context, w io.Writer) error {
 		if err != nil {
 			return exitErrorf(codeUnreachable, "the lock %q could not be kept: %w", a.name, err)
 		}
-		// until allows for the drift of clocks, so it is a little early even if all went well.
+		// Check that the backend keeps the lock for the requested time. Export subtracts a margin
+		// for clock drift from until, so allow it to be a little early.
 		if lasts := until.Sub(began); lasts < a.duration-2*backend.Drift(a.duration) {
 			err = exitErrorf(codeUsage, "this backend can't keep a lock for more than %v without a process: use dmutex run", lasts.Round(time.Second))
 		} else if err = a.print(w, credential, g.token, until); err != nil {

@@ -30,8 +30,8 @@ func outerHolds() holdTokens {
 	return holdTokens{values}
 }
 
-// holdsLock reports whether one of the holds currently has the lock s, and can't end while its job
-// waits.
+// holdsLock reports whether one of these holds currently owns the lock that s describes. Such a
+// hold can't end while its job waits, so waiting for the lock would deadlock.
 func (h holdTokens) holdsLock(s lockStatus) bool {
 	return s.Held && !s.Parked &&
 		(h.hasLiveReader(s.Name) || s.Readers == 0 && slices.Contains(h.Values[s.Name], strconv.FormatInt(int64(s.Token), 10)))

@@ -35,7 +35,8 @@ func (r *runRequest) execute(ctx context.Context) error {
 	})
 }
 
-// runJob does everything that follows the grant, and returns dmutex's *exitError.
+// runJob runs the command once the lock is granted, unlocks, and waits for --min-hold if necessary.
+// It returns dmutex's *exitError.
 func (r *runRequest) runJob(s *session, g grant, path string, signals chan os.Signal) error {
 	granted := time.Now()
 	signal.Notify(signals, job.Signals()...)
@@ -67,7 +68,8 @@ func (r *runRequest) runJob(s *session, g grant, path string, signals chan os.Si
 	return e
 }
 
-// exitErrorAfterJob decides how dmutex exits after the job has ended. loss is the error from Unlock.
+// exitErrorAfterJob decides how dmutex exits after the job has ended. loss is the error from
+// Unlock.
 func (r *runRequest) exitErrorAfterJob(j *job.Job, end supervise.Outcome, took time.Duration, loss error) *exitError {
 	why := r.whyLost(loss)
 	if end.Lost && took+r.killAfter+time.Second > r.maxHold {
@@ -109,14 +111,15 @@ func (r *runRequest) whyLost(loss error) string {
 	return l.Error()
 }
 
-// awaitMinHold returns when the lock no longer needs this process: when --min-hold is over, or the
-// lock is parked or lost. Until then the session renews it. A signal that ends programs ends the
-// wait too.
+// awaitMinHold keeps the process alive so that the session can renew the lock. It returns when
+// --min-hold is over, when the lock is lost or parked (kept by the server without renewals), or on
+// a termination signal.
 func (r *runRequest) awaitMinHold(s *session, g grant, granted time.Time, signals <-chan os.Signal) {
 	ctx, cancel := context.WithDeadline(s.minHoldCtx, granted.Add(r.minHold))
 	defer cancel()
 	go func() {
-		// The session retries a park that has failed, so inspect the lock repeatedly.
+		// Poll until the lock is parked, and so needs no more renewals. One check is not enough,
+		// since the session retries if parking fails.
 		for d := time.Duration(0); sleepContext(ctx, d); d = min(2*d+time.Second, time.Minute) {
 			seen, err := s.Inspect(ctx, g.key)
 			if deadline, _ := ctx.Deadline(); err == nil && seen.Parked && seen.Token == g.token && seen.Left+time.Second > time.Until(deadline) {

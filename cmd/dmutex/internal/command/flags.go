@@ -23,7 +23,9 @@ func backendFlags(f *backends.Flags) []cli.Flag {
 		return &cli.StringFlag{
 			Name: name, Category: backendHeading, Usage: usage, Destination: to, TakesFile: true,
 			Validator: func(path string) error {
-				if path == "" { // an unset shell variable must not select different locks
+				// Reject an empty path, so that an unset shell variable can't silently select
+				// different locks.
+				if path == "" {
 					return errors.New("it names no file")
 				}
 				return nil

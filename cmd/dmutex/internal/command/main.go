@@ -73,7 +73,8 @@ func moveCommandFirst(root *cli.Command, args []string) ([]string, error) {
 	case i >= len(args):
 		return nil, errors.New("the command is missing, such as run or status")
 	case slices.Contains([]string{"help", "stores", "man", "completion"}, args[i]):
-		return slices.Concat(args[:1], args[i:]), nil // these commands ignore the options that an alias adds
+		// These commands ignore the options that an alias adds.
+		return slices.Concat(args[:1], args[i:]), nil
 	case root.Command(args[i]) == nil:
 		return nil, fmt.Errorf("there is no command %q", args[i])
 	}
@@ -98,9 +99,10 @@ func rootCommand(args []string) *cli.Command {
 			revokeCommand(), doctorCommand(), declareNewCommand(), storesCommand(), manCommand(), helpCommand(),
 		},
 		EnableShellCompletion: true,
-		HideHelpCommand:       true, // the library would add one to each command, and no lock could be named help
-		ExitErrHandler:        func(context.Context, *cli.Command, error) {},
-		Action:                showHelp,
+		// The library would add a help command to each command, and no lock could be named help.
+		HideHelpCommand: true,
+		ExitErrHandler:  func(context.Context, *cli.Command, error) {},
+		Action:          showHelp,
 	}
 	for _, c := range append([]*cli.Command{c}, c.Commands...) {
 		c.DisableSliceFlagSeparator = true // the URL of a cluster has commas

@@ -41,8 +41,8 @@ func (r *lockRequest) withQuarantineAdvice(refusal error, waited time.Duration) 
 	return fmt.Errorf("%w; %s; to wait until it is over, use %s %v or more", refusal, quarantineExplanation, flag, enough)
 }
 
-// quarantineWatch knows whether the last attempt to lock has met a quarantine, which Inspect does
-// not show.
+// quarantineWatch records whether the last attempt to lock failed because the server is in
+// quarantine, as after a restart. Inspect does not show that.
 type quarantineWatch struct {
 	end atomic.Pointer[time.Time] // nil if the last attempt met no quarantine
 }

@@ -40,8 +40,11 @@ func revokeCommand() *cli.Command {
 			return withSession(ctx, flags, func(s *session) error {
 				was, err := inspectLock(ctx, s, c.Args().First())
 				switch {
-				case token != 0: // ignore err: a leftover can keep a quorum from answering Inspect
-					if err != nil || was.Token != backend.Token(token) { // was does not describe the requested hold
+				// Ignore err: a lock left over on some nodes can keep a quorum from answering
+				// Inspect.
+				case token != 0:
+					// Discard the status if it does not describe the requested hold.
+					if err != nil || was.Token != backend.Token(token) {
 						was = lockStatus{Name: was.Name, Token: backend.Token(token)}
 					}
 					was.Revoked = true
@@ -61,8 +64,8 @@ func revokeCommand() *cli.Command {
 	}
 }
 
-// revokeAll revokes a hold and then all leftovers. It loops, since Inspect shows only one token at
-// a time. It never touches a later holder.
+// revokeAll revokes a hold, and then any older holds left over on some nodes of a quorum. It loops,
+// since Inspect shows only one token at a time. It never touches a later holder.
 func revokeAll(ctx context.Context, s *session, was lockStatus) error {
 	for {
 		if err := revokeHold(ctx, s, was); err != nil {

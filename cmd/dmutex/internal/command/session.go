@@ -21,8 +21,8 @@ type session struct {
 	backend backends.Backend
 	config  backends.Config
 
-	// minHoldCtx ends when the session has reported that a MinHold has ended early. Only
-	// lockRequest.openSession sets it.
+	// minHoldCtx is cancelled if the session reports that the lock was lost before MinHold was
+	// over. Only lockRequest.openSession sets it.
 	minHoldCtx context.Context
 
 	quarantine *quarantineWatch // sees attempts only if stderr is a terminal

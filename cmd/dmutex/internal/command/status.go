@@ -64,7 +64,8 @@ type lockStatus struct {
 	Held  bool          `json:"held"`
 	Token backend.Token `json:"token,omitempty"`
 
-	// LeftMS is the remaining time of the park, or of the term, which each renewal restarts.
+	// LeftMS is the time until the lock expires, in milliseconds: the rest of the parking time for
+	// a parked lock, or else the rest of the term, which each renewal restarts.
 	LeftMS int64 `json:"left_ms,omitempty"`
 
 	Endless bool            `json:"endless,omitempty"` // the key has no expiry
@@ -122,12 +123,15 @@ func inspectAll(ctx context.Context, s *session, names []string) (all []lockStat
 	return all, nil
 }
 
-// slotsHeld reports whether it finds a held slot of name. It checks every slot that dmutex run can
-// take, since a holder may have any slot, and a parked slot has no process to announce it. It uses
-// List only if the store can't Probe, since List reads all keys on Redis. Errors count as "not
-// held", since a user may have rights only for name itself.
+// slotsHeld reports whether any slot of the semaphore name is held. Errors count as "not held",
+// since a user may have rights only for name itself.
+//
+// It checks every slot that dmutex run can take: a holder may have any slot, and a slot kept by
+// --min-hold has no process to announce it. It uses List only if the store can't Probe, since List
+// reads all keys on Redis.
 func slotsHeld(ctx context.Context, s *session, name string) bool {
-	keys := append([]string{name + "#n1"}, keysOf(name, maxSlots)...) // a running process that uses slots holds #n1
+	// A running process that uses slots holds the key with the suffix #n1.
+	keys := append([]string{name + "#n1"}, keysOf(name, maxSlots)...)
 	if stamps, err := backend.Resolve(s.backend).Probe(ctx, keys); err == nil {
 		return slices.ContainsFunc(stamps, func(stamp backend.Stamp) bool { return stamp != 0 })
 	}
@@ -141,7 +145,9 @@ func slotsHeld(ctx context.Context, s *session, name string) bool {
 			held.Store(true)
 		}
 	})
-	for _, key := range keys[:9] { // the list may fail, and leaves out a hold in its first second
+	// Also inspect the first few keys directly, since List may fail, and omits holds younger than a
+	// second.
+	for _, key := range keys[:9] {
 		all.Go(func() {
 			if seen, err := s.Inspect(ctx, key); err == nil && seen.Held {
 				held.Store(true)
@@ -218,7 +224,7 @@ func (s lockStatus) String() string {
 		return fmt.Sprintf("free, and removed from the %s on which it was still parked", pluralize(s.Leftovers, "node"))
 	case !s.Held && s.Leftovers > 0:
 		return fmt.Sprintf("free, but still parked on %s: dmutex revoke removes that", pluralize(s.Leftovers, "node"))
-	case !s.Held && s.Revoked: // the hold was revoked by its token, and nothing else is known about it
+	case !s.Held && s.Revoked: // the hold was revoked by its token, and nothing else is known
 		return fmt.Sprintf("revoked; it was the hold with token %d", s.Token)
 	case !s.Held && s.SlotsHeld:
 		return "free, but slots of that name are held: dmutex list shows them"

@@ -6,7 +6,8 @@ import (
 	"github.com/urfave/cli/v3"
 )
 
-// storesCommand is only a topic for the help and the manual page.
+// storesCommand defines dmutex stores, which only prints help about the stores. It is a command so
+// that it appears in the help and the manual page.
 func storesCommand() *cli.Command {
 	return &cli.Command{
 		Name:        "stores",

@@ -86,8 +86,8 @@ func (r *lockRequest) log() *slog.Logger {
 // error is an *exitError.
 type optionsFunc func(maxTTL time.Duration) (mutex.Options, error)
 
-// openSession opens a session with the command's options, and those that r sets. If the backend is
-// unavailable, the error begins with consequence.
+// openSession opens a session with the command's options plus r's own settings. If the backend is
+// unavailable, the error message begins with consequence, such as "job was not run".
 func (r *lockRequest) openSession(ctx context.Context, options optionsFunc, consequence string) (*session, error) {
 	config, err := resolveConfig(r.backend)
 	if err != nil {
@@ -112,7 +112,8 @@ func (r *lockRequest) openSession(ctx context.Context, options optionsFunc, cons
 		if pastMaxHold || errors.Is(err, mutex.ErrNotUnlocked) {
 			return // the job is being stopped, and the exit message says why
 		}
-		// A store that can't park needs no warning: dmutex then keeps running for --min-hold.
+		// Don't warn if the store can't park a lock (keep it without a process): dmutex then keeps
+		// running for --min-hold instead.
 		if !errors.Is(err, errors.ErrUnsupported) {
 			printMessage(explain.Error(err))
 		}
@@ -163,8 +164,8 @@ func slotKey(name string, slot int) string { return fmt.Sprintf("%s#%d", name, s
 // terminationSignals end a program that does not handle them.
 var terminationSignals = []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM}
 
-// catchTerminationSignals returns a channel that receives terminationSignals, except those that this process
-// was told to ignore, as by nohup.
+// catchTerminationSignals returns a channel that receives terminationSignals, except those that
+// this process was told to ignore, as by nohup.
 func catchTerminationSignals() chan os.Signal {
 	signals := make(chan os.Signal, 64)
 	for _, s := range terminationSignals {
@@ -248,8 +249,8 @@ func (r *lockRequest) withLock(ctx context.Context, s *session, signals <-chan o
 
 func (r *lockRequest) isTryLock() bool { return r.noWait || r.maxWait == 0 }
 
-// lock takes the lock, calls f, and unlocks. Even a try waits for a server that is unavailable:
-// otherwise a restart at the wrong moment would drop a job on all hosts.
+// lock takes the lock, calls f, and unlocks. Even with -n it waits for an unavailable server:
+// otherwise a restart at the wrong moment would make all hosts skip a job.
 func (r *lockRequest) lock(ctx context.Context, s *session, f func(grant)) error {
 	if r.slots > 0 {
 		return r.lockSlot(ctx, s, f)
@@ -259,8 +260,8 @@ func (r *lockRequest) lock(ctx context.Context, s *session, f func(grant)) error
 	if r.shared {
 		do, try = m.RDo, m.TryRDo
 	}
-	// A nested reader must not wait. Whatever keeps it out is waiting for the current readers, and
-	// those include the outer dmutex.
+	// A reader nested in another dmutex's read lock must not wait, or it would deadlock. Any writer
+	// that blocks it is itself waiting for the outer dmutex.
 	nested := r.shared && outerHolds().hasLiveReader(r.name)
 	if r.isTryLock() || nested {
 		do, ctx = try, filelock.WithGapLimit(ctx, 0)
@@ -324,8 +325,8 @@ func exitForSignal(sig os.Signal) error {
 	return e
 }
 
-// holderInfoDelay is how long after a grant Inspect can name the holder, which describes itself
-// after a second.
+// holderInfoDelay is how long to wait before asking Inspect who holds a lock. A holder publishes
+// its description only a second after the grant.
 const holderInfoDelay = 1500 * time.Millisecond
 
 // watchHolders prints who has the lock whenever that changes, if stderr is a terminal, until ctx

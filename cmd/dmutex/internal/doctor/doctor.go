@@ -21,7 +21,7 @@ type Verdict string
 
 const (
 	Healthy Verdict = "healthy"
-	AtRisk  Verdict = "at_risk" // locks work until something happens
+	AtRisk  Verdict = "at_risk" // locks work now, but a fault could break them
 	Broken  Verdict = "broken"  // locking fails, or is not safe
 	Unknown Verdict = "unknown" // the check could not be made
 )
@@ -36,7 +36,7 @@ type Finding struct {
 
 	preventsLocking bool // the server can't grant locks for this reason
 	loggedByBackend bool // the backend logs this too
-	testLockDenied  bool // the user may take some locks, but not doctor's trial lock
+	testLockDenied  bool // the user may take some locks, but not doctor's test lock
 }
 
 // Report is a list of findings, with one finding for each cause.
@@ -47,7 +47,8 @@ func (r Report) Broken() bool {
 	return slices.ContainsFunc(r, func(f Finding) bool { return f.Verdict == Broken })
 }
 
-// AllowsTrial reports whether the user may take doctor's trial lock, as far as the findings show.
+// AllowsTrial reports whether the user may take the lock with which doctor tests locking, as far as
+// the findings show.
 func (r Report) AllowsTrial() bool {
 	return !slices.ContainsFunc(r, func(f Finding) bool { return f.testLockDenied })
 }
@@ -88,8 +89,8 @@ func (r *Report) TryLocks(ctx context.Context, b backend.Backend, key string) {
 		r.add(Healthy, "another process has the lock %q, so locks work", key)
 		return
 	} else if err != nil {
-		// Otherwise Close would try for a whole term to release a lock that a silent server may
-		// have granted.
+		// Cancel the context for Close. Otherwise Close would spend a whole term trying to release
+		// a lock that an unresponsive server may have granted.
 		giveUp()
 		r.AddRefusal(err)
 		return

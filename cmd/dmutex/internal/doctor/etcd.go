@@ -37,7 +37,8 @@ func Etcd(ctx context.Context, connect func() (*clientv3.Client, error), prefix,
 	first := slices.IndexFunc(members, func(m etcdMember) bool { return m.status.GetLeader() != 0 })
 	for _, m := range members {
 		for _, f := range m.findings {
-			f.preventsLocking = f.preventsLocking && first < 0 // if any member has a leader, this member is not why locks fail
+			// If any member has a leader, this member is not why locks fail.
+			f.preventsLocking = f.preventsLocking && first < 0
 			all = append(all, f)
 		}
 		if first >= 0 && m.status != nil && m.status.GetHeader().GetClusterId() != members[first].status.GetHeader().GetClusterId() {
@@ -60,7 +61,8 @@ type etcdMember struct {
 }
 
 func (m *etcdMember) check(ctx context.Context, client *clientv3.Client) {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout/2) // a frozen member must leave time for the cluster
+	// A frozen member must leave time for the checks of the cluster.
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout/2)
 	defer cancel()
 	conn, err := client.Dial(m.name)
 	if err == nil {

@@ -8,8 +8,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// checkPrefix looks for keys which suggest that prefix, which ends with a slash, is the wrong one.
-// It says nothing about keys that this user may not read.
+// checkPrefix warns if existing keys suggest that the URL has the wrong prefix. prefix ends with a
+// slash. Keys that this user may not read are ignored.
 func checkPrefix(ctx context.Context, kv clientv3.KV, prefix string, cluster *serverFindings) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

@@ -47,8 +47,8 @@ func (l *Log) WithAttrs([]slog.Attr) slog.Handler { return l }
 // WithGroup returns l.
 func (l *Log) WithGroup(string) slog.Handler { return l }
 
-// AddLog adds the warnings that the report does not explain yet, each once. If locks are broken,
-// the warnings are only consequences of that.
+// AddLog adds the logged warnings that no finding covers yet, each once. It adds nothing if the
+// report is Broken, since the warnings are then only symptoms.
 func (r *Report) AddLog(l *Log) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -52,7 +52,7 @@ func (d *sqlChecker) checkPostgres(ctx context.Context) {
 // schemaOfOnlyTable returns the table's schema as an SQL identifier, or "" unless exactly one
 // schema has such a table. The backend uses that table even if a dump has emptied search_path.
 func (d *sqlChecker) schemaOfOnlyTable(ctx context.Context) (schema string) {
-	// After an error, the statements on the table report what is wrong.
+	// Ignore the error: the later statements on the table will report the problem.
 	_ = d.DB.QueryRowContext(ctx, "SELECT min(relnamespace::regnamespace::text) FROM pg_class WHERE relname = $1 HAVING count(*) = 1",
 		d.Table).Scan(&schema)
 	return schema
@@ -101,7 +101,8 @@ func (d *sqlChecker) checkNotifications(ctx context.Context) {
 	}()
 	for {
 		select {
-		case <-time.After(20 * time.Millisecond): // repeat, since the listener may miss the first notifications
+		// Notify repeatedly, since the listener may miss the first notifications.
+		case <-time.After(20 * time.Millisecond):
 			_ = d.exec(ctx, "SELECT pg_notify($1, $2)", channel, test)
 		case err := <-ended:
 			switch {

@@ -90,7 +90,8 @@ func (s *redisChecker) checkLatency(ctx context.Context) bool {
 		return err
 	})
 	if err != nil {
-		s.addBlocking(AtRisk, "does not answer: %v", err) // this becomes Broken if it makes locking fail
+		// This finding becomes Broken if it makes locking fail.
+		s.addBlocking(AtRisk, "does not answer: %v", err)
 	}
 	return err == nil
 }
@@ -116,7 +117,7 @@ func (s *redisChecker) checkEviction() {
 	policy := s.info["maxmemory_policy"]
 	if limit := s.info["maxmemory"]; limit != "" && limit != "0" && policy != "noeviction" {
 		s.add(Broken, "deletes locks when its memory is full (%s): CONFIG SET maxmemory-policy noeviction", policy)
-		s.findings[len(s.findings)-1].preventsLocking = s.inQuorum // a single server grants locks all the same
+		s.findings[len(s.findings)-1].preventsLocking = s.inQuorum // a single server still grants locks
 	}
 }
 

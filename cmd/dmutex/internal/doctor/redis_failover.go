@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// checkClusterOrSentinels says what a failover does to the locks of a cluster, or of a primary behind
-// sentinels.
+// checkClusterOrSentinels says what a failover does to the locks of a cluster, or of a primary
+// behind sentinels.
 func checkClusterOrSentinels(ctx context.Context, o *redis.Options, address string) []Finding {
 	b, err := redis.Open(ctx, o, address)
 	if err != nil {

@@ -73,7 +73,8 @@ func probe(ctx context.Context, request func(context.Context) error) error {
 
 // addUnusable adds a finding for a server whose first request has failed.
 func (n *serverFindings) addUnusable(err error) {
-	n.addBlocking(AtRisk, "can't be used: %v%s", err, remedyFor(err)) // this becomes Broken if it makes locking fail
+	// This finding becomes Broken if it makes locking fail.
+	n.addBlocking(AtRisk, "can't be used: %v%s", err, remedyFor(err))
 }
 
 // compareClock compares the server's clock with this machine's. server is the time in a reply that
@@ -86,7 +87,8 @@ func (n *serverFindings) compareClock(sent, server time.Time) {
 	}
 }
 
-// checkDateHeader is compareClock for the Date header of a reply, which has whole seconds.
+// checkDateHeader compares the server's clock with this machine's, using the Date header of an HTTP
+// reply. The header has whole seconds.
 func (n *serverFindings) checkDateHeader(sent time.Time, header string) {
 	if date, err := http.ParseTime(header); err != nil {
 		n.add(AtRisk, "sends no Date header, without which dmutex run -n never gets the lock of a dead host: check the proxy before it")

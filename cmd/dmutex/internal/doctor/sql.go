@@ -91,7 +91,8 @@ func (d *sqlChecker) findTable(ctx context.Context) bool {
 	if !isMissingTable(d.exec(ctx, d.emptySelect())) {
 		return true
 	}
-	// The backend knows where a table belongs, and when a second one would split the locks.
+	// Let the backend create the table. It knows the right schema, and refuses if a second table
+	// would give clients separate sets of locks.
 	switch err := d.Check(ctx); {
 	case errors.Is(err, sqldb.ErrSearchPath) && errors.Is(err, sqldb.ErrNoTable):
 		create, _ := sqldb.Schema(d.Dialect, "public."+d.Table)
@@ -120,7 +121,8 @@ func (d *sqlChecker) checkTable(ctx context.Context) bool {
 	}
 	table := d.quotedTable()
 	read := d.emptySelect()
-	const noRow = " WHERE name = ''" // MySQL's sql_safe_updates demands a key, and no lock has an empty name
+	// MySQL's sql_safe_updates demands a key, and no lock has an empty name.
+	const noRow = " WHERE name = ''"
 	var denied []string
 	for _, statement := range []string{
 		read,

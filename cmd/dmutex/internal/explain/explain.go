@@ -39,11 +39,13 @@ func Error(err error) string {
 		message = strings.NewReplacer("\n\t", " ", "\n", "; ").Replace(message)
 		message = strings.ReplaceAll(message, " \t", " ")
 	}
-	// The clients of etcd and Kubernetes keep only the text of these two causes.
+	// Match the next two errors by text, since the etcd and Kubernetes clients don't preserve their
+	// types.
 	if strings.Contains(message, x509.UnknownAuthorityError{}.Error()) {
 		advice = append(advice, "name the authority with --cacert, but for Kubernetes in the kubeconfig, and for --move-to in the new store's config file")
 	}
-	if before, _, quotesOutput := strings.Cut(message, "getting credentials: decoding stdout: "); quotesOutput { // the quoted output may contain a token
+	// Drop the quoted output, which may contain a token.
+	if before, _, quotesOutput := strings.Cut(message, "getting credentials: decoding stdout: "); quotesOutput {
 		message = before + "getting credentials: the kubeconfig's plugin did not print an ExecCredential"
 	}
 	message = replaceGoNames(message)
@@ -103,8 +105,8 @@ func reword(err error) string {
 		}
 		return (&backend.InvalidError{Field: cmp.Or(operatorFieldNames[e.Field], e.Field), Reason: e.Reason}).Error()
 	}
-	// An error that wraps one of these adds advice for a programmer, and perhaps the server's
-	// answer.
+	// The library wraps these sentinel errors with advice for programmers. Drop that advice, and
+	// keep the sentinel and the server's answer.
 	for _, sentinel := range []error{redis.ErrClientCertificate, sqldb.ErrNoTable} {
 		if all := directCauses(err); len(all) > 1 && all[0] == sentinel {
 			return fmt.Sprintf("%v: %v", sentinel, all[1])
@@ -124,7 +126,8 @@ func adviceFor(err error) string {
 			return "in the URL, ?sse= sets the encryption header"
 		}
 	case smithy.APIError:
-		if e.ErrorCode() == "AuthorizationHeaderMalformed" && strings.Contains(e.ErrorMessage(), "region") { // a bad access key has that code too
+		// Check the message too, since a bad access key has the same code.
+		if e.ErrorCode() == "AuthorizationHeaderMalformed" && strings.Contains(e.ErrorMessage(), "region") {
 			return region
 		}
 	case *smithyhttp.ResponseError:

@@ -17,7 +17,8 @@ import (
 	"github.com/distmutex/distmutex/backend/sqldb"
 )
 
-// The messages for programmers are made up here, since no result may depend on their words.
+// The input messages are made up, since the rewording must depend on an error's type and not on its
+// text.
 func TestErrorsAreRewordedByTypeNotByText(t *testing.T) {
 	cause := errors.New("refused")
 	noCertificate := func(node string) error {

@@ -16,10 +16,10 @@ import (
 var goNamePattern = regexp.MustCompile(`\b(Options|goredis|sqldb|clientv3|backend|mutex|redis|quorum)\.[A-Z]|` +
 	`\b(DeclareNew|MinHold|MaxHold|MaxTTL|MaxInFlight|NodeTimeout|Patience|Unguarded|Addr)\b`)
 
-// exemptMessageParts lists parts of messages that contain a Go name but need no entry in phrases, grouped
-// by reason.
+// exemptMessageParts lists parts of messages that contain a Go name but need no entry in phrases,
+// grouped by reason.
 var exemptMessageParts = []string{
-	// reword replaces them.
+	// The function reword replaces these messages.
 	"so set one in Options.TLS", "sqldb.Schema",
 	// dmutex has no such client, layer or option.
 	"clientv3.", "goredis.New", "a client without that hook", "Options.Plain", "Unguarded", "backend.NewLayer", "a lease with MinHold is never passed on",

@@ -1,8 +1,9 @@
 // Package filelock is a backend that uses the operating system's locks on the files of a folder. A
 // lock ends with its process at the latest.
 //
-// So it can neither park nor transfer a lock. A note in the file would not do: released versions of
-// dmutex take every file that is not locked.
+// So the backend can neither park a lock (keep it without a process) nor transfer it. Recording
+// that in the file would not work, since earlier versions of dmutex take every file that is not
+// locked.
 //
 // doc/dev/formats/files.md describes the files.
 package filelock
@@ -28,7 +29,7 @@ type Backend struct {
 	dir   string
 	watch func(path string) (writerWatch, bool) // tests replace it to disable watching
 	mu    sync.Mutex
-	held  map[string]map[string]*hold // by key and owner
+	held  map[string]map[string]*hold // indexed by key, then by owner
 }
 
 // hold is a lease of this process.
@@ -157,7 +158,8 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 
 func lockToWrite(path string) (*hold, error) {
 	if hasReaders(path) {
-		return nil, backend.ErrHeld // don't open the file: the readers would think that a writer waits
+		// Don't open the file: the readers would think that a writer waits.
+		return nil, backend.ErrHeld
 	}
 	r, err := openAndLock(path, exclusive)
 	if err != nil {
@@ -185,7 +187,8 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	closed := false
 	defer func() {
 		if closed {
-			turnstile.closeUntil(time.Time{}) // reopen it; any other waiting writer closes it again
+			// Let new readers in again. Any other waiting writer will close the turnstile again.
+			turnstile.closeUntil(time.Time{})
 		}
 	}()
 	for poll := minPollInterval; ; poll = min(2*poll, maxPollInterval) {
@@ -252,7 +255,8 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		if held.Reader {
 			kind = shared
 		}
-		r, err := openAndLock(b.path(held.Key), kind) // only to see whether another process holds it
+		// Lock the file only to see whether another process holds it.
+		r, err := openAndLock(b.path(held.Key), kind)
 		if errors.Is(err, backend.ErrHeld) {
 			return backend.ErrLost
 		} else if err != nil {

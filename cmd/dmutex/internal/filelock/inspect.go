@@ -142,6 +142,7 @@ func holderOf(path string) (*holderInfo, error) {
 	if h.lockState, err = (&lockedFile{f}).readState(); err != nil {
 		return nil, err
 	}
-	_ = json.NewDecoder(io.NewSectionReader(f, stateLength, 1<<16)).Decode(&h.holderDescription) // there may be none yet
+	// Ignore errors, since there may be no description yet.
+	_ = json.NewDecoder(io.NewSectionReader(f, stateLength, 1<<16)).Decode(&h.holderDescription)
 	return &h, nil
 }

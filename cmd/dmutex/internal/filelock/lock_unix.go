@@ -21,8 +21,9 @@ const (
 	exclusive lockKind = unix.LOCK_EX
 )
 
-// grantFolderUsersAccess lets the users who may create files in the folder write to a new file, whatever the umask
-// is. If that fails, as on a file system without modes, the file still works for its creator.
+// grantFolderUsersAccess lets the users who may create files in the folder write to a new file,
+// whatever the umask is. If that fails, as on a file system without modes, the file still works for
+// its creator.
 func grantFolderUsersAccess(f *os.File) {
 	var dir, file unix.Stat_t
 	if unix.Stat(filepath.Dir(f.Name()), &dir) != nil || unix.Fstat(int(f.Fd()), &file) != nil {

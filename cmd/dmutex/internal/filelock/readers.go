@@ -11,8 +11,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A reader has a shared lock on the key's file, and that alone excludes writers. The reader's own
-// file only makes it visible to other processes, and the turnstiles only give writers their turn.
+// A reader has a shared lock on the key's file, and that alone excludes writers. The other files
+// are not needed for safety: the reader's own file makes it visible to other processes, and the
+// turnstile files hold back new readers so that writers don't starve.
 
 // readerFile returns the name of the nth reader file of the lock in path. These files are reused
 // and never deleted, so the first missing file ends the sequence.
@@ -70,7 +71,8 @@ func (b *Backend) lockToRead(ctx context.Context, path, key string, now time.Tim
 		h.sharedFile.Close()
 		return nil, err
 	}
-	// The next writer's token is above the last writer's token, and above 1.
+	// A reader reuses the last writer's token, or 1 if there was none. The next writer's token is
+	// larger in either case.
 	last, err := h.sharedFile.readState()
 	h.token = max(last.token, 1)
 	if err = errors.Join(err, h.Truncate(0), h.writeState(lockState{h.token, now}), h.describe()); err != nil {
@@ -97,8 +99,9 @@ func lockUnusedReaderFile(path string) (*lockedFile, error) {
 	}
 }
 
-// turnstile is the path of a file with the time until which new readers stay out. Exclusion does
-// not depend on it, so a turnstile that can't be read or written is open.
+// turnstile is the path of a file that holds back new readers while a writer waits. The file stores
+// the time until which the turnstile is closed. Exclusion does not depend on it, so a turnstile
+// that can't be read or written counts as open.
 type turnstile string
 
 // turnstileTTL is how long a turnstile stays closed after a writer has died or stopped. It is
@@ -106,11 +109,12 @@ type turnstile string
 // since isClosed ignores a time that is twice as far ahead.
 const turnstileTTL = time.Second
 
-// turnstileOf returns the turnstile that waiting writers close. Its stored name is "door".
+// turnstileOf returns the turnstile that waiting writers close to hold back new readers. Its file
+// name ends with "door".
 func turnstileOf(path string) turnstile { return turnstile(path + ".v1.door") }
 
-// gapTurnstileOf returns the turnstile that readers close on behalf of writers that can't close
-// one.
+// gapTurnstileOf returns a second turnstile, which readers close themselves to hold back new
+// readers. That leaves a gap for writers of older dmutex versions, which know no turnstiles.
 func gapTurnstileOf(path string) turnstile { return turnstile(path + ".v1.gap") }
 
 func (t turnstile) closeUntil(end time.Time) {
@@ -127,5 +131,6 @@ func (t turnstile) isClosed(now time.Time) bool {
 	}
 	defer f.Close()
 	s, err := (&lockedFile{f}).readState()
-	return err == nil && s.expires.After(now) && s.expires.Sub(now) < 2*turnstileTTL // a later time means that the clock was set back
+	// An expiry too far ahead means that the clock was set back.
+	return err == nil && s.expires.After(now) && s.expires.Sub(now) < 2*turnstileTTL
 }

@@ -47,8 +47,8 @@ func (p *fakeProcess) startWait(ctx context.Context) (result func() error) {
 		done <- err
 	}()
 	result = sync.OnceValue(func() error { return <-done })
-	// Let Wait return before Close runs: a bubble's clock stands still while Close waits for an
-	// attempt.
+	// Let Wait return before Close runs. Otherwise Close could block on a sleeping attempt, and
+	// synctest's fake clock would never advance.
 	p.t.Cleanup(func() { _ = result() })
 	return result
 }
@@ -126,7 +126,8 @@ func TestReadersAloneAreNeverRefused(t *testing.T) {
 	})
 }
 
-// An old version, without shared locks, only tries to lock the file again and again.
+// An old version of dmutex, without shared locks, only polls the file while it waits. Overlapping
+// readers must still let it get the lock.
 func TestOverlappingReadersMakeWayForAWriterThatPolls(t *testing.T) {
 	t.Run("watched", func(t *testing.T) {
 		skipWithoutInotify(t)

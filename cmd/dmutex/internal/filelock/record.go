@@ -53,7 +53,8 @@ func openAndLock(path string, kind lockKind) (*lockedFile, error) {
 	}
 	r := &lockedFile{f}
 	if err == nil && r.isDeleted() {
-		err = backend.ErrHeld // it was just deleted, and another process may have locked a new file of that name
+		// The file was just deleted, and another process may have locked a new file of that name.
+		err = backend.ErrHeld
 	}
 	if err != nil {
 		f.Close()
@@ -62,8 +63,8 @@ func openAndLock(path string, kind lockKind) (*lockedFile, error) {
 	return r, nil
 }
 
-// openToLock opens a file for writing only if it has to, since that is how readers recognize a
-// writer.
+// openToLock opens the file for writing for an exclusive lock, and read-only for a shared lock.
+// Readers take any open for writing as a sign that a writer waits.
 func openToLock(path string, kind lockKind) (*os.File, error) {
 	if kind == exclusive {
 		return openOrCreate(path)
@@ -85,7 +86,8 @@ func openOrCreate(path string) (f *os.File, err error) {
 	for range 10 {
 		f, err = os.OpenFile(path, os.O_RDWR|noFollow, 0)
 		if errors.Is(err, fs.ErrPermission) {
-			time.Sleep(inspectLockTime) // another user may have just created it, and be about to share it
+			// Another user may have just created the file, and be about to share it.
+			time.Sleep(inspectLockTime)
 			continue
 		}
 		if !errors.Is(err, fs.ErrNotExist) {

@@ -11,17 +11,18 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// An old version of dmutex, without shared locks, closes no turnstile while it waits. It only opens
-// the key's file for writing, at least four times a second. This file gives such an old writer its
-// turn.
+// This file keeps readers from starving a legacy writer: an old version of dmutex without shared
+// locks. Such a writer does not announce that it waits. It only opens the key's file for writing,
+// at least four times a second.
 
-// writerWatchDelay is how long readers overlap before they start to watch for old writers. Most
-// runs of readers end sooner, and a user may have only 128 watches by default.
+// writerWatchDelay is how long readers must hold a lock without a break before they watch for
+// legacy writers. Most readers finish sooner, and a user may have only 128 inotify instances by
+// default.
 const writerWatchDelay = 3 * time.Second
 
-// yieldToOldWriters returns ErrHeld if a new reader should stay out, to leave a gap for an old
-// writer. Otherwise the reader calls stop when it leaves. run is how long the other readers have
-// overlapped.
+// yieldToLegacyWriters returns ErrHeld if a new reader should stay out, so that a writer of an
+// older dmutex version can get the lock. Otherwise it returns stop, which the reader must call when
+// it unlocks. run is how long readers have held the lock without a break.
 func (b *Backend) yieldToOldWriters(ctx context.Context, path string, others []holderInfo, run time.Duration) (stop func(), err error) {
 	gap := gapTurnstileOf(path)
 	now := time.Now()
@@ -36,7 +37,8 @@ func (b *Backend) yieldToOldWriters(ctx context.Context, path string, others []h
 		case ok:
 			return blockReadersWhileWriterPolls(gap, w), nil
 		case patient && gapIsDue(run) && !slices.ContainsFunc(others, func(h holderInfo) bool { return h.First }):
-			gap.closeUntil(now.Add(turnstileTTL)) // each refusal extends this, until the last reader has left
+			// Each refusal extends the gap, until the last reader has left.
+			gap.closeUntil(now.Add(turnstileTTL))
 			refused = true
 		}
 	}
@@ -46,9 +48,9 @@ func (b *Backend) yieldToOldWriters(ctx context.Context, path string, others []h
 	return func() {}, nil
 }
 
-// blockReadersWhileWriterPolls closes a turnstile at each try of a writer, until stop is called or the
-// tries end. A writer that comes later is noticed by the next reader, and without a next reader it
-// needs no help.
+// blockReadersWhileWriterPolls closes the turnstile t to new readers whenever w sees a writer try
+// to lock. It ends when stop is called or the attempts cease. The next reader will notice any later
+// writer, and without a next reader that writer needs no help.
 func blockReadersWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
@@ -69,17 +71,18 @@ func blockReadersWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
 	}
 }
 
-// gapIsDue reports whether readers that have overlapped for the time run should leave a gap, if
-// they can't watch for writers. A gap is due in the last tenth of their first minute, of their
-// first two minutes, first four, and so on. Sooner or later a gap lasts longer than their holds.
+// gapIsDue reports whether new readers should stay out, in case a writer is waiting that they can't
+// watch for. run is how long readers have held the lock without a break. A gap is due in the last
+// tenth of the first minute, of the first two minutes, the first four, and so on, so eventually a
+// gap outlasts the readers' holds.
 func gapIsDue(run time.Duration) bool {
 	period := time.Minute << bits.Len64(uint64(max(run, 0)/time.Minute))
 	return run >= period-period/10
 }
 
-// WithGapLimit returns a context in which a reader leaves gaps for old writers for at most d from
-// now. After that only a writer keeps the reader out. A gap should never make a reader give up,
-// since there may be no writer to use it.
+// WithGapLimit returns a context that limits to d how long a reader stays out to leave a gap for
+// writers of older dmutex versions. After that only an actual writer keeps the reader out. A gap
+// should never make a reader give up, since there may be no writer to use it.
 func WithGapLimit(ctx context.Context, d time.Duration) context.Context {
 	return context.WithValue(ctx, gapLimitKey{}, time.Now().Add(d))
 }

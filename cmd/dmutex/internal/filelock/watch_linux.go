@@ -21,8 +21,8 @@ func watchWriters(path string) (w writerWatch, ok bool) {
 	return writerWatch(fd), true
 }
 
-// sawWriteAttempt reports whether a process has closed the file since the last call, after opening it for
-// writing.
+// sawWriteAttempt reports whether a process has closed the file since the last call, after opening
+// it for writing.
 func (w writerWatch) sawWriteAttempt() bool {
 	var events [1024]byte // the kernel merges equal events
 	n, _ := unix.Read(int(w), events[:])

@@ -15,17 +15,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guardArg is the only argument of a guard. No command of dmutex has this name.
+// guardArg is the argument that makes dmutex run as a guard, the watchdog process of a job. No
+// dmutex command has this name.
 const guardArg = "(guard)"
 
 // guard is a second process, which kills the job when dmutex can't: because dmutex was killed, or
 // is still stopped when the lock ends. A nil guard does nothing.
 type guard struct {
 	pid  int
-	pipe *os.File // carries orders to the guard; EOF means that dmutex has ended
+	pipe *os.File // carries messages to the guard; EOF means that dmutex has ended
 }
 
-// guardMessage is a line in the guard's pipe. It replaces the orders before it.
+// guardMessage tells the guard process which job to kill, and when. It is sent as a line on the
+// guard's pipe, and replaces all earlier messages.
 type guardMessage struct {
 	Tree     *processTree  // nil: the job has ended, and the guard exits
 	Deadline time.Duration // a time from monotonicNow; zero if there is none yet
@@ -43,7 +45,8 @@ func monotonicNow() time.Duration {
 func startGuard(sameSession bool) *guard {
 	self, err := os.Executable()
 	if runtime.GOOS == "linux" {
-		self, err = "/proc/self/exe", nil // this path is right even if another version was installed meanwhile
+		// This path is right even if another version was installed meanwhile.
+		self, err = "/proc/self/exe", nil
 	}
 	if err != nil {
 		return nil
@@ -70,9 +73,9 @@ func startGuard(sameSession bool) *guard {
 	return &guard{pid, w}
 }
 
-// send writes an order to the guard. It drops the order if the pipe is full, since a stopped guard
-// must not block the supervision of the job. It uses no write deadline, since a pause of this
-// process could use that up before the write.
+// send writes a message to the guard process. It drops the message if the pipe is full, since a
+// stopped guard must not block the supervision of the job. It uses no write deadline, since the
+// deadline could expire before the write if this process is paused.
 func (g *guard) send(o guardMessage) {
 	if g == nil {
 		return
@@ -86,7 +89,8 @@ func (g *guard) send(o guardMessage) {
 	}
 }
 
-// Guard reports whether args make this process a guard. If they do, it first does the guard's work.
+// Guard reports whether args start this process as a guard: a watchdog that kills the job if dmutex
+// can't. If so, Guard runs the watchdog to completion before it returns.
 func Guard(args []string) bool {
 	if len(args) != 2 || args[1] != guardArg {
 		return false
@@ -97,8 +101,8 @@ func Guard(args []string) bool {
 	for orders := bufio.NewReader(os.Stdin); ; {
 		if last.Deadline != 0 && orders.Buffered() == 0 && !stdinReadableBefore(last.Deadline) {
 			last.Tree.kill()
-			// A delayed dmutex may still start the command, and be stopped before it tells the
-			// guard.
+			// Keep killing while the job is starting: a delayed dmutex may still start the command,
+			// and be stopped before it tells the guard.
 			for last.Tree.Starting && !stdinReadableBefore(monotonicNow()+scanInterval) {
 				last.Tree.kill()
 			}
@@ -108,7 +112,8 @@ func Guard(args []string) bool {
 			if last.Tree != nil {
 				last.Tree.Parent = 0
 				last.Tree.kill()
-				// A process shows no environment during an exec, so one scan may miss the mark.
+				// Scan several times. The job is recognized by an environment variable, and a
+				// process shows no environment during an exec.
 				for wait := 10 * time.Millisecond; last.Tree.Starting && wait < time.Second; wait *= 2 {
 					time.Sleep(wait)
 					last.Tree.kill()
@@ -116,12 +121,14 @@ func Guard(args []string) bool {
 			}
 			return true
 		}
-		// Decoding into the same tree keeps the processes that it knows.
+		// Decode into the existing tree, so that it remembers the processes from earlier scans.
 		if json.Unmarshal(line, &last) != nil || last.Tree == nil {
 			return true
 		}
 		for wait := firstScanDelay; monotonicNow() < last.Deadline && orders.Buffered() == 0 && !stdinReadableBefore(min(last.Deadline, monotonicNow()+wait)); wait = scanInterval {
-			last.Tree.scan() // once dmutex is dead, the orphans that it adopted can't be recognized
+			// Record the job's processes now. Once dmutex is dead, the orphans that it adopted
+			// can't be recognized.
+			last.Tree.scan()
 			if last.Tree.Group != 0 {
 				break
 			}
@@ -129,11 +136,12 @@ func Guard(args []string) bool {
 	}
 }
 
-// firstScanDelay is how long after an order the guard scans the processes. Short jobs need no scan.
+// firstScanDelay is how long the guard process waits after a message before it scans for the job's
+// processes. Short jobs thus need no scan.
 const firstScanDelay = 200 * time.Millisecond
 
-// scanInterval is the time between further scans of a job that has no group of its own. They find
-// the orphans that have dropped the job's mark.
+// scanInterval is the time between further scans of a job that has no process group of its own.
+// These scans find orphans that have dropped the job's marker variable from their environment.
 const scanInterval = 500 * time.Millisecond
 
 // isGuard reports whether p is the guard of a dmutex.

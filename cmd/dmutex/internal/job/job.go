@@ -34,7 +34,7 @@ func (p Process) String() string {
 
 // NotRun is the error of a command that could not be started.
 type NotRun struct {
-	Code int // as in a shell: 127 if there is no such command, else 126
+	Code int // a shell's exit code: 127 if there is no such command, else 126
 	Err  error
 }
 

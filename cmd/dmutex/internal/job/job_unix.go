@@ -36,15 +36,15 @@ type Job struct {
 	group         int // the process group of the command
 	originalGroup int // the process group in which this process was started
 
-	// relaysSignals means that originalGroup keeps the terminal, and this process forwards the terminal's
-	// signals.
+	// relaysSignals means that originalGroup keeps the terminal, and this process forwards the
+	// terminal's signals.
 	relaysSignals bool
 
 	tty   *terminal
 	guard *guard
 
 	// Resume resets these.
-	resumedByFg bool  // the command was stopped in the shared group, which fg continues
+	resumedByFg bool  // the command stopped in the shared process group, which fg continues
 	stoppedPIDs []int // the processes that dmutex has stopped
 
 	deadline time.Duration // the deadline that was last sent to the guard
@@ -53,8 +53,8 @@ type Job struct {
 // afterFork lets tests interrupt Start when the command runs and the guard does not know its PID.
 var afterFork = func() {}
 
-// Start runs a command with the standard files of this process. The guard kills the job at the time
-// until: see KillAt. The error is a *NotRun.
+// Start runs a command with this process's stdin, stdout and stderr. A guard (watchdog) process
+// kills the job at the time until, unless KillAt changes that time. The error is a *NotRun.
 func Start(path string, args, env []string, until time.Time) (*Job, error) {
 	// Catch these signals for now, and ignore them only once the command has started, since it
 	// would inherit ignored signals.
@@ -74,10 +74,12 @@ func Start(path string, args, env []string, until time.Time) (*Job, error) {
 	if share {
 		j.tree.Shared = j.originalGroup
 	}
-	// The variable's name includes the PID, so that it does not replace an outer dmutex's mark.
+	// Tag the job's processes with an environment variable. Its name includes the PID, so that it
+	// does not overwrite an outer dmutex's variable.
 	j.tree.Mark = fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonicNow())
 	env = append(slices.Clip(env), j.tree.Mark)
-	// This process may be killed or stopped before it can tell the guard the command's PID.
+	// Arm the guard process before forking, since this process may be killed or stopped before it
+	// can send the command's PID.
 	j.tree.Starting = true
 	j.KillAt(until)
 	attr := &syscall.ProcAttr{Env: env, Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Setpgid: !share}}
@@ -111,8 +113,8 @@ func Start(path string, args, env []string, until time.Time) (*Job, error) {
 	return j, nil
 }
 
-// watchForNewProcessGroup closes moved when a process leads a group. It polls, since no signal reports that.
-// Most programs that make a group do so at once.
+// watchForNewProcessGroup closes moved when pid becomes the leader of its own process group. It
+// polls, since no signal reports that. Most programs that create a group do so at once.
 func watchForNewProcessGroup(pid int, moved chan<- struct{}) {
 	for wait := time.Millisecond; ; wait = min(wait+wait/2, 250*time.Millisecond) {
 		time.Sleep(wait)
@@ -125,14 +127,17 @@ func watchForNewProcessGroup(pid int, moved chan<- struct{}) {
 	}
 }
 
-// Follow makes the terminal's signals reach the command again, after Moved was closed.
+// Follow makes the terminal's signals reach the command again after it has moved to its own process
+// group. Call it when Moved is closed.
 func (j *Job) Follow() {
 	if j.tree.Command == 0 {
 		return
 	}
 	j.joinSharedGroup()
 	j.tree.Group, j.group = j.tree.Command, j.tree.Command
-	j.relaysSignals = inPipeline() // a pager needs the terminal, and a script that waits does not
+	// In a pipeline, keep the terminal and relay its signals, since a pager may need the terminal.
+	// A calling script that only waits does not.
+	j.relaysSignals = inPipeline()
 	if !j.relaysSignals && j.tty.inForeground() {
 		j.Resume()
 	}
@@ -149,7 +154,7 @@ func (j *Job) leaveSharedGroup() {
 
 func (j *Job) joinSharedGroup() {
 	if j.sharesProcessGroup() {
-		_ = syscall.Setpgid(0, j.originalGroup) // fails if nobody is left in it
+		_ = syscall.Setpgid(0, j.originalGroup) // fails if the process group is empty
 	}
 }
 
@@ -199,7 +204,7 @@ func (j *Job) Signal(s os.Signal) (denied []Process) {
 	return j.tree.sendSignal(group, n)
 }
 
-// outsideGroup reports whether p is neither the command nor in its group.
+// outsideGroup reports whether p is neither the command nor in the command's process group.
 func (j *Job) outsideGroup(p process) bool { return p.group != j.group && p.PID != j.tree.Command }
 
 // Stop asks all processes of the job to end.
@@ -225,7 +230,7 @@ func (j *Job) Alive() bool {
 	if !canListProcesses() {
 		return syscall.Kill(-j.group, 0) != syscall.ESRCH
 	}
-	// A scan misses a process that starts during it, if the parent ends during it too.
+	// Scan twice: one scan can miss a new process whose parent exits during that scan.
 	for range 2 {
 		if len(j.tree.scan()) > 0 {
 			return true
@@ -252,14 +257,16 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 		return // the command wanted the terminal, and can have it now
 	}
 	if session, err := unix.Getsid(0); err != nil || session == j.originalGroup {
-		if j.sharesProcessGroup() { // no shell has started this group, so none would continue it
+		// No shell started this process group, so no shell would continue it. Continue it here.
+		if j.sharesProcessGroup() {
 			_ = syscall.Kill(-j.originalGroup, syscall.SIGCONT)
 		}
 		return
 	}
 	j.awaitNestedDmutexStop()
-	// The terminal has stopped only one group of the job, and nothing renews the lock from now on.
-	// The guard of an inner dmutex has to stay awake, since its lock may end first.
+	// Stop the job's other process groups too: the terminal has stopped only one, and nothing
+	// renews the lock from now on. Leave a nested dmutex's guard process running, since the nested
+	// lock may expire first.
 	j.stopProcesses(slices.DeleteFunc(j.tree.scan(), func(p process) bool { return p.group == j.group || isGuard(p) }), syscall.SIGSTOP)
 	command, stopped := j.stoppedCommand()
 	j.resumedByFg = j.sharesProcessGroup() && (!stopped || command.group == j.originalGroup)
@@ -270,10 +277,11 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 	// Ctrl-Z.
 	defer ignoreSignal(syscall.SIGCONT, signals)()
 	if j.sharesProcessGroup() {
-		defer ignoreSignal(syscall.SIGTSTP, signals)() // in the job's group, this process would get a copy of each Ctrl-Z
+		// In the job's group, this process would get a copy of each Ctrl-Z.
+		defer ignoreSignal(syscall.SIGTSTP, signals)()
 		j.joinSharedGroup()
-		// The others got the signal from the terminal, so the shell may continue them at any
-		// moment.
+		// Stop only if the command is still stopped. The rest of the process group was stopped by
+		// the terminal, so the shell may continue it at any moment.
 		stopSelfIf(func() bool {
 			_, stopped := j.stoppedCommand()
 			return stopped
@@ -341,15 +349,15 @@ func (j *Job) awaitNestedDmutexStop() {
 	}
 }
 
-// Resume continues the command's group and the processes that this one has stopped, and gives the
-// job the terminal if this process has it.
+// Resume continues the command's process group and the processes that dmutex has stopped. If dmutex
+// has the terminal, Resume gives it to the job.
 //
-// It leaves out the processes that fg or an inner dmutex continues. A second SIGCONT would undo a
-// Ctrl-Z that was typed since the first, but only for a part of the pipeline, and the shell would
-// hang.
+// It skips the processes that fg or a nested dmutex continues. A second SIGCONT would undo a Ctrl-Z
+// that was typed since the first, but only for a part of the pipeline, and the shell would hang.
 func (j *Job) Resume() {
 	afterFg := j.resumedByFg && j.HasTerminal()
-	// The scan comes first, since SIGCONT discards a Ctrl-Z that was typed before it.
+	// Scan before handing over the terminal. Otherwise the SIGCONT below would discard a Ctrl-Z
+	// typed during the scan.
 	stopped := slices.DeleteFunc(j.tree.scan(), func(p process) bool {
 		return !slices.Contains(j.stoppedPIDs, p.PID) && (afterFg || j.outsideGroup(p))
 	})
@@ -367,7 +375,8 @@ func (j *Job) HasTerminal() bool { return j.tty.foregroundGroup() == j.group }
 // the command.
 func (j *Job) Relays() bool { return j.relaysSignals && j.tty.inForeground() }
 
-// Leave dismisses the guard, so that the processes that the command has left behind live on.
+// Leave tells the guard process to exit without killing anything, so that the command's background
+// processes keep running.
 func (j *Job) Leave() { j.guard.send(guardMessage{}) }
 
 // Interrupt ends this process with SIGINT, after Ctrl-C has ended the command. A script that called
@@ -387,5 +396,6 @@ func dieOfSIGINT(pid int) {
 	signal.Reset(syscall.SIGINT)
 	_ = syscall.Kill(pid, syscall.SIGINT)
 	awaitSignalDelivery()
-	time.Sleep(time.Second) // another thread may have taken the signal, and be about to end the process
+	// Another thread may have taken the signal, and be about to end the process.
+	time.Sleep(time.Second)
 }

@@ -94,7 +94,7 @@ func (j *Job) Kill() (denied []Process) {
 	return nil
 }
 
-// KillAt does nothing: there is no guard.
+// KillAt does nothing: Windows has no guard process to kill the job at a deadline.
 func (j *Job) KillAt(time.Time) {}
 
 // CommandEnded does nothing.

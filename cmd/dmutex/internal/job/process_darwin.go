@@ -39,7 +39,8 @@ func argumentsOf(pid int) []string {
 	return args
 }
 
-// environmentOf is like argumentsOf, for the environment with which the process was started.
+// environmentOf returns the environment with which a process was started, or nil if it can't be
+// read.
 func environmentOf(pid int) []string {
 	_, env := readStrings(pid)
 	return env

@@ -43,7 +43,8 @@ func readProcess(pid int) (p process, ok bool) {
 	if err != nil || open < 0 || end < open {
 		return p, false
 	}
-	const state, parent, group, threads, started, blocked, caught = 0, 1, 2, 17, 19, 29, 31 // the fields after the name; see proc(5)
+	// These are indexes of the fields after the name: see proc(5).
+	const state, parent, group, threads, started, blocked, caught = 0, 1, 2, 17, 19, 29, 31
 	fields := strings.Fields(string(stat[end+1:]))
 	if len(fields) <= caught || fields[state] == "Z" && fields[threads] == "1" {
 		return p, false
@@ -54,7 +55,8 @@ func readProcess(pid int) (p process, ok bool) {
 	p.group, _ = strconv.Atoi(fields[group])
 	p.started, _ = strconv.ParseInt(fields[started], 10, 64)
 
-	// The kernel blocks a signal while its handler runs.
+	// A stop signal that is both caught and blocked is being handled, since the kernel blocks a
+	// signal while its handler runs.
 	const stopSignals = 1<<(unix.SIGTSTP-1) | 1<<(unix.SIGTTIN-1) | 1<<(unix.SIGTTOU-1)
 	blockedSignals, _ := strconv.ParseUint(fields[blocked], 10, 64)
 	caughtSignals, _ := strconv.ParseUint(fields[caught], 10, 64)
@@ -65,7 +67,7 @@ func readProcess(pid int) (p process, ok bool) {
 // argumentsOf returns the arguments of a process, or nothing useful if they can't be read.
 func argumentsOf(pid int) []string { return readStrings(pid, "cmdline") }
 
-// environmentOf is like argumentsOf, for the environment with which the process was started.
+// environmentOf returns the environment with which a process was started, if it can be read.
 func environmentOf(pid int) []string { return readStrings(pid, "environ") }
 
 func readStrings(pid int, file string) []string {

@@ -101,7 +101,8 @@ func TestGuardKillsAJobThatStartsAfterTheLockHasEnded(t *testing.T) {
 	defer g.pipe.Close()
 	mark := fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonicNow())
 	g.send(guardMessage{Tree: &processTree{Starting: true, Mark: mark}, Deadline: monotonicNow()})
-	for _, which := range []string{"first", "second"} { // the first process's death shows that the guard has acted
+	// The first process's death shows that the guard has acted.
+	for _, which := range []string{"first", "second"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		command := exec.CommandContext(ctx, "sleep", "600")

@@ -38,9 +38,10 @@ func (t *terminal) inForeground() bool {
 	return t.foregroundGroup() != 0 && t.foregroundGroup() == unix.Getpgrp()
 }
 
-// giveTo puts a group into the foreground. SIGTTOU has to be ignored.
+// giveTo makes group the terminal's foreground process group. The caller must be ignoring SIGTTOU.
 func (t *terminal) giveTo(group int) {
-	_ = unix.IoctlSetPointerInt(int(t.file.Fd()), unix.TIOCSPGRP, group) // a group may just have ended
+	// Ignore errors, since the group may just have ended.
+	_ = unix.IoctlSetPointerInt(int(t.file.Fd()), unix.TIOCSPGRP, group)
 }
 
 // takeFrom gives the terminal to this process's group, if from is the foreground group.

@@ -24,7 +24,7 @@ type processTree struct {
 	// be reused.
 	Command int
 
-	Group  int // zero if the job shares its group with other programs
+	Group  int // the job's process group; zero if it shares one with other programs
 	Parent int // the PID of dmutex, whose children belong to the job
 
 	// Foreign lists the children of Parent that are not part of the job: the guard, and children
@@ -65,7 +65,8 @@ func (t *processTree) scan() (found []process) {
 		t.known[found[i].PID] = found[i].started
 		found = append(found, children[found[i].PID]...)
 	}
-	// The table can be unavailable, or hide the processes of other users.
+	// Check for the command directly, since the process table can be unavailable, or hide other
+	// users' processes.
 	if _, listed := t.known[t.Command]; !listed && t.Command != 0 && syscall.Kill(t.Command, 0) == syscall.EPERM {
 		// The command's state is unknown, so let Suspend assume that it is stopped.
 		found = append(found, process{Process: Process{PID: t.Command}, group: t.Group, stopped: true})
@@ -73,8 +74,8 @@ func (t *processTree) scan() (found []process) {
 	return found
 }
 
-// sendSignal sends s once to each of the processes, and to the job's own group. It returns the
-// processes that this user may not signal.
+// sendSignal sends s once to each of the processes, and to the job's own process group. It returns
+// the processes that this user may not signal.
 func (t *processTree) sendSignal(to []process, s syscall.Signal) (denied []Process) {
 	if t.Group != 0 {
 		_ = syscall.Kill(-t.Group, s) // succeeds if any one member gets it, so each is tested below
@@ -96,7 +97,8 @@ func (t *processTree) sendSignal(to []process, s syscall.Signal) (denied []Proce
 func (t *processTree) freeze() (all []process) {
 	t.sendSignal(nil, syscall.SIGSTOP)
 	stopped := make(map[int]bool)
-	for range 10 { // a process that can't be stopped may go on starting others
+	// Limit the rounds, since a process that can't be stopped may keep starting others.
+	for range 10 {
 		all = t.scan()
 		fresh := slices.DeleteFunc(slices.Clone(all), func(p process) bool { return stopped[p.PID] })
 		if len(fresh) == 0 {

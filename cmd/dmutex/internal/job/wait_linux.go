@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// helperReapDelay is how long waitChild leaves an ended helper process to be reaped by the goroutine
-// that started it.
+// helperReapDelay is how long waitChild leaves an ended helper process to be reaped by the
+// goroutine that started it.
 var helperReapDelay = 200 * time.Millisecond
 
 // waitChild waits until the command or an adopted process ends or stops, and returns its PID.
@@ -37,9 +37,10 @@ func waitChild(command int, status *syscall.WaitStatus) (int, error) {
 	}
 }
 
-// awaitSignalDelivery returns when a signal that this process has sent to itself has been delivered. The
-// kernel may have left it to a thread that gets no processor for a long time. But a thread that
-// unblocks signals takes the pending ones before it goes on.
+// awaitSignalDelivery returns once a signal that this process sent to itself has been delivered.
+// The kernel may have assigned the signal to a thread that is not scheduled for a long time. So
+// this function blocks and unblocks a signal, which makes the current thread take all pending
+// signals.
 func awaitSignalDelivery() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

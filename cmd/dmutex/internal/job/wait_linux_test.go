@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Kubernetes' exec plugins and AWS's credential_process are run again whenever their credentials
-// expire.
+// Kubernetes' exec plugins and AWS's credential_process run as children of dmutex whenever
+// credentials expire. reapChildren must not steal their exit status.
 func TestReaperLeavesCredentialHelpersAlone(t *testing.T) {
 	command := exec.Command("sleep", "600")
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -17,7 +17,8 @@ func TestReaperLeavesCredentialHelpersAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func(usual time.Duration) { helperReapDelay = usual }(helperReapDelay)
-	helperReapDelay = time.Minute // a loaded machine may stall a helper's goroutine for longer than usual
+	// A loaded machine may stall a helper's goroutine for longer than usual.
+	helperReapDelay = time.Minute
 	ended := make(chan End, 1)
 	var reaper sync.WaitGroup
 	reaper.Go(func() { reapChildren(command.Process.Pid, ended, nil) })

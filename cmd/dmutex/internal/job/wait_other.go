@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// awaitSignalDelivery gives a signal that this process has sent to itself time to reach each thread.
+// awaitSignalDelivery gives a signal that this process has sent to itself time to reach each
+// thread.
 func awaitSignalDelivery() { time.Sleep(10 * time.Millisecond) }
 
 // waitChild waits until the command ends or stops, and returns its PID. It leaves other children

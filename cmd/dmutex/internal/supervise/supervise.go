@@ -15,8 +15,8 @@ const (
 	// die.
 	killMargin = 50 * time.Millisecond
 
-	// exitPollInterval is how often Run checks whether the rest of a job has ended, which no signal
-	// reports.
+	// exitPollInterval is how often Run checks whether a job's remaining processes have exited. It
+	// has to poll, since no signal reports that.
 	exitPollInterval = 10 * time.Millisecond
 
 	// lockCheckInterval is how often Run calls Lock.Until. One timer is not enough: timers pause
@@ -73,7 +73,9 @@ func Run(lock Lock, j *job.Job, signals chan os.Signal, killAfter time.Duration,
 			case lock.Err() != nil || !s.killedAt.IsZero():
 			case byItself && e.Code == 0:
 				return s.outcome(false)
-			case byItself: // it may have handled a Ctrl-C, which does not reach this process
+			// The command failed. It may have exited on a Ctrl-C, which this process does not see,
+			// so stop its remaining processes soon.
+			case byItself:
 				s.stopRemainingAt = time.Now().Add(min(lingerTime, killAfter/2))
 			default:
 				s.stop()
@@ -86,7 +88,9 @@ func Run(lock Lock, j *job.Job, signals chan os.Signal, killAfter time.Duration,
 			s.forwardSignal(sig)
 		case sig := <-j.Stopped:
 			if s.killedAt.IsZero() && j.Suspends(sig) {
-				for len(signals) > 0 { // a SIGTSTP among them would stop the job again after fg
+				// Forward pending signals first: a pending SIGTSTP would stop the job again after
+				// fg.
+				for len(signals) > 0 {
 					s.forwardSignal(<-signals)
 				}
 				j.Suspend(sig, signals)
@@ -115,9 +119,13 @@ type supervisor struct {
 	guardDeadline time.Time     // the lock's end, as last sent to the guard
 	stopGrace     time.Duration // how long before guardDeadline the job is asked to stop
 
-	commandEnd        *job.End  // how the command ended; other processes of the job may go on
-	killRemainingAt   time.Time // when the job's remaining processes are killed
-	stopRemainingAt   time.Time // when they are asked to stop; zero if that is not pending
+	commandEnd      *job.End  // how the command ended; other processes of the job may go on
+	killRemainingAt time.Time // when the job's remaining processes are killed
+
+	// stopRemainingAt is when the job's remaining processes are asked to stop, or zero if no such
+	// request is pending.
+	stopRemainingAt time.Time
+
 	relayedCtrlC      bool
 	toldToEnd         bool      // the job got a signal that ends most programs
 	signalled         bool      // dmutex got such a signal, and passed it on
@@ -152,7 +160,8 @@ func (s *supervisor) check() time.Duration {
 	case !s.guardDeadline.IsZero() && time.Now().After(s.guardDeadline):
 		left = 0 // the guard kills the job, even if a renewal has succeeded just now
 	case until.Sub(s.guardDeadline) > killMargin: // the lock was renewed
-		// A lock that another holder has passed on begins with a short term.
+		// Cap the grace period at half of the time left, since a lock handed over by another holder
+		// begins with a short term.
 		s.guardDeadline, s.stopGrace = until, min(s.killAfter, left/2)
 		s.job.KillAt(until)
 	}

@@ -38,7 +38,8 @@ func Read(r io.Reader) (string, error) {
 	if strings.Contains(s, "\x00") {
 		return "", errors.New("it is neither UTF-8 nor UTF-16: save it as UTF-8")
 	}
-	s = strings.TrimSuffix(strings.TrimPrefix(s, "\ufeff"), "\x1a") // some tools of Windows end a file with Ctrl-Z
+	// Some Windows tools end a file with Ctrl-Z.
+	s = strings.TrimSuffix(strings.TrimPrefix(s, "\ufeff"), "\x1a")
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(s), nil
 }
 

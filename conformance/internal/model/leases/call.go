@@ -12,8 +12,8 @@ import (
 
 // Client is one client of the backend.
 type Client struct {
-	Basic    backend.Backend // for Acquire, Renew and Release
-	Optional *backend.Stack  // for the other calls
+	Basic    backend.Backend // serves Acquire, Renew and Release
+	Optional *backend.Stack  // serves the other calls
 }
 
 type verb string
@@ -48,7 +48,7 @@ type call struct {
 	inspection      backend.Inspection
 }
 
-// errChangedInput stands for the answer of a call that has written to its caller's memory.
+// errChangedInput replaces the result of an AcquireBatch that has modified its argument.
 var errChangedInput = errors.New("AcquireBatch has changed the slice of leases that it was given")
 
 func (c *call) isOptional() bool {
@@ -99,7 +99,7 @@ func (c *call) sendBatch(ctx context.Context) bool {
 	return true
 }
 
-// leaseWithStart returns the lease of the call, with the moment of the call if it has no Start.
+// leaseWithStart returns the call's lease, with a zero Start replaced by the time of the call.
 func (c *call) leaseWithStart() backend.Lease {
 	l := c.lease
 	if l.Start.IsZero() {
@@ -108,7 +108,7 @@ func (c *call) leaseWithStart() backend.Lease {
 	return l
 }
 
-// grantedLease returns the grant as its owner uses it.
+// grantedLease returns the granted lease, with Reader and Start filled in from the call.
 func (c *call) grantedLease() backend.Lease {
 	l := c.got
 	l.Reader = c.lease.Reader

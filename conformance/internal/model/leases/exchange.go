@@ -98,8 +98,8 @@ func (p *player) callAndJudge(ctx context.Context, c *call, sameContext bool) *m
 	return f
 }
 
-// declinesTerm reports whether c is a Renew that has failed for a new term, which the contract
-// allows.
+// declinesTerm reports whether c is a Renew that failed because it asked for a different TTL. The
+// contract allows that.
 func (p *player) declinesTerm(c *call) bool {
 	failed := c.verb == renewVerb && c.err != nil && !errors.Is(c.err, backend.ErrLost)
 	return failed && (!c.by.granted || c.lease.TTL != p.ownerOf(c.by).lease.TTL)
@@ -125,7 +125,7 @@ func (p *player) giveUp(ctx context.Context, failed call) *model.Fault {
 	return model.Faultf(model.Errors, "the call is valid and keeps failing, want an answer")
 }
 
-// record logs a call, and keeps each part of its answer that refers to memory.
+// record logs a call, and snapshots its results to detect if the backend modifies them later.
 func (p *player) record(c *call, sameContext bool) {
 	p.log.Add(c.asked, func() string {
 		if sameContext {

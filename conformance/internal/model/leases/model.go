@@ -16,9 +16,8 @@ type Limits struct {
 	Unfenced bool // tokens are zero, or mean nothing
 	Endless  bool // a lease may outlast its term by any time
 
-	// The contract lets a server free a key any time late, and a harness bounds that only for the
-	// term that it names. So a term of up to Term has to be over Late after its end, and a longer
-	// one never.
+	// A lease whose TTL is at most Term must be gone Late after it expires. Longer leases have no
+	// such deadline: the contract allows any delay, and the harness bounds it only for Term.
 	Term, Late time.Duration
 }
 
@@ -58,15 +57,15 @@ type hold struct {
 
 func (h *hold) promisedUntil() time.Time { return later(h.termEnd, h.parkEnd) }
 
-// surelyLocks reports whether h had to lock the key during all of c; mayLock, whether it could.
+// surelyLocks reports whether h must have locked the key throughout c; mayLock, if it may have.
 func (h *hold) surelyLocks(c *call) bool { return c.answered.Before(h.promisedUntil()) }
 func (h *hold) mayLock(c *call) bool     { return c.asked.Before(h.expiresBy) }
 
-// surelyOwns reports whether h had to be the holder during all of c; mayOwn, whether it could.
+// surelyOwns reports whether h must have been the holder throughout c; mayOwn, if it may have.
 func (h *hold) surelyOwns(c *call) bool { return h.surelyLocks(c) && !h.revoked }
 func (h *hold) mayOwn(c *call) bool     { return h.mayLock(c) && !h.revoked && !h.lost }
 
-// lose withdraws the promises. The key may stay locked.
+// lose records that the owner can no longer rely on the key, which may still be locked.
 func (h *hold) lose() {
 	h.lost = true
 	h.termEnd = time.Time{}
@@ -190,7 +189,7 @@ func (s *keyState) judgeGrant(c *call) *model.Fault {
 	return nil
 }
 
-// applyGrant notes the grant that c has returned. It shortens no promise.
+// applyGrant records the grant that c returned. It never moves the hold's expiry earlier.
 func (s *keyState) applyGrant(h *hold, c *call, until time.Time) {
 	h.granted = true
 	h.lost = false
@@ -337,7 +336,7 @@ func (s *keyState) judgeRenew(c *call) *model.Fault {
 		s.allowNewTerm(h, c)
 	}
 	if c.err == nil {
-		if !c.answered.Before(h.validUntil) { // a layer may have forgotten the token, and take the caller's
+		if !c.answered.Before(h.validUntil) { // a layer may forget the token and use the caller's
 			h.minToken = min(h.minToken, c.lease.Token)
 		}
 		h.termEnd = c.leaseWithStart().Until() // a shorter term may replace a longer one

@@ -117,7 +117,7 @@ func (p *player) latestOf(end func(*hold) time.Time) time.Time {
 	return latest
 }
 
-// awaitPromisedEnd sleeps until there is just enough time for one call before the key may expire.
+// awaitPromisedEnd sleeps until just one more call fits in before the key may expire.
 func (p *player) awaitPromisedEnd(s Step) {
 	if p.lastGranted != nil {
 		lead := partOf(p.lastGranted.lease.TTL, s) + 2*p.lastLatency + time.Millisecond
@@ -199,11 +199,12 @@ func (p *player) reacquire(o *owner, s Step) {
 	c := p.newCall(acquireVerb, o, s)
 	c.lease.Token = p.floor(s)
 	c.lease.Shared = false
-	// The Start stays, and a backend may refuse a grant that would hardly be valid any more.
+	// A repeat keeps its Start, so extend the TTL: a backend may reject a nearly expired lease.
 	if time.Until(c.lease.Until()) < p.ShortestTerm/2 {
 		c.lease.TTL += time.Since(c.lease.Start).Truncate(time.Millisecond)
 	}
-	forgotten := o.revoked && time.Until(o.promisedUntil()) < stall.PromptCallLimit // a store may forget a revocation
+	// A store may forget a revocation.
+	forgotten := o.revoked && time.Until(o.promisedUntil()) < stall.PromptCallLimit
 	if c.lease.TTL <= p.LongestTerm && !forgotten {
 		p.exchange(s, c)
 	}
@@ -212,8 +213,8 @@ func (p *player) reacquire(o *owner, s Step) {
 func (p *player) renew(o *owner, s Step) {
 	c := p.newCall(renewVerb, o, s)
 	c.lease.Token = p.heldToken(o, s)
-	// A Renew for another term may fail, and then nobody would know whether it has asserted a
-	// token.
+	// Raise the token only if the TTL is unchanged. Otherwise the Renew may fail, and the model
+	// would not know which token the store has.
 	if s.token >= nextToken && !o.shared && c.lease.TTL == o.lease.TTL {
 		c.lease.Token = p.floor(s)
 	}
@@ -224,8 +225,8 @@ func (p *player) renew(o *owner, s Step) {
 	p.exchange(s, c)
 }
 
-// heldToken returns the token that a step passes for its hold. Only the owner identifies a hold, so
-// this may be the token from before a raise or, if the owner never had the key, the holder's.
+// heldToken returns the token for a Renew or Release. A backend must go by the Owner alone, so this
+// may be an outdated token or, if o never had the key, the real holder's token.
 func (p *player) heldToken(o *owner, s Step) backend.Token {
 	switch {
 	case s.action == abandon:

@@ -28,7 +28,7 @@ type action int
 
 const (
 	acquire          action = iota // acquire with a new owner
-	acquireBeforeEnd               // acquire, shortly before the promised end
+	acquireBeforeEnd               // acquire shortly before the lease may expire
 	reacquire                      // acquire with an owner that was granted the key
 	renew
 	release
@@ -37,9 +37,9 @@ const (
 	transfer
 	revoke
 	inspect
-	pause           // pause for a fraction of the time until the promised end
-	pausePastExpiry // pause until shortly after the promised end
-	pauseUntilOver  // pause until every hold has to be over
+	pause           // sleep for part of the lease's remaining time
+	pausePastExpiry // sleep until just after the lease may expire
+	pauseUntilOver  // sleep until every lease must have expired
 )
 
 // tokenChoice selects a call's token, relative to the largest token that the caller knows.
@@ -66,7 +66,7 @@ const (
 // step that the contract forbids at that point, or that the backend does not offer.
 type Step struct {
 	action      action
-	ownerChoice int           // zero is the owner of the last grant; other numbers choose among all owners
+	ownerChoice int           // zero picks the last grant's owner; other numbers pick any owner
 	peer        bool          // a new owner uses the second client
 	term        time.Duration // zero is the owner's last term, or the shortest for a new owner
 
@@ -82,7 +82,7 @@ type Step struct {
 	repeat    model.Repeat
 }
 
-// Simplify returns the variants of s that lack one option.
+// Simplify returns copies of s, each with one option reset to its default.
 func Simplify(s Step) []Step {
 	return model.Without(s,
 		func(s *Step) { s.repeat = model.Once },
@@ -185,7 +185,7 @@ func (g *generator) step(a action) Step {
 	return s
 }
 
-// term returns a term that can pass within a pause or, now and then, a long one.
+// term returns a random TTL, usually short enough to expire within one pause.
 func (g *generator) term() time.Duration {
 	if g.shortTerms {
 		return g.ShortestTerm

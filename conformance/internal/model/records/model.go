@@ -74,7 +74,7 @@ type clockReading struct {
 // clockReadings is the model of the store's clock: all readings so far.
 type clockReadings []clockReading
 
-// judge checks that the clock has advanced as the local one has, and adds the reading.
+// judge checks that the store's clock has kept pace with the local clock, and adds the reading.
 func (c *clockReadings) judge(now clockReading) *model.Fault {
 	if now.earliest.IsZero() != now.latest.IsZero() || now.latest.Before(now.earliest) {
 		return model.Faultf(model.Validity, "Earliest is %v and Latest %v, want both and in that order, or neither", now.earliest, now.latest)

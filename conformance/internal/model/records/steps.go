@@ -48,7 +48,7 @@ type Step struct {
 	repeat  model.Repeat
 }
 
-// Simplify returns the variants of s that lack one option.
+// Simplify returns copies of s, each with one option reset to its default.
 func Simplify(s Step) []Step {
 	return model.Without(s,
 		func(s *Step) { s.repeat = model.Once },

@@ -34,13 +34,13 @@ func newParts(s Step) [][]byte {
 	}
 }
 
-// newRecord returns a record whose token is the present time, so that no sweep removes it yet.
+// newRecord returns a record whose token is the current time, so that cleanup spares it for now.
 func newRecord(s Step) string {
 	return string(bytes.Join(newParts(s), strconv.AppendInt(nil, time.Now().UnixMicro(), 10)))
 }
 
-// swap does not overwrite its data afterwards: the backend never does, so a store may keep the
-// slice.
+// swap calls Swap and checks the result. Like package cas, it never reuses the data afterwards, so
+// a store may keep the slice.
 func (p *player) swap(q request, r *record, version, data string) *model.Fault {
 	const tries = 4 // a store may refuse a write that collides with those of other keys
 	matches := version == r.version
@@ -58,7 +58,7 @@ func (p *player) swap(q request, r *record, version, data string) *model.Fault {
 		p.log.Keep("data", func() string { return string(passed) })
 		p.log.Keep("version", func() string { return strings.Clone(next) })
 		switch {
-		case err == nil && next == r.version && data == r.data: // the store has recognized a repeated write
+		case err == nil && next == r.version && data == r.data: // the store recognized a repeat
 			return nil
 		case err == nil && !matches && !mayCreate(q.store, r):
 			return model.Faultf(model.Exclusion, "%s has the version %.40q, want cas.ErrConflict", r.name, r.version)
@@ -89,7 +89,7 @@ func mayCreate(s cas.Store, r *record) bool {
 	return r.version == "" && !deletes && !deletesBatches
 }
 
-// swapEntry needs a reading of the store's clock from an earlier Get.
+// swapEntry calls SwapEntry and checks the result, if an earlier Get has read the store's clock.
 func (p *player) swapEntry(q request, r *record, old cas.Entry, s Step) *model.Fault {
 	swapper, ok := q.store.(cas.EntrySwapper)
 	if !ok || len(p.clock) == 0 || p.clock[0].earliest.IsZero() {
@@ -162,7 +162,7 @@ func (p *player) remove(q request, r *record, version string) *model.Fault {
 	return nil
 }
 
-// removeBatch clears its map afterwards, as a caller that uses it again would.
+// removeBatch checks a DeleteBatch. It then clears the map, as a caller that reuses it would.
 func (p *player) removeBatch(q request, versions map[*record]string) *model.Fault {
 	passed := make(map[string]string)
 	question := "DeleteBatch"

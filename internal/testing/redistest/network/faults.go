@@ -111,22 +111,22 @@ const (
 	noFault
 )
 
-// pickRequestFault picks the fate of a request.
+// pickRequestFault picks a random fault for a request, or noFault.
 func (p *Proxy) pickRequestFault() faultKind {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.pickFault(loseRequest, p.rates.LoseRequest, p.rates.LoseReply, p.rates.Late, p.rates.Twice)
 }
 
-// pickPushFault picks the fate of a push.
+// pickPushFault picks a random fault for a Pub/Sub message, or noFault.
 func (p *Proxy) pickPushFault() faultKind {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.pickFault(losePush, p.rates.LosePush, p.rates.LatePush, p.rates.TwicePush)
 }
 
-// pickFault picks a fault at random. shares are the probabilities of first and of the constants that
-// follow it. p.mu must be held.
+// pickFault picks a fault at random. shares are the probabilities of first and of the constants
+// that follow it. p.mu must be held.
 func (p *Proxy) pickFault(first faultKind, shares ...float64) faultKind {
 	at := p.rng.Float64()
 	for i, share := range shares {
@@ -145,7 +145,8 @@ func (p *Proxy) randDuration(longest time.Duration) time.Duration {
 	return time.Duration(p.rng.Int64N(int64(longest) + 1))
 }
 
-// Moment is a point at which the proxy has forwarded a message that concerns a lock.
+// Moment is the kind of event that Trap waits for: the proxy has forwarded a lock request, its
+// reply, or a Pub/Sub message.
 type Moment int
 
 const (
@@ -169,7 +170,8 @@ func (p *Proxy) Trap(at Moment, n int, f func()) {
 	p.trap = trap{f, at, n}
 }
 
-// noteForwarded counts down to the trap.
+// noteForwarded counts a forwarded message, and calls the function given to Trap when its countdown
+// reaches zero.
 func (p *Proxy) noteForwarded(at Moment) {
 	p.mu.Lock()
 	act := p.trap.act

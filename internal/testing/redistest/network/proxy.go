@@ -36,11 +36,11 @@ type Proxy struct {
 	target       string
 	ln           net.Listener // nil while refusing connections, and after Close
 	links        map[*link]bool
-	delay        [2]time.Duration // by direction
+	delay        [2]time.Duration // indexed by direction
 	jitter       time.Duration
 	lag          lag
 	traffic      Traffic
-	held         [2]bool       // by direction
+	held         [2]bool       // indexed by direction
 	changed      chan struct{} // closed when held has changed
 	losses       []*plannedLoss
 	heldRequests []*heldRequest
@@ -58,8 +58,8 @@ func New(target string, seed uint64, counts *Counts) (*Proxy, error) {
 	return newProxy(target, seed, counts).start()
 }
 
-// NewOpaque is New for a server of any protocol. Its proxy can delay, hold, cut and refuse
-// connections, but it knows no requests, so it neither counts nor loses them.
+// NewOpaque puts a proxy in front of a server of any protocol. The proxy can delay, hold, cut and
+// refuse connections, but it does not parse requests, so it can't count or drop them.
 func NewOpaque(target string, seed uint64) (*Proxy, error) {
 	p := newProxy(target, seed, new(Counts))
 	p.opaque = true
@@ -174,8 +174,8 @@ func (p *Proxy) BlackHole(on bool) { p.Hold(on, on) }
 
 // Cut resets every connection that is open now. What was on its way is lost.
 func (p *Proxy) Cut() {
-	// Until a new child process runs its program, it has a copy of each socket, which delays the
-	// reset.
+	// Wait for any fork in progress. Until a child process calls exec, it has a copy of each
+	// socket, which would delay the reset.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	p.mu.Lock()

@@ -53,8 +53,8 @@ func deliverAll(target string, requests []request) bool {
 	return true
 }
 
-// holdBackIfMatched holds back requests that were sent together, if any of them matches a KeepBack. It
-// reports whether it did.
+// holdBackIfMatched holds back requests that were sent together, if any of them matches a KeepBack.
+// It reports whether it did.
 func (p *Proxy) holdBackIfMatched(together []request) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

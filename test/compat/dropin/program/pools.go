@@ -24,7 +24,7 @@ func newPool(c *client9.Client) redis.Pool {
 	case "go-redis-8":
 		return pool8.NewPool(client8.NewClient(&client8.Options{Addr: addr, ReadTimeout: time.Minute}))
 	case "redigo":
-		// With one connection, a call hangs if an earlier one has not given it back.
+		// Allow only one connection, so that a leaked connection makes the next call hang.
 		dial := func() (redigoclient.Conn, error) { return redigoclient.Dial("tcp", addr) }
 		return redigo.NewPool(&redigoclient.Pool{Dial: dial, MaxIdle: 1, MaxActive: 1, Wait: true})
 	}

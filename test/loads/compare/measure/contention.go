@@ -15,10 +15,13 @@ const (
 
 // contender is a process that locks in a loop. Its work and its pauses vary by a fifth.
 type contender struct {
-	work              time.Duration
-	pause             time.Duration // the pause between calls
-	deadline          time.Duration // zero means so long that no call should fail
-	excludedFromShare bool          // set if it waits too briefly to expect a turn
+	work     time.Duration
+	pause    time.Duration // the pause between calls
+	deadline time.Duration // zero means so long that no call should fail
+
+	// excludedFromShare omits the process from the fairness metric, because its deadline is too
+	// short to expect the lock.
+	excludedFromShare bool
 }
 
 // crowdLoad has three workers, and many processes that try briefly and then pause.
@@ -41,7 +44,8 @@ func crowdLoad(w *simulation) {
 // retries almost at once.
 func tightLoopLoad(w *simulation) { loopAmongWorkers(w, drawShortPause(w)) }
 
-// pausingLoopLoad is like tightLoopLoad, but the process backs off between its calls.
+// pausingLoopLoad has a process whose deadline is shorter than the wait in the queue, and which
+// backs off before it retries.
 func pausingLoopLoad(w *simulation) { loopAmongWorkers(w, drawLongPause(w)) }
 
 func drawShortPause(w *simulation) time.Duration { return drawParam(w, "pause", ms/10, 20*ms) }
@@ -58,7 +62,8 @@ func loopAmongWorkers(w *simulation, pause time.Duration) {
 	startContender(w, w.newSession().Mutex(contendedKey).Hold, loop)
 }
 
-// semaphoreLoad is like tightLoopLoad, on a semaphore with two slots.
+// semaphoreLoad has workers that share a semaphore of two slots, and one process with a short
+// deadline that retries almost at once.
 func semaphoreLoad(w *simulation) {
 	const slots = 2
 	start := func(c contender) {
@@ -90,8 +95,8 @@ func writeAmongReaders(w *simulation, pause time.Duration) {
 	startContender(w, w.newSession().RWMutex(contendedKey).Hold, writer)
 }
 
-// longReadLoad has a writer that waits in vain for one reader, and backs off so that short reads
-// can pass.
+// longReadLoad has one reader that never unlocks, and a writer that keeps timing out. Short reads
+// should succeed while the writer backs off.
 func longReadLoad(w *simulation) {
 	w.network.setLatency(w.drawLatency(ms, 8*ms, 0.5))
 	w.tally.trackUntilEnd(must(w.newSession().RWMutex(contendedKey).RHold(context.Background())))
@@ -115,7 +120,7 @@ func startContender[H hold](w *simulation, lock func(context.Context) (H, error)
 	work := func(h hold) {
 		left := time.Until(end)
 		if left <= 0 {
-			return // the rivals have left, so this turn proves nothing
+			return // the contention is over, so don't count this hold
 		}
 		length := min(about(c.work), left)
 		time.Sleep(length)

@@ -35,8 +35,8 @@ func slowdownLoad(w *simulation) {
 	time.Sleep(20 * sec)
 }
 
-// slowSpellLoad holds many locks and takes new ones, while the store is for a time so slow that
-// renewals seem late.
+// slowSpellLoad holds many locks and takes new ones. For a while, the store is so slow that the
+// session considers its renewals late.
 func slowSpellLoad(w *simulation) {
 	s := w.newHolder(drawParam(w, "locks", 400, 1000))
 	usual := latency{median: 20 * ms, spread: 0.1}

@@ -27,7 +27,7 @@ var seeds = flag.Uint64("seeds", 2, "the number of loads to draw of each kind")
 // loads maps each load's name to its function, which draws the parameters and starts the callers.
 // The function may sleep before it returns.
 var loads = map[string]func(*simulation){
-	// keys.go
+	// These loads are defined in keys.go.
 	"steady":      steadyLoad,
 	"busy":        busyLoad,
 	"slowdown":    slowdownLoad,
@@ -45,7 +45,7 @@ var loads = map[string]func(*simulation){
 	"stall":       stallLoad,
 	"hoard":       hoardLoad,
 
-	// contention.go
+	// These loads are defined in contention.go.
 	"crowd":          crowdLoad,
 	"tight-loop":     tightLoopLoad,
 	"pausing-loop":   pausingLoopLoad,
@@ -70,7 +70,7 @@ func main() {
 		fmt.Println(strings.Join(loadKinds(), "\n"))
 		return
 	}
-	// Only a test can have virtual time.
+	// Run as a test, because synctest's virtual time needs a *testing.T.
 	testing.Main(regexp.MatchString, []testing.InternalTest{{Name: "measure", F: measureAll}}, nil, nil)
 }
 
@@ -110,7 +110,7 @@ func measure(kind string, seed uint64) result {
 	return result{Kind: kind, Seed: seed, Drawn: strings.Join(w.drawnParams, " "), Figures: w.tally.figures()}
 }
 
-// must is for the set-up of a load, which can't fail.
+// must returns v, and panics if err is not nil. It is for set-up steps that should never fail.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)

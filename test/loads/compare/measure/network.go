@@ -62,7 +62,7 @@ func (n *network) roundTrip(r request) time.Duration {
 	return roundTrip
 }
 
-// send calls serve in the middle of a round trip.
+// send simulates one request: it waits half a round trip, calls serve, and waits the other half.
 func (n *network) send(ctx context.Context, r request, serve func()) error {
 	oneWay := n.roundTrip(r) / 2
 	if err := sleep(ctx, oneWay); err != nil {
@@ -75,7 +75,8 @@ func (n *network) send(ctx context.Context, r request, serve func()) error {
 // sendFunc carries the requests of one process to one server.
 type sendFunc func(ctx context.Context, r request, serve func()) error
 
-// newLink returns a link whose requests queue for its connections.
+// newLink returns a function that sends requests through a pool of connectionsPerLink connections.
+// A request waits while all connections are in use.
 func (n *network) newLink() sendFunc {
 	if n.connectionsPerLink == 0 {
 		return n.send

@@ -18,7 +18,7 @@ type clientFactory func(*network) backend.Backend
 
 var stores = map[string]func() clientFactory{"memory": newMemory, "quorum": newQuorum, "cas": newCAS}
 
-// newMemory stands for one server that wakes its waiters.
+// newMemory returns an in-memory store that models a single server which notifies its waiters.
 func newMemory() clientFactory {
 	server := memory.New(nil)
 	return func(n *network) backend.Backend {
@@ -46,7 +46,7 @@ func newQuorum() clientFactory {
 	}
 }
 
-// newCAS stands for SQL, Kubernetes and S3.
+// newCAS returns an in-memory compare-and-swap store, which models SQL, Kubernetes and S3.
 func newCAS() clientFactory {
 	t := &table{rows: make(map[string]cas.Entry)}
 	return func(n *network) backend.Backend {

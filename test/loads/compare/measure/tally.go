@@ -9,9 +9,9 @@ import (
 // tally counts what the callers of a load see. It is safe for concurrent use.
 type tally struct {
 	mu                sync.Mutex
-	ratios            map[string]ratio // by the name of the figure
+	ratios            map[string]ratio // keyed by the name of the figure
 	kept              []hold           // holds that should last until the load ends
-	acquisitionCounts []int            // the number of turns of each contender
+	acquisitionCounts []int            // how often each contender got the lock
 }
 
 type ratio struct{ part, whole float64 }
@@ -37,7 +37,7 @@ func (t *tally) addOutcome(figure string, err error) {
 // recordCall counts a call that should succeed.
 func (t *tally) recordCall(err error) { t.addOutcome("failed", err) }
 
-// recordHold counts a hold whose work is done.
+// recordHold records whether a hold was lost before its work ended.
 func (t *tally) recordHold(h hold) { t.addOutcome("lost", h.Err()) }
 
 // addAvailableTime adds to the time for which a contended lock could be in use.
@@ -53,7 +53,7 @@ func (t *tally) trackUntilEnd(h hold) {
 	t.kept = append(t.kept, h)
 }
 
-// recordAcquisitionCount notes how many turns a contender has had.
+// recordAcquisitionCount records how many times one contender got the lock.
 func (t *tally) recordAcquisitionCount(turns int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -38,11 +38,12 @@ func newSimulation(s clientFactory, random *rand.Rand) *simulation {
 	return w
 }
 
-// newRandom returns a source for another goroutine, so that the schedule can't change the
-// parameters.
+// newRandom returns a separate random source for another goroutine, so that goroutine scheduling
+// can't change the load's random parameters.
 func (w *simulation) newRandom() *rand.Rand { return rand.New(rand.NewPCG(w.random.Uint64(), 0)) }
 
-// drawParam returns a parameter whose logarithm is evenly distributed, and notes it for the report.
+// drawParam returns a random value from least to most, distributed log-uniformly, and records it
+// under name for the report.
 func drawParam[T int | time.Duration](w *simulation, name string, least, most T) T {
 	factor := math.Pow(float64(most)/float64(least), w.random.Float64())
 	value := T(math.Round(float64(least) * factor))
@@ -99,7 +100,8 @@ func withLock[H hold](lock func(context.Context) (H, error), deadline time.Durat
 		return err
 	}
 	work(h)
-	_ = h.Unlock(context.Background()) // a failure shows in the figures of the next callers
+	// Ignore the error: a failed Unlock blocks later callers, which shows in the results.
+	_ = h.Unlock(context.Background())
 	return nil
 }
 

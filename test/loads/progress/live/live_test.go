@@ -34,8 +34,8 @@ import (
 
 var loadNames = []string{"deadlines", "reads after a slow hold", "standbys", "dead waiters", "1000 waiters"}
 
-// slowMachineThreshold is a limit on the time to lock and unlock a free key. A slower machine can't
-// show whether waiters are served promptly.
+// slowMachineThreshold is the time for an uncontended lock and unlock above which the machine
+// counts as too slow for timing checks.
 const slowMachineThreshold = 10 * time.Millisecond
 
 // server is a running store.
@@ -43,11 +43,12 @@ type server struct {
 	addr    string
 	connect func(t *testing.T, way route) (backend.Backend, error)
 
-	// maxIdleWithDeadWaiters replaces the bound on the lock's idle time in the load "dead waiters", unless
-	// it is zero.
+	// maxIdleWithDeadWaiters replaces the bound on the lock's idle time in the load "dead waiters",
+	// unless it is zero.
 	maxIdleWithDeadWaiters float64
 
-	// maxWaiterRequests raises the bound on the requests of a waiter for a long hold.
+	// maxWaiterRequests, if set, raises the limit on the requests that a waiter may send while it
+	// waits for a long-held lock.
 	maxWaiterRequests float64
 }
 
@@ -100,11 +101,12 @@ func TestEtcd(t *testing.T) {
 			}
 			return etcd.New(etcdtest.Connect(t, clientv3.Config{Endpoints: endpoints, DialOptions: options}), nil)
 		},
-		// The first key in the queue is the holder, so nobody may remove a dead waiter's key before
-		// its term ends. Together the dead waiters cost one term, which is half of the run.
+		// On etcd, the first key in the queue is the holder, so nobody may remove a dead waiter's
+		// key before its TTL expires. The dead waiters therefore block the lock for one TTL in all,
+		// which is half of the run.
 		maxIdleWithDeadWaiters: 0.65,
-		// The first waiters renew and read their places once a second, so that a hand-over needs no
-		// request.
+		// The waiters at the front of the queue renew and read their queue entries once a second,
+		// so that taking over the lock needs no further request.
 		maxWaiterRequests: 2.5,
 	}
 	s.checkAllLoads(t)
@@ -162,7 +164,7 @@ func TestPostgreSQL(t *testing.T) {
 		noPings := stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false })
 		db := stdlib.OpenDB(*config, noPings)
 		t.Cleanup(func() { db.Close() })
-		db.SetMaxOpenConns(4) // as in the manual
+		db.SetMaxOpenConns(4) // the manual uses this size
 		db.SetMaxIdleConns(4)
 		return sqldb.New(db, sqldb.PostgreSQL, nil)
 	}}.checkAllLoads(t)
@@ -187,8 +189,8 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 	t.Logf("%v; a free lock took %v, and at worst %v", got, mean, worst)
 
 	for _, miss := range load.Judge(got, progress.Ordered|progress.Sharing) {
-		// A slow machine excuses Idle and Share, since calls then miss their deadlines. Only a
-		// stall of seconds excuses the other figures.
+		// On a slow machine calls miss their deadlines, so the metrics Idle and Share are not
+		// judged there. The other metrics are excused only by a stall of seconds.
 		timed := miss.Figure == progress.Idle || miss.Figure == progress.Share
 		slow := mean > slowMachineThreshold || worst > 200*time.Millisecond
 		switch {
@@ -202,15 +204,16 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 	}
 }
 
-// idleBound adapts a bound on idle time to a real server, on which locking and unlocking a free key
-// takes the time cycle. The model's bound assumes that a request takes a millisecond.
+// idleBound returns the largest fraction of time for which the lock may be idle on a real server.
+// It scales model, the limit for simulated requests of 1 ms, by cycle, the measured time of an
+// uncontended lock and unlock.
 func (s server) idleBound(load progress.Load, model float64, cycle time.Duration) float64 {
 	if load.Name == "dead waiters" {
 		return cmp.Or(s.maxIdleWithDeadWaiters, model)
 	}
 	const hold = 50 * time.Millisecond
-	// A hand-over has up to six requests, and a cycle two. The real timers of a link add up to 2 ms
-	// to each.
+	// Passing the lock to a waiter takes up to six requests, three times as many as a lock and
+	// unlock. The timers of the simulated link add up to 2 ms to each request.
 	slower := 3*cycle + 12*time.Millisecond
 	turn := hold.Seconds()/(1-model) + slower.Seconds()
 	return 1 - hold.Seconds()/turn
@@ -232,8 +235,8 @@ func (s server) open(t *testing.T, way route) backend.Backend {
 	return backend.Wrap(b, backend.Prefix(t.Name()))
 }
 
-// monitorMachineSpeed keeps taking a lock that nobody else wants, until stop is called. The time
-// that this takes depends on the CPU and the disk, and not on how waiters are served.
+// monitorMachineSpeed measures how fast the CPU and the disk are, by locking and unlocking an
+// uncontended key in a loop. Calling stop ends the loop, and returns the mean and the worst time.
 func (s server) monitorMachineSpeed(t *testing.T) (stop func() (mean, worst time.Duration)) {
 	const pause = 50 * time.Millisecond
 	session, err := mutex.NewSession(s.open(t, route{dial: s.dial}), nil)

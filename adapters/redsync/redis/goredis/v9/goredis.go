@@ -18,7 +18,8 @@ func NewPool(client goredis.UniversalClient) redis.Pool { return &pool{client} }
 
 type pool struct{ client goredis.UniversalClient }
 
-// GoRedis lets package redsync subscribe, which redis.Conn can't.
+// GoRedis returns the underlying client. Package redsync needs it to subscribe, since redis.Conn
+// has no method for that.
 func (p *pool) GoRedis() goredis.UniversalClient { return p.client }
 
 func (p *pool) Get(ctx context.Context) (redis.Conn, error) {

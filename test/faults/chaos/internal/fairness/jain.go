@@ -1,4 +1,4 @@
-// Package fairness measures how evenly turns were shared.
+// Package fairness measures how evenly a lock was shared among workers.
 package fairness
 
 // Jain returns Jain's fairness index: 1 if all values are equal, 1/n if only one is above zero, and

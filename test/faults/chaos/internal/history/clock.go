@@ -52,9 +52,10 @@ func (c Clock) Of(ask func() time.Time) int64 {
 	}
 }
 
-// suspendedTime returns how long the machine has been suspended. The process may be descheduled
-// between two readings, so the closest pair of several counts. Package mutex has similar code,
-// which the checker must not depend on.
+// suspendedTime returns how long the machine has been suspended: CLOCK_BOOTTIME minus
+// CLOCK_MONOTONIC. It takes several samples and uses the quickest, since the process may be
+// descheduled between two clock readings. It duplicates code of package mutex so that the checker
+// stays independent.
 func suspendedTime() (best int64) {
 	narrow := int64(time.Hour)
 	for range 20 {

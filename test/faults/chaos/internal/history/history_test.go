@@ -38,7 +38,7 @@ func TestGoodHistoriesPass(t *testing.T) {
 	}
 }
 
-// Each planted violation is found, by the law that names it.
+// Each history contains one deliberate violation. The checks must report exactly that violation.
 func TestViolationsAreFound(t *testing.T) {
 	overrun := releasedHold("a/0", 1, 0, 10, 100)
 	overrun.Believed = overrun.Until + 1
@@ -122,7 +122,8 @@ func TestPictureShowsWhatHappened(t *testing.T) {
 	}
 }
 
-// A hold expires during a pause and is given up. Then the machine sleeps, and the loss is noted.
+// A hold expires and is released. The machine is then suspended, and the loss is logged afterwards
+// with a later end of validity. That entry must not move the end of the hold.
 func TestSuspendAfterReleaseDoesNotExtendHold(t *testing.T) {
 	all, err := history.Read(strings.NewReader("1 invoke a k\n50 grant a 7 35\n54 release a 35\n199 lose a 174\n"))
 	if err != nil || all[0].End() != 35 {

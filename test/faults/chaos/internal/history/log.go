@@ -14,10 +14,14 @@ import (
 // The events of one hold, in order. Each is written at once as one line, so that a killed process
 // leaves a complete log.
 const (
-	Invoke  = "invoke"  // logged with the key, just before the lock is requested
-	Grant   = "grant"   // logged with the token and the end of validity, just after the grant
-	Refuse  = "refuse"  // logged with the class of the error, if the lock was not granted
-	Believe = "believe" // logged with the end of validity; the hold was valid at this instant or later
+	Invoke = "invoke" // logged with the key, just before the lock is requested
+	Grant  = "grant"  // logged with the token and the end of validity, just after the grant
+	Refuse = "refuse" // logged with the class of the error, if the lock was not granted
+
+	// Believe is logged with the end of validity. The hold was valid at the instant of logging or
+	// later.
+	Believe = "believe"
+
 	Lose    = "lose"    // logged with the end of validity, just after the holder learned of a loss
 	Release = "release" // logged with the end of validity, just before the release
 	Done    = "done"    // logged with the outcome of the release
@@ -47,7 +51,8 @@ func (l *Log) AddAt(at int64, event, id string, fields ...any) {
 	for _, f := range fields {
 		line = fmt.Appendf(line, " %v", f)
 	}
-	l.w.Write(append(line, '\n')) // Read detects a missing event
+	// A write error is ignored here, because Read detects a missing event.
+	l.w.Write(append(line, '\n'))
 }
 
 // Hold is one attempt at a lock and its outcome. Times are in nanoseconds of the machine's clock,

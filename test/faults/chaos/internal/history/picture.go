@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// Mark is an event other than a hold: a fault.
+// Mark labels the period of a fault on a timeline.
 type Mark struct {
 	From, To int64
 	Label    string

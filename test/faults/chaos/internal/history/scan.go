@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Violation is a breach of a law.
+// Violation describes one breach of a locking guarantee.
 type Violation struct {
 	Law string
 	Key string

@@ -17,9 +17,9 @@ import (
 //go:linkname vdsoClockgettimeSym runtime.vdsoClockgettimeSym
 var vdsoClockgettimeSym uintptr
 
-// Enter lets another process answer all further readings of the monotonic clock. Until that process
-// adopts this one, every reading blocks, and any goroutine may block, since the scheduler reads the
-// clock too. This process therefore can't announce that it has entered.
+// Enter redirects this process's readings of the monotonic clock to the process that calls Adopt.
+// Until then every clock reading blocks, and any goroutine may block, since the scheduler reads the
+// clock too. The caller therefore can't tell the other process that Enter has finished.
 func Enter() error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

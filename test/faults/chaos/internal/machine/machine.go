@@ -44,7 +44,8 @@ func Adopt(pid int) (*Machine, error) {
 	return m, nil
 }
 
-// listenerOf finds the listener for a process's clock readings among its file descriptors.
+// listenerOf returns a copy of the seccomp listener that Enter opened in the given process. The
+// process's clock readings arrive on that file descriptor.
 func listenerOf(pid, process int) (int, error) {
 	ends := []unix.PollFd{{Fd: int32(process), Events: unix.POLLIN}}
 	for begun := time.Now(); time.Since(begun) < 10*time.Second; {
@@ -193,7 +194,8 @@ func (m *Machine) ended() bool {
 	return err == nil && n == 1 && fds[0].Revents&unix.POLLHUP != 0
 }
 
-// writeTime writes the process's time to the address that its thread has passed.
+// writeTime answers a clock_gettime call: it writes the process's simulated monotonic time to the
+// address that the calling thread passed.
 func (m *Machine) writeTime(thread int, where uintptr) error {
 	m.mu.Lock()
 	now := m.suspendedAt

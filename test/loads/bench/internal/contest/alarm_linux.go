@@ -7,8 +7,8 @@ import (
 	"unsafe"
 )
 
-// preciseTimer sleeps for fractions of a millisecond. Go's timers round those up in an idle process, and
-// nanosleep would keep the processor from the other goroutines.
+// preciseTimer sleeps for fractions of a millisecond. Go's timers round those up in an idle
+// process, and nanosleep would keep other goroutines from running.
 type preciseTimer struct {
 	*os.File
 	fd uintptr

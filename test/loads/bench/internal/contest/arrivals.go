@@ -44,8 +44,8 @@ func (t traffic) arrivals(processes, keys int) []arrival {
 	return all
 }
 
-// idealWaits returns the waits, in microseconds, of a lock that serves calls in their order and
-// needs no processor. A free lock takes one round trip, and so does a hand-over.
+// idealWaits returns each call's wait, in microseconds, under an ideal FIFO lock that uses no CPU
+// time. Acquiring a free lock takes one round trip, and so does passing the lock to a waiter.
 func idealWaits(calls []arrival, hold, trip time.Duration) []float64 {
 	var waits []float64
 	releasedByKey := map[int]time.Duration{}

@@ -107,8 +107,8 @@ type bareQuorumLock struct {
 	key, owner string
 }
 
-// Lock ignores its context. The call is brief, since nobody else wants the key, and a failure on a
-// live server would make it wait for the dead servers.
+// Lock acquires the key on a majority, and ignores its context. The key is uncontended, so the call
+// is brief. Cancelling a request to a live server would only make Lock wait for the dead servers.
 func (l *bareQuorumLock) Lock(context.Context) error {
 	owner := rand.Text()
 	l.owner = owner

@@ -19,8 +19,8 @@ type openLoadJob struct {
 	client Client
 	checks *sharedState
 
-	// Alarms replace Go's timers, which could double a hold of 1 ms. An alarm serves one sleeper at
-	// a time, so each key has its own.
+	// These timers replace Go's, which could double a hold of 1 ms. Each serves one goroutine at a
+	// time, so each key has its own.
 	nextCall  preciseTimer
 	endOfHold []preciseTimer
 }

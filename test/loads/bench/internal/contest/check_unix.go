@@ -23,7 +23,8 @@ type sharedKeyState struct {
 
 const maxChecks = 1024
 
-// sharedState is a file that all processes map into memory.
+// sharedState is a memory-mapped file through which the processes verify mutual exclusion and count
+// cycles.
 type sharedState struct{ all []sharedKeyState }
 
 func openSharedState(path string) (*sharedState, error) {

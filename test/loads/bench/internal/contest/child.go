@@ -35,8 +35,8 @@ func newJob(s *jobSpec) (job, error) {
 	return nil, fmt.Errorf("there is no job %q", s.Job)
 }
 
-// runChild is the main function of a child process. It reads a spec, announces that it is ready,
-// and answers each order with a report until its input ends.
+// runChild is the main function of a child process. It reads a jobSpec and signals that it is
+// ready. It then runs a round and writes a report for each roundRequest, until its input ends.
 func runChild(in io.Reader, out io.Writer) error {
 	dec, enc := json.NewDecoder(bufio.NewReader(in)), json.NewEncoder(out)
 	var s jobSpec
@@ -93,8 +93,8 @@ func startProfile(name string) (end func(), err error) {
 	}, nil
 }
 
-// runRequestedRound runs one round of j, and returns its report. Allocations and processor time are counted
-// around the job, so they include a little of the harness's own.
+// runRequestedRound runs one round of j, and returns its report. Allocations and processor time are
+// counted around the job, so they include a little of the harness's own.
 func runRequestedRound(j job, o roundRequest) *roundReport {
 	r := &roundReport{Sums: map[string]float64{}, Samples: map[string][]float64{}}
 	runtime.GC()

@@ -70,7 +70,8 @@ func TestBenchmarkMeasuresEveryKindOfScenario(t *testing.T) {
 				t.Errorf("%s: %s has %d rounds of %d", sc.name, peer, n, s.rounds)
 			}
 			for _, c := range sc.columns {
-				optional := c == handOverColumn || peer == idealPeer && c == serverCPUColumn // a call may never have waited
+				// The hand-over figure is missing if no call has waited.
+				optional := c == handOverColumn || peer == idealPeer && c == serverCPUColumn
 				if c.cell(all, sc, peer) == "–" && !optional {
 					t.Errorf("%s: %s has no %q", sc.name, peer, c.heading)
 				}
@@ -82,7 +83,8 @@ func TestBenchmarkMeasuresEveryKindOfScenario(t *testing.T) {
 			}
 		}
 	}
-	for _, name := range namesOf(usualHoldScenarios) { // a client that bypassed the links would send nothing over them
+	// A client that bypassed the links would send nothing over them.
+	for _, name := range namesOf(usualHoldScenarios) {
 		for peer := range all[name] {
 			if n := quantile(all.values(name, peer, requestsPerLockColumn.key), 0); !(n > 0) {
 				t.Errorf("%s: %s sent %v requests for a lock", name, peer, n)
@@ -166,7 +168,8 @@ func TestRatiosAreOfTheSameRound(t *testing.T) {
 	}
 }
 
-// A ratio refers to the library that is hardest to match, with any of its settings.
+// The table must compare distmutex with the fastest other library, in that library's fastest
+// configuration.
 func TestRatesAreComparedWithTheFastestLibrary(t *testing.T) {
 	of := func(rates ...float64) (rounds []roundRecord) {
 		for _, rate := range rates {
@@ -183,7 +186,7 @@ func TestRatesAreComparedWithTheFastestLibrary(t *testing.T) {
 		"| the same with `Unsharded` | 60 (60–60) | 20 (15–50) | 3.0 |")
 }
 
-// A link passes everything on in order, and nothing early.
+// The delay proxy must forward all data in order, and never before the delay has passed.
 func TestLinkDelaysDataAndKeepsItsOrder(t *testing.T) {
 	echo, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 // cpuSet is a set of processors, as sched_setaffinity takes it.
 type cpuSet [128]byte
 
-// clientCores and serverCores are set once, by pin. Until then they are empty.
+// clientCores and serverCores are set once, by pinToCores. Until then they are empty.
 var clientCores, serverCores cpuSet
 
 func (c *cpuSet) affinitySyscall(trap uintptr, thread int) error {
@@ -24,9 +24,9 @@ func (c *cpuSet) affinitySyscall(trap uintptr, thread int) error {
 	return nil
 }
 
-// pinToCores gives half of the cores to the clients. This process keeps the other half, for its links and
-// for the servers that it starts. Otherwise a round's result would mostly depend on how the
-// scheduler has placed the processes.
+// pinToCores reserves half of the cores for the client processes, and pins this process and its
+// servers to the other half. It returns a description for the report. Without pinning, results
+// would mostly depend on where the scheduler puts each process.
 func pinToCores() (how string, err error) {
 	n := runtime.NumCPU()
 	if n < 2 {

@@ -122,8 +122,9 @@ func (w *cycleRunner) run(ctx context.Context) {
 	}
 }
 
-// lock tries until it has the lock or the round is over, since some peers give up by themselves. A
-// wait that the round cuts off counts up to that moment.
+// lock retries until it has the lock or the round is over, since some libraries give up by
+// themselves. It reports whether it got the lock. A wait that the end of the round interrupts is
+// still recorded.
 func (w *cycleRunner) lock(ctx context.Context, began time.Time) bool {
 	for {
 		err := w.l.Lock(w.lockCtx)

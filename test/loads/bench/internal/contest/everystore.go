@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// everyStoreScenario is the scenario that runs BenchmarkStores of test/stores/command. That is a
-// program of its own, so that the processes of the other scenarios don't carry the clients of all
+// everyStoreScenario names the scenario that runs BenchmarkStores of test/stores/command. That
+// benchmark is a separate binary, so that this one need not link the client libraries of all
 // stores.
 const everyStoreScenario = "stores"
 

@@ -14,7 +14,7 @@ type figure struct {
 	failed    bool
 }
 
-// failedCell stands in a table for the figure of a peer that has failed.
+// failedCell is the text that a table shows for a library whose benchmark has failed.
 const failedCell = "failed"
 
 func (f figure) String() string {
@@ -24,7 +24,7 @@ func (f figure) String() string {
 	return formatRounded(f.value)
 }
 
-// withRange also shows the lowest and the highest round.
+// withRange formats the value, followed by the lowest and the highest result of any round.
 func (f figure) withRange() string {
 	if math.IsNaN(f.value) {
 		return f.String()
@@ -32,8 +32,9 @@ func (f figure) withRange() string {
 	return fmt.Sprintf("%s (%s–%s)", f, formatRounded(f.low), formatRounded(f.high))
 }
 
-// dividedBy divides the figures as they are shown, so that a reader can check the ratio. It has two
-// digits, but at most two decimals, and is "–" if a figure is missing.
+// dividedBy formats the ratio of two figures, with two significant digits and at most two decimals,
+// or returns "–" if either is missing. It divides the rounded values that the table shows, so that
+// a reader can check the result.
 func (f figure) dividedBy(other figure) string {
 	shown := func(f figure) float64 { return floatOrZero(strings.ReplaceAll(formatRounded(f.value), ",", "")) }
 	v := shown(f) / shown(other)

@@ -14,7 +14,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// fleet is the processes of one peer in one scenario.
+// fleet is the group of child processes that benchmark one lock library in one scenario.
 type fleet struct {
 	scenario, peer string
 	servers        *serverSet
@@ -67,7 +67,8 @@ func (h *fakeTB) startFleet(ctx context.Context, sc scenario, peer, profile stri
 	return f, nil
 }
 
-// spawn starts a process for a job, as the last argument of wrapper if there is one.
+// spawn starts a child process and sends it the job. If wrapper is given, the child runs under that
+// command, such as valgrind.
 func spawn(ctx context.Context, s jobSpec, wrapper ...string) (*childProcess, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -183,9 +184,9 @@ func (f *fleet) deleteRedsyncLeftovers(ctx context.Context) error {
 	return nil
 }
 
-// measureMidRound measures the servers in the middle half of a round. Waiters that are just
-// starting, or are cut off, cost commands that belong to no cycle. An open load has no such
-// waiters, and the measurement would delay its calls.
+// measureMidRound returns the servers' statistics for the middle half of a round. At either end,
+// waiters that are starting or being cancelled send commands that belong to no lock cycle. It skips
+// an open load, which has no such waiters, and whose calls the measurement would delay.
 func (f *fleet) measureMidRound(ctx context.Context, o roundRequest) (serverStats, error) {
 	if f.faulty || f.traffic.Calls > 0 || len(f.servers.clients) == 0 {
 		return serverStats{}, nil

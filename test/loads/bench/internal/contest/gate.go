@@ -5,9 +5,9 @@ import (
 	"sync"
 )
 
-// gatedClient is a client whose goroutines queue inside the process, so that only the first of them
-// asks the server. A program can do that with any library. Without it, the requests of a lock that
-// polls grow with its backlog, until they overload the machine.
+// gatedClient wraps a Client so that goroutines queue inside the process, and only the first one
+// for each key contacts the server. Any program could do this. Without it, a polling library sends
+// more requests as more callers wait, until the machine is overloaded.
 type gatedClient struct {
 	Client
 	firstByKey sync.Map // maps each key to its channel gateLock.first

@@ -21,8 +21,8 @@ import (
 // other removes the cost of start-up and shutdown.
 const fewCycles, manyCycles = 300, 2300
 
-// countInstructions measures a free cycle with client and server under valgrind. It does not see
-// the kernel's instructions.
+// countInstructions counts the CPU instructions of one uncontended lock and unlock, by running
+// client and server under valgrind. Kernel instructions are not included.
 func (h *fakeTB) countInstructions(ctx context.Context, s settings, sc scenario, raw io.Writer) error {
 	if _, err := exec.LookPath("valgrind"); err != nil {
 		fmt.Fprintln(s.log, "  not measured:", err)
@@ -55,8 +55,8 @@ func (h *fakeTB) countInstructions(ctx context.Context, s settings, sc scenario,
 	})
 }
 
-// serverCommand returns how a server is started, without its options. It asks a running one, since
-// the executable of a flavour may be a script.
+// serverCommand returns the command that starts a server, without its options. It reads the command
+// line of a running server, since the installed executable may be a wrapper script.
 func (h *fakeTB) serverCommand(ctx context.Context, f redistest.Flavour) ([]string, error) {
 	redistest.NeedsControl(h, f)
 	running := redistest.Start(h, f, 1, "--set-proc-title", "no")[0]
@@ -65,7 +65,8 @@ func (h *fakeTB) serverCommand(ctx context.Context, f redistest.Flavour) ([]stri
 	return strings.Split(command, "\x00"), err
 }
 
-// runUnderValgrind runs a job on a new server, and leaves the counts in dir, as "client" and "server".
+// runUnderValgrind runs a job on a new server, and leaves the counts in dir, as "client" and
+// "server".
 func runUnderValgrind(ctx context.Context, command []string, dir string, job jobSpec) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
 	defer cancel()

@@ -134,8 +134,8 @@ type rueidisLock struct {
 	unlock context.CancelFunc
 }
 
-// Lock gives the library a context that follows ctx only while it waits, because the end of that
-// context would unlock.
+// Lock acquires the lock. rueidislock unlocks when its context ends, so it gets a separate context
+// that ctx can cancel only during the wait.
 func (l *rueidisLock) Lock(ctx context.Context) (err error) {
 	hold, cancel := context.WithCancel(context.Background())
 	waited := context.AfterFunc(ctx, cancel)

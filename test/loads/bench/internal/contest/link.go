@@ -9,9 +9,8 @@ import (
 	"time"
 )
 
-// delayLink is a relay that makes the round trip to a server longer, and needs no privileges. It
-// delays only what the server sends: no client can tell that from half of the delay in each
-// direction.
+// delayLink is a TCP proxy that adds latency to a server, and needs no privileges. It delays only
+// the replies, which to a client looks the same as half the delay in each direction.
 type delayLink struct {
 	addr, server string
 	toRedis      bool
@@ -89,8 +88,8 @@ type linkDelays struct {
 	read, write float64 // the total time of the cheapest read and write
 }
 
-// calibrate takes the relay's own time off the delay, by comparing requests that go directly to the
-// server with those that go through the link.
+// calibrate reduces the configured delay by the proxy's own overhead, and returns the measured
+// latencies. It finds the overhead by timing requests with and without the proxy.
 func (l *delayLink) calibrate(ctx context.Context, direct, linked latencyProbes) (d linkDelays, err error) {
 	const corrections = 2
 	want := l.delay.Load()

@@ -124,8 +124,8 @@ func (h *fakeTB) startFleets(ctx context.Context, s settings, sc scenario, raw i
 	return fleets, nil
 }
 
-// maxSlowRounds is the number of far too long rounds after which a peer is skipped. A few rounds
-// are enough to judge such a peer.
+// maxSlowRounds is how often a library may far exceed the length of a round before its remaining
+// rounds are skipped. A few rounds are enough to measure such a slow library.
 const maxSlowRounds = 2
 
 // runRound runs round n for each peer in turn.

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// openLoadLinkDelay is the round trip that the links add under an open load on one key.
+// openLoadLinkDelay is the simulated round-trip time in the scenarios where calls for one key
+// arrive at random.
 const openLoadLinkDelay = 500 * time.Microsecond
 
 var (
@@ -78,8 +79,8 @@ func onEachDeployment(hold time.Duration, round traffic) []scenario {
 	}
 }
 
-// isOpenLoad says whether calls arrive on their own. In a closed loop, each call follows the last
-// one.
+// isOpenLoad reports whether calls arrive on a schedule, even while earlier calls still wait. In a
+// closed loop, each call starts only when the previous one has ended.
 func (sc scenario) isOpenLoad() bool { return sc.traffic.Calls > 0 }
 
 // runOpenLoadRound runs round n of an open load for each peer. Each round has different calls,

@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// The ideal lock has the mean wait that queueing theory gives for random arrivals and a constant
-// time of service.
+// The generated calls must be a Poisson process. If they are, an ideal lock's mean wait matches the
+// formula of queueing theory for a constant service time.
 func TestArrivalsAreRandomAtTheGivenRate(t *testing.T) {
 	const hold, trip = 5 * time.Millisecond, time.Millisecond
 	round := traffic{Calls: 50_000, PerSecond: 100, Seed: 1}
@@ -38,8 +38,8 @@ func TestArrivalsAreRandomAtTheGivenRate(t *testing.T) {
 	}
 }
 
-// The share of calls that find their key held equals the share of the time for which a key is in
-// use.
+// With many keys, each key is in use for about 2.1 % of the time, so about 2.1 % of the calls must
+// find their key held.
 func TestCallsForManyKeysSeldomCollide(t *testing.T) {
 	sc := manyKeyScenarios[0]
 	round := traffic{Calls: 50_000, PerSecond: sc.traffic.PerSecond, Seed: 1}
@@ -50,7 +50,7 @@ func TestCallsForManyKeysSeldomCollide(t *testing.T) {
 	}
 }
 
-// grantingClient has locks that exclude nobody.
+// grantingClient is a fake Client whose locks always succeed at once.
 type grantingClient struct{ Client }
 
 func (grantingClient) Mutex(string) Lock { return fixedTokenLock(0) }
@@ -72,8 +72,9 @@ func TestGateQueuesOnlyCallsForTheSameKey(t *testing.T) {
 
 func TestCountRequests(t *testing.T) {
 	const (
-		ping     = "*1\r\n$4\r\nPING\r\n"
-		set      = "*3\r\n$3\r\nSET\r\n$0\r\n\r\n$8\r\n*1\r\n$0\r\n\r\n" // its value looks like a command
+		ping = "*1\r\n$4\r\nPING\r\n"
+		// set has a value that looks like a command.
+		set      = "*3\r\n$3\r\nSET\r\n$0\r\n\r\n$8\r\n*1\r\n$0\r\n\r\n"
 		sentinel = "*3\r\n$6\r\nCLIENT\r\n$7\r\nSETNAME\r\n$14\r\nsentinel-1-cmd\r\n"
 	)
 	for stream, want := range map[string]int64{ping + set + ping: 3, ping + set[:20]: 1, sentinel + ping: 0, "\n": 0, "*-1\r\n": 0} {
@@ -121,7 +122,8 @@ func TestWaitTablesPoolAllRoundsAndShowEveryPeer(t *testing.T) {
 	}
 }
 
-// make bench writes both files, so a figure that differs was changed by hand.
+// Every wait time in the README must also appear in doc/performance.md. "make bench" writes both
+// files, so a difference means a manual edit.
 func TestReadmeWaitTimesMatchPerformancePage(t *testing.T) {
 	figuresOf := func(path, section string) (figures []string) {
 		_, table, _ := strings.Cut(mustReadFile(t, path), "<!-- "+section+" -->")

@@ -98,7 +98,8 @@ func tableHeader(corner string, heads []string) string {
 	return s.String() + "|---|" + strings.Repeat("--:|", len(heads)) + "\n"
 }
 
-// describeSetup says on what the scenarios were measured, and how exact their links were.
+// describeSetup returns the note below a table: the number of rounds, the server and the machine,
+// and the latency that the delay proxies really added.
 func (a results) describeSetup(names []string) string {
 	var machine string
 	var rounds int

@@ -38,7 +38,8 @@ func nativeLockScenario(on storeKind, processes int) scenario {
 func (sc scenario) withReaders(goroutines int) scenario {
 	sc.name += "-readers-" + itoa(goroutines)
 	sc.title += fmt.Sprintf(": readers alone, %d in each process", goroutines)
-	sc.peers = []string{advisoryPeer, distmutexPeer} // readers never wait, so Listen changes nothing
+	// Readers never wait, so Listen would change nothing.
+	sc.peers = []string{advisoryPeer, distmutexPeer}
 	sc.job.Readers = true
 	sc.job.Goroutines = goroutines
 	sc.job.Hold = readerHold

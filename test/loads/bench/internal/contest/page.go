@@ -27,8 +27,8 @@ func pageSections() []pageSection {
 }
 
 // readmeSections returns the generated sections of the README. They require the same scenarios as
-// the matching sections of doc/performance.md, so that a partial run gives the README no figure
-// that the page lacks.
+// the matching sections of doc/performance.md, so that a partial run never updates the README
+// alone.
 func readmeSections() []pageSection {
 	return []pageSection{{"waits", namesOf(slices.Concat(usualHoldScenarios, manyKeyScenarios)), readmeWaitTable}}
 }

@@ -61,7 +61,8 @@ func plot(a results) string {
 	return s.String() + "</g>\n</svg>\n"
 }
 
-// panel draws a bar for each peer. The axis is linear, and begins at zero.
+// panel returns the SVG of one bar chart, with a bar for each library's wait time. The axis is
+// linear, and begins at zero.
 func (a results) panel(rows []plotRow, title string, share float64, left float64) string {
 	waits := make([]figure, len(rows))
 	most := math.SmallestNonzeroFloat64 // a panel may have no bar

@@ -51,7 +51,8 @@ func openDistmutexOnPostgres(s *jobSpec) (*distmutexClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := b.Check(context.Background()); err != nil { // creates the table before the first round
+	// Check creates the table before the first round.
+	if err := b.Check(context.Background()); err != nil {
 		return nil, err
 	}
 	return newDistmutexClient(s, b, func() { b.Close(cancelledContext()); db.Close() })

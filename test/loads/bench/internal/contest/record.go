@@ -21,9 +21,9 @@ type roundRecord struct {
 	Load           string             // the machine's load average just before the round
 	Machine        string             `json:",omitempty"`
 	Server         string             `json:",omitempty"` // the server's version
-	Err            string             `json:",omitempty"` // why the peer has no figures in this scenario
+	Err            string             `json:",omitempty"` // why the peer has no figures here
 	Values         map[string]float64 // the values by column key; times are in µs
-	Waits          []float64          `json:",omitempty"` // each call's wait in µs, under an open load
+	Waits          []float64          `json:",omitempty"` // each call's wait in µs (open load only)
 	Commands       map[string]float64 `json:",omitempty"` // calls per cycle, by command name
 }
 
@@ -140,7 +140,8 @@ func loadResults(dir string) (results, error) {
 				all[r.Scenario] = map[string][]roundRecord{}
 			}
 			if r.Err != "" {
-				all[r.Scenario][r.Peer] = nil // the earlier rounds of a lock that has failed prove nothing
+				// The earlier rounds of a lock that has failed prove nothing.
+				all[r.Scenario][r.Peer] = nil
 			}
 			all[r.Scenario][r.Peer] = append(all[r.Scenario][r.Peer], r)
 		}

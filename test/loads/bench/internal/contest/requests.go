@@ -24,7 +24,8 @@ func countRequests(stream io.Reader, n *atomic.Int64) {
 // sentinelNamePrefix starts the name that a sentinel gives its connection in its first command.
 var sentinelNamePrefix = []byte("sentinel-")
 
-// skipCommand reads one command, and says whether it has the name of a sentinel's connection.
+// skipCommand reads and discards one command. It reports whether an argument starts with
+// "sentinel-", which shows that a sentinel has sent the command.
 func skipCommand(r *bufio.Reader) (fromSentinel bool, err error) {
 	arguments, err := readLength(r)
 	if err != nil {

@@ -24,17 +24,22 @@ type scenario struct {
 var (
 	singleServerPeers = []string{barePeer, redsyncPeer, redislockPeer, rueidisPeer, distmutexPeer, distmutexNewPeer}
 	libraryPeers      = []string{redsyncPeer, redsyncPeer + tunedSuffix, redislockPeer, redislockPeer + tunedSuffix, rueidisPeer}
-	concurrentPeers   = append(allTunings(redsyncPeer, redislockPeer), rueidisPeer) // for processes whose requests overlap
-	contendingPeers   = append(slices.Clone(libraryPeers), distmutexPeer)
-	quorumPeers       = []string{barePeer, redsyncPeer, redsyncPeer + tunedSuffix, distmutexPeer}
-	valgrindPeers     = []string{barePeer, redsyncPeer, redislockPeer, distmutexPeer, distmutexNewPeer} // rueidislock did not finish under valgrind
+
+	// concurrentPeers is for processes whose requests overlap.
+	concurrentPeers = append(allTunings(redsyncPeer, redislockPeer), rueidisPeer)
+
+	contendingPeers = append(slices.Clone(libraryPeers), distmutexPeer)
+	quorumPeers     = []string{barePeer, redsyncPeer, redsyncPeer + tunedSuffix, distmutexPeer}
+
+	// valgrindPeers leaves out rueidislock, which did not finish under valgrind.
+	valgrindPeers = []string{barePeer, redsyncPeer, redislockPeer, distmutexPeer, distmutexNewPeer}
 
 	cycleColumns   = []column{rateColumn, rateRatioColumn, commandsColumn, clientCPUColumn, serverCPUColumn, allocsColumn, allocBytesColumn}
 	contendColumns = []column{rateColumn, rateRatioColumn, commandsColumn, serverReadsColumn, clientCPUColumn, serverCPUColumn, fairnessColumn, longestWaitColumn}
 	nodeColumns    = []column{rateColumn, rateRatioColumn, commandsColumn, clientCPUColumn, serverCPUColumn, cycleMedianColumn, cycleP99Column, slowestCycleColumn, firstCycleColumn}
 )
 
-// instructionsScenario is the scenario that counts under valgrind.
+// instructionsScenario names the scenario that counts CPU instructions under valgrind.
 const instructionsScenario = "instructions"
 
 // These delays model a round trip within a data centre, and one between its zones.
@@ -43,7 +48,8 @@ const (
 	farLinkDelay  = time.Millisecond
 )
 
-// contendedRoundLength is twice the longest pause of a library that polls.
+// contendedRoundLength is the minimum length of a round with contention: twice the longest retry
+// delay of any polling library.
 const contendedRoundLength = 500 * time.Millisecond
 
 var (
@@ -57,7 +63,7 @@ var (
 		job: jobSpec{Job: "cycles", Clients: 1, Goroutines: 1}, columns: contendColumns}
 )
 
-// withLink returns the scenario with a link in front of each server.
+// withLink returns a copy of the scenario in which a proxy adds the given latency to each server.
 func (sc scenario) withLink(link time.Duration) scenario {
 	ms := micros(link) / 1000
 	sc.name, sc.title, sc.linkDelay = fmt.Sprintf("%s-%gms", sc.name, ms), fmt.Sprintf("%s, over %g ms", sc.title, ms), link
@@ -102,7 +108,8 @@ func findScenario(name string) (sc scenario, found bool) {
 	return scenarios[i], true
 }
 
-// scenarios are all that -scenario can name. The page shows those of pageScenarios.
+// scenarios lists every scenario that the flag -scenario accepts. doc/performance.md shows only
+// those that pageScenarios returns.
 var scenarios = slices.Concat(usualHoldScenarios, shortHoldScenarios, manyKeyScenarios, closedLoopScenarios)
 
 var closedLoopScenarios = []scenario{

@@ -29,7 +29,7 @@ type jobSpec struct {
 	Hold    time.Duration
 	Samples bool   // keep how long each cycle took
 	Profile string // prefix of the profiles' file names; empty for none
-	Shared  string // the file by which the processes check each other
+	Shared  string // the memory-mapped file for verifying exclusion
 }
 
 // key returns the key that a goroutine locks, and its number. Each peer has its own keys, so that
@@ -43,14 +43,16 @@ func (s *jobSpec) key(goroutine int) (string, int) {
 
 func (s *jobSpec) numberedKey(n int) string { return s.Peer + ":" + itoa(n) }
 
-// isTuned says whether a library has a tuning instead of its defaults.
+// isTuned reports whether the library runs with tuned settings instead of its defaults.
 func (s *jobSpec) isTuned() bool { return isTuned(s.Peer) }
 
-// isGated says whether a library has a tuning for an open load.
+// isGated reports whether the library runs behind a gatedClient, which queues goroutines inside the
+// process.
 func (s *jobSpec) isGated() bool { return strings.Contains(s.Peer, gatedSuffix) }
 
-// formsQueue says whether processes form a queue when a round begins, and finish one by one after
-// its end. Only the cycles in between count, since they show the steady state.
+// formsQueue reports whether several processes queue for one lock and finish their waits after the
+// round has ended. Cycles while that queue fills or drains are not counted, so that the result
+// shows the steady state.
 func (s *jobSpec) formsQueue() bool { return s.Patient && s.Processes > 1 }
 
 // lockTTL is the term of every lock.

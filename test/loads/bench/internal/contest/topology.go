@@ -38,8 +38,8 @@ func (t topology) start(h *fakeTB, f redistest.Flavour, n int) (primaries []*red
 	return primaries, redistest.Addrs(primaries)
 }
 
-// routeOverLinks makes clients reach the primaries over their links. Sentinels and a cluster tell
-// their clients where the primaries are, so they have to name the links.
+// routeOverLinks makes clients reach the primaries through the delay proxies. Sentinels and cluster
+// nodes tell clients where the primaries are, so it makes them advertise the proxies' addresses.
 func (t topology) routeOverLinks(ctx context.Context, s *serverSet) error {
 	if t == sentinelTopology {
 		return monitorThroughLink(ctx, s.addrs, s.links[0])

@@ -22,8 +22,9 @@ const (
 	duplexSuffix    = tunedSuffix + "+duplex"
 	unorderedSuffix = tunedSuffix + "+unordered"
 
-	// gatedSuffix is for an open load: a gatedClient in each process, and random pauses of up to
-	// tunedPause. It lacks WithFailFast, which gains nothing where all nodes are equally near.
+	// gatedSuffix selects the tuning for calls that arrive at random: a gatedClient in each
+	// process, and random retry delays of up to tunedPause. It omits redsync's WithFailFast, which
+	// gains nothing if all nodes have the same latency.
 	gatedSuffix = tunedSuffix + "+gate"
 
 	// relaxedSuffix is like gatedSuffix, with pauses of up to relaxedPause. A refused try of
@@ -34,8 +35,9 @@ const (
 	tunedPause   = time.Millisecond
 )
 
-// randomPause keeps processes that poll from falling into step. Go rounds the sleep of an idle
-// process up to whole milliseconds, so a pause just above tunedPause would be twice as long.
+// randomPause returns a random retry delay, so that polling processes don't synchronize. For most
+// tunings the delay is at most tunedPause, because Go rounds an idle process's sleep up to whole
+// milliseconds and would double a slightly longer one.
 func (s *jobSpec) randomPause() time.Duration {
 	if strings.HasSuffix(s.Peer, relaxedSuffix) {
 		return 1 + rand.N(relaxedPause)

@@ -134,7 +134,7 @@ func TestHandOverInAQueueCostsOneTrip(t *testing.T) {
 	}
 }
 
-// Processes that contend for a quorum all get the lock, whatever that costs.
+// Every process that contends for a lock on a quorum must get it. The cost is only logged.
 func TestContendedQuorumServesEveryWaiter(t *testing.T) {
 	for _, d := range []time.Duration{time.Millisecond, 50 * time.Millisecond} {
 		for _, n := range []int{3, 5, 9} {
