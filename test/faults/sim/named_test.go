@@ -75,7 +75,7 @@ var namedSchedules = []namedSchedule{
 		{modelPkg, "now+ahead+keep", "now+0*ahead+keep"},
 	}},
 	{"a counter that ends when the clock reaches it", simDir, "TestPlans/slow_clock_and_a_shortened_counter", "tokens:", []edit{
-		{simPkg, "shortenedCounterLife = reach + ms", "shortenedCounterLife = ms"},
+		{simPkg, "shortenedCounterLife = maxFloorDistance + ms", "shortenedCounterLife = ms"},
 	}},
 	{"a term from the answer, in a quorum", "backend/quorum", "TestRaisingTheTokenDoesNotExtendTheLease", "want no longer than", []edit{
 		{quorumPkg, "terms = append(", "got.TTL = r.value.TTL + time.Since(want.Start)\nterms = append("},
