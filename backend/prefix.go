@@ -144,12 +144,12 @@ func (e *renamedError) Unwrap() error { return e.err }
 // As supports errors.As for *Error and *QuorumError. It sets target to a copy whose Key is the
 // caller's key.
 func (e *renamedError) As(target any) bool {
-	return asCopy(e.err, target, func(c *Error) { c.Key = e.callerKey }) || asCopy(e.err, target, func(c *QuorumError) { c.Key = e.callerKey })
+	return errorAsModifiedCopy(e.err, target, func(c *Error) { c.Key = e.callerKey }) || errorAsModifiedCopy(e.err, target, func(c *QuorumError) { c.Key = e.callerKey })
 }
 
-// asCopy is like errors.As for a target of type **E, but sets the target to a copy of the error,
+// errorAsModifiedCopy is like errors.As for a target of type **E, but sets the target to a copy of the error,
 // modified by change.
-func asCopy[E any](err error, target any, change func(*E)) bool {
+func errorAsModifiedCopy[E any](err error, target any, change func(*E)) bool {
 	found, ok := target.(**E)
 	if !ok || !errors.As(err, target) {
 		return false

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/conformance"
 )
 
-// conforms is the body of a backend's TestConformance.
-func conforms(t *testing.T) {
+// testConformance is the body of a backend's TestConformance.
+func testConformance(t *testing.T) {
 	conformance.Run(t, conformance.Harness{
 		New:    func(testing.TB) backend.Backend { return memory.New(nil) },
 		Around: synctest.Test, // only a backend that needs no network can run in virtual time
@@ -20,7 +20,7 @@ func conforms(t *testing.T) {
 }
 
 func Example() {
-	fmt.Println("the contract is kept:", passes(conforms))
+	fmt.Println("the contract is kept:", passes(testConformance))
 	// Output: the contract is kept: true
 }
 

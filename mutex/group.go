@@ -168,7 +168,7 @@ func (c *groupCall) lockMore(ctx context.Context) {
 	}
 
 	next := c.keys[len(c.parts)]
-	h, err := c.gathered.lock(ctx, request{key: next, opts: c.opts, waits: waitModeUnlessTry(c.try, acquire.ForHolder), unobserved: true})
+	h, err := c.gathered.lock(ctx, request{key: next, opts: c.opts, waits: waitModeUnlessTry(c.try, acquire.ForHolder), skipObserver: true})
 	if err != nil {
 		c.failure = err
 		return
@@ -283,7 +283,7 @@ func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *
 			tries[j].giveUp(errOutOfOrder)
 		}
 	}
-	r := request{key: t.key, opts: c.opts, waits: waitModeUnlessTry(c.try, acquire.ForServer), unobserved: true, batched: batched}
+	r := request{key: t.key, opts: c.opts, waits: waitModeUnlessTry(c.try, acquire.ForServer), skipObserver: true, batched: batched}
 	r.onAttempt = giveUpLater
 	// Only a Hold gives back the later keys while this key is retried. A TryHold would try those
 	// keys again while their releases are still under way, and be refused.

@@ -86,7 +86,7 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 		return nil, true, nil
 	}
 	clear(g.holds) // the holds belong to the caller now
-	return hs.handOut(), false, nil
+	return hs.copyForCaller(), false, nil
 }
 
 // watchOverdue calls interrupt if c is blocked by overdue holds before ctx ends.

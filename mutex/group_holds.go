@@ -60,9 +60,9 @@ func (hs *Holds) begin(parts []*Hold) bool {
 	return true
 }
 
-// handOut returns a copy of hs for the program. The session keeps no reference to the copy, so it
+// copyForCaller returns a copy of hs for the program. The session keeps no reference to the copy, so it
 // can notice when the program drops the copy without an Unlock.
-func (hs *Holds) handOut() *Holds {
+func (hs *Holds) copyForCaller() *Holds {
 	out := *hs
 	out.parts[0].inner.Watch(&out.handle)
 	return &out

@@ -20,7 +20,7 @@ type Hold struct {
 }
 
 // holdState is the state of a hold. Two Hold values point to it: the session's internal Hold, and
-// the Hold that the program gets from handOut.
+// the Hold that the program gets from copyForCaller.
 type holdState struct {
 	own   Hold       // stored by value, to save an allocation
 	inner lease.Hold // does the work: validity, loss and release
@@ -44,10 +44,10 @@ func newHold(s *Session) *Hold {
 	return &state.own
 }
 
-// handOut turns the session's own Hold into the Hold that a program gets, and passes an error
+// copyForCaller turns the session's own Hold into the Hold that a program gets, and passes an error
 // through. The session keeps no reference to the new Hold, so it can notice when the program drops
 // the Hold without an Unlock.
-func handOut(own *Hold, err error) (*Hold, error) {
+func copyForCaller(own *Hold, err error) (*Hold, error) {
 	if err != nil {
 		return nil, err
 	}

@@ -24,7 +24,7 @@ func (c *lockCall) storeError(err error) error {
 			err = fmt.Errorf("%w: %v", err, silence)
 		}
 	}
-	return c.callerError(err, found)
+	return c.explainError(err, found)
 }
 
 // localError returns the caller's error for a call that did not get the local lock. The error says
@@ -35,7 +35,7 @@ func (c *lockCall) localError(err error) error {
 	backlogged := errors.Is(failure, ErrBacklog) || failure == nil && outage.Backlogged()
 	if backlogged && err == c.ctx.Err() {
 		cause := joinInOneLine([]error{err, errmask.Context(cmp.Or(failure, c.s.leases.Requests.Refusal()))})
-		return c.callerError(&backend.Error{Op: "acquire", Key: c.key, Err: cause, Unsent: true}, acquire.Findings{})
+		return c.explainError(&backend.Error{Op: "acquire", Key: c.key, Err: cause, Unsent: true}, acquire.Findings{})
 	}
 	if failure == nil {
 		failure = c.silentServerError()
@@ -46,7 +46,7 @@ func (c *lockCall) localError(err error) error {
 			err = errOtherCallerBacklogged
 		}
 	}
-	return c.callerError(err, acquire.Findings{Contended: failure == nil, Unavailable: failure})
+	return c.explainError(err, acquire.Findings{Contended: failure == nil, Unavailable: failure})
 }
 
 // silentServerError returns an error if the goroutine that has the local lock does not hold the key
@@ -59,9 +59,9 @@ func (c *lockCall) silentServerError() error {
 	return silence
 }
 
-// callerError returns the error that the caller of Lock sees. If the call was cut short, the error
+// explainError returns the error that the caller of Lock sees. If the call was cut short, the error
 // also says what the call was waiting for.
-func (c *lockCall) callerError(err error, found acquire.Findings) error {
+func (c *lockCall) explainError(err error, found acquire.Findings) error {
 	var all []error
 	switch ended := c.ctx.Err(); {
 	case ended != nil:

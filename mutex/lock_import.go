@@ -78,7 +78,7 @@ func (s *Session) Import(ctx context.Context, c Credential) (*Hold, error) {
 	if s.closed() {
 		return nil, fail.WithKey("import", from.Key, ErrClosed)
 	}
-	return handOut(s.lock(ctx, request{key: from.Key, opts: s.opts, waits: acquire.ForNothing, exported: &from}))
+	return copyForCaller(s.lock(ctx, request{key: from.Key, opts: s.opts, waits: acquire.ForNothing, exported: &from}))
 }
 
 // importHold gets a hold on r.exported. It takes a local lock of its own, since the key's local

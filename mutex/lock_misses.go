@@ -40,10 +40,10 @@ type missID struct {
 
 // missRecord is what a session remembers of the missed deadlines of one kind of request.
 type missRecord struct {
-	at        time.Time // the time of the last miss, or of the success that followed it
-	served    bool      // a call has succeeded since the last miss
-	rank      int64     // see backend.RankTicket
-	comebacks int       // how many misses were followed by another call within missedDeadlineRetention
+	at                 time.Time // the time of the last miss, or of the success that followed it
+	succeededSinceMiss bool      // a call has succeeded since the last miss
+	rank               int64     // see backend.RankTicket
+	retries            int       // how many misses were followed by another call within missedDeadlineRetention
 }
 
 // missTable remembers the calls that missed their deadlines. Without it, a caller whose deadline is
@@ -67,9 +67,9 @@ type comeback struct {
 // retrying in a loop.
 func (c comeback) isPrompt() bool { return c.count > 0 && c.paused <= maxLoopPause }
 
-// graceTime returns how long to wait for the caller's next call. ctx is the context of the call
+// gracePeriod returns how long to wait for the caller's next call. ctx is the context of the call
 // that has just ended. The result is zero unless the caller loops.
-func (c comeback) graceTime(ctx context.Context) time.Duration {
+func (c comeback) gracePeriod(ctx context.Context) time.Duration {
 	if c.count < minLoopComebacks || !timedOut(ctx) {
 		return 0
 	}
@@ -96,10 +96,10 @@ func (ms *missTable) findComeback(id missID) comeback {
 		delete(ms.byID, id)
 		return comeback{}
 	}
-	if last.served {
+	if last.succeededSinceMiss {
 		return comeback{}
 	}
-	return comeback{at: now, paused: paused, count: last.comebacks + 1}
+	return comeback{at: now, paused: paused, count: last.retries + 1}
 }
 
 // rank returns the queue position (see backend.RankTicket) of the last call that missed its
@@ -116,8 +116,8 @@ func (ms *missTable) rank(id missID) int64 {
 func (ms *missTable) noteSuccess(id missID) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
-	if last, ok := ms.byID[id]; ok && !last.served {
-		ms.byID[id] = missRecord{at: time.Now(), served: true, comebacks: last.comebacks}
+	if last, ok := ms.byID[id]; ok && !last.succeededSinceMiss {
+		ms.byID[id] = missRecord{at: time.Now(), succeededSinceMiss: true, retries: last.retries}
 	}
 }
 
@@ -128,7 +128,7 @@ func (ms *missTable) noteMiss(id missID, c comeback, rank int64) {
 	defer ms.mu.Unlock()
 	now := time.Now()
 	last := ms.byID[id]
-	ms.byID[id] = missRecord{at: now, rank: cmp.Or(rank, last.rank), comebacks: max(c.count, last.comebacks)}
+	ms.byID[id] = missRecord{at: now, rank: cmp.Or(rank, last.rank), retries: max(c.count, last.retries)}
 
 	if len(ms.byID) >= max(ms.sweepAt, minSweepSize) {
 		maps.DeleteFunc(ms.byID, func(_ missID, m missRecord) bool { return now.Sub(m.at) > missedDeadlineRetention })

@@ -92,7 +92,7 @@ func (c *lockCall) followsAbandonedCall() bool {
 // HasNextCaller reports whether a goroutine that can use this call's queue entry waits, or is
 // expected back.
 func (c *lockCall) HasNextCaller() bool {
-	return c.comeback.graceTime(c.ctx) > 0 || c.s.locals.hasNextCaller(c.local.lock, c.opts)
+	return c.comeback.gracePeriod(c.ctx) > 0 || c.s.locals.hasNextCaller(c.local.lock, c.opts)
 }
 
 // takeInheritance returns the lease or attempt that came with the local lock, and continues a
@@ -109,9 +109,9 @@ func (c *lockCall) takeInheritance() acquire.Inheritance {
 	return inherited
 }
 
-// leavePending runs after a call has failed. If the caller has given up, it leaves the acquisition
+// savePendingAcquisition runs after a call has failed. If the caller has given up, it leaves the acquisition
 // in c.local, which unlockLocal passes on.
-func (c *lockCall) leavePending() {
+func (c *lockCall) savePendingAcquisition() {
 	if c.ctx.Err() != nil {
 		c.local.pending = &pendingAcquisition{opts: c.opts, attempt: c.call.Left(), turnstile: c.turnstile}
 		c.turnstile = turnstile{}

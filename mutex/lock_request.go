@@ -7,14 +7,14 @@ import (
 
 // request says which lock a caller wants, and how.
 type request struct {
-	key        string
-	opts       *settings
-	waits      acquire.WaitFor
-	kind       holdKind
-	unobserved bool           // don't tell the observer
-	oneOfMany  bool           // a Group or a Semaphore asks, and checks for nested locks itself
-	batched    *localGrant    // the local lock, if a batch has taken it (group_batch.go); or nil
-	exported   *backend.Lease // the lease that an Import takes over; or nil
+	key          string
+	opts         *settings
+	waits        acquire.WaitFor
+	kind         holdKind
+	skipObserver bool           // don't tell the observer
+	oneOfMany    bool           // a Group or a Semaphore asks, and checks for nested locks itself
+	batched      *localGrant    // the local lock, if a batch has taken it (group_batch.go); or nil
+	exported     *backend.Lease // the lease that an Import takes over; or nil
 
 	// onAttempt, if set, is called with the error when the backend is unavailable, and with nil
 	// when it answers.

@@ -131,12 +131,12 @@ func (l *Leased) Unlock(ctx context.Context) error {
 
 // Hold is like Lock, but returns a handle for this one critical section. Only Hold.Unlock ends it.
 func (l *Leased) Hold(ctx context.Context) (*Hold, error) {
-	return handOut(l.s.lock(ctx, request{key: l.key, opts: l.opts}))
+	return copyForCaller(l.s.lock(ctx, request{key: l.key, opts: l.opts}))
 }
 
 // TryHold is like TryLock, but returns a handle.
 func (l *Leased) TryHold(ctx context.Context) (*Hold, error) {
-	return handOut(l.try(ctx, handleHold))
+	return copyForCaller(l.try(ctx, handleHold))
 }
 
 // Current returns the hold that Lock or TryLock began, so that the holder can get its token or

@@ -31,7 +31,7 @@ const reacquireInterval = 5 * time.Second
 // writerCheck caches the evidence that a shared lease still exists, and that no writer waits for
 // it.
 type writerCheck struct {
-	openUntil        time.Duration // readers join without a request before this time
+	skipCheckUntil   time.Duration // readers join without a request before this time
 	acquireAt        time.Duration // from this time on, Inspect is not enough
 	skipInspectUntil time.Duration // Inspect could not tell, and is not called before this time
 
@@ -45,7 +45,7 @@ type writerCheck struct {
 // confirm records that the lease is still valid, since a new grant had the same token. Readers may
 // then join without a request for openFor.
 func (c *writerCheck) confirm(now, openFor time.Duration) {
-	c.openUntil = now + openFor
+	c.skipCheckUntil = now + openFor
 	c.acquireAt = now + reacquireInterval
 	c.confirmedToken = c.lastSeenToken
 }
@@ -69,10 +69,10 @@ func (c *lockCall) joinShared(older *localReaders) *Hold {
 	known := &older.writerCheck
 	now := c.s.clock.Elapsed()
 	// A try skips the cache, since it promises to fail if a writer waits.
-	if now < known.openUntil && !c.isTry() {
+	if now < known.skipCheckUntil && !c.isTry() {
 		return older.admit(c.opts)
 	}
-	known.openUntil = 0
+	known.skipCheckUntil = 0
 	inspectWillDo := c.renews() && now >= known.skipInspectUntil && now < known.acquireAt
 	if !inspectWillDo || !older.members.Pin() {
 		return nil
@@ -99,7 +99,7 @@ func (c *lockCall) joinShared(older *localReaders) *Hold {
 	if !intact || writerMayWait {
 		return nil
 	}
-	known.openUntil = now + c.opts.HandOver
+	known.skipCheckUntil = now + c.opts.HandOver
 	c.s.readRuns.noteGrant(c.key, older.sharedLease.Token(), now)
 	return older.admit(c.opts)
 }

@@ -51,7 +51,7 @@ func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 	defer c.recycle()
 	c.inReaderGroup = true
 	h, err := c.run(r.key)
-	if c.spare != nil {
+	if c.spareHold != nil {
 		c.giveBackSpare(h)
 	}
 	return h, err
@@ -84,7 +84,7 @@ func (c *lockCall) holdInGroup() (*Hold, error) {
 	if shared && older != nil && older.confirmedBy(granted.Token()) && c.renews() {
 		older.writerCheck.confirm(c.s.clock.Elapsed(), c.opts.HandOver)
 		if h := older.admit(c.opts); h != nil {
-			c.spare = granted
+			c.spareHold = granted
 			return h, nil
 		}
 	}
@@ -151,7 +151,7 @@ func (c *lockCall) giveBackSpare(h *Hold) {
 			_ = h.Unlock(ctx)
 		}
 	}()
-	_ = c.spare.Unlock(ctx)
+	_ = c.spareHold.Unlock(ctx)
 	returned = true
 }
 

@@ -39,10 +39,10 @@ func turnstileKey(key string) string { return auxiliaryKey(key, "#turnstile") }
 // turnstileRequest returns a request for one attempt on the turnstile of r's key, the lock that
 // stops new readers. It asks for a read lock if r does.
 func turnstileRequest(r *request) request {
-	opts := r.opts.auxiliary(r.opts.Label)
+	opts := r.opts.forAuxiliaryLock(r.opts.Label)
 	// Always renew, or readers would slip through at the end of each term.
 	opts.RenewEvery = max(opts.RenewEvery, 0)
-	return request{key: turnstileKey(r.key), opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true}
+	return request{key: turnstileKey(r.key), opts: opts, waits: acquire.ForNothing, kind: provisionalHold, skipObserver: true}
 }
 
 // turnstile is a writer's state for the second lock with which it stops new readers: its hold, or
@@ -177,12 +177,12 @@ type readRuns struct {
 
 // readRun is what a session remembers of its shared leases of one key.
 type readRun struct {
-	token     backend.Token // the token of the session's last shared lease
-	checksDue int           // checks that are due because two leases in a row had the same token
-	checkedAt time.Duration // when the turnstile was last seen free, or the key was first read
-	leases    int           // the number of shared leases since checkedAt
+	token              backend.Token // the token of the session's last shared lease
+	checksDue          int           // checks that are due because two leases in a row had the same token
+	turnstileCheckedAt time.Duration // when the turnstile was last seen free, or the key was first read
+	leases             int           // the number of shared leases since turnstileCheckedAt
 
-	repeatedAt time.Duration // when an interrupted check was last repeated
+	checkRepeatedAt time.Duration // when an interrupted check was last repeated
 }
 
 // noteGrant records that the session got a shared lease of key, which may make a check of the
@@ -192,7 +192,7 @@ func (r *readRuns) noteGrant(key string, token backend.Token, now time.Duration)
 	defer r.mu.Unlock()
 	run, known := r.byKey[key]
 	if !known {
-		run.checkedAt = now
+		run.turnstileCheckedAt = now
 		r.makeRoom()
 	}
 	if known && token == run.token { // the key was not free in between
@@ -223,7 +223,7 @@ func (r *readRuns) isCheckDue(key string, now time.Duration) bool {
 	defer r.mu.Unlock()
 	run := r.byKey[key]
 	mayBeUnbroken := run.checksDue > 0 || run.leases >= maxUncheckedLeases
-	return mayBeUnbroken && now-run.checkedAt >= turnstileInterval
+	return mayBeUnbroken && now-run.turnstileCheckedAt >= turnstileInterval
 }
 
 // mayRepeatCheck reports whether an interrupted check of the turnstile may be retried in the
@@ -232,10 +232,10 @@ func (r *readRuns) mayRepeatCheck(key string, now time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run, known := r.byKey[key]
-	if !known || now-run.repeatedAt < turnstileInterval {
+	if !known || now-run.checkRepeatedAt < turnstileInterval {
 		return false
 	}
-	run.repeatedAt = now
+	run.checkRepeatedAt = now
 	r.byKey[key] = run
 	return true
 }
@@ -245,7 +245,7 @@ func (r *readRuns) noteTurnstileFree(key string, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if run, known := r.byKey[key]; known {
-		run.checkedAt = now
+		run.turnstileCheckedAt = now
 		run.leases = 0
 		run.checksDue = max(run.checksDue-1, 0)
 		r.byKey[key] = run

@@ -177,16 +177,16 @@ func (m *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Holds, 
 // take acquires the slots. While the caller waits for them or holds them, the session watches for
 // processes that use a different n.
 func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, err error) {
-	size := m.s.sizes.join(m)
+	size := m.s.sizeWatches.join(m)
 	defer func() {
 		if hs == nil {
 			size.leave()
 		}
 	}()
-	c := &slotCall{Semaphore: m, weight: weight, try: try, size: size}
+	c := &slotCall{Semaphore: m, weight: weight, try: try, sizeWatch: size}
 	hs, err = m.s.gather(ctx, m.key, c)
 	if err != nil {
-		return nil, m.withOwnKey(c.callerError(ctx, err))
+		return nil, m.withOwnKey(c.explainError(ctx, err))
 	}
 	// Leave the watch when the first slot ends. All slots end together.
 	hs.parts[0].inner.Listen(&lease.Listener{Ended: func(error) { size.leave() }})

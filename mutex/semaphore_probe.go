@@ -25,7 +25,7 @@ const (
 // With probes, a TryAcquire on a full semaphore of 200 slots takes 2 round trips instead of 200.
 type prober struct {
 	*Semaphore
-	size *sizeWatch
+	sizeWatch *sizeWatch
 
 	state proberState
 
@@ -45,7 +45,7 @@ const (
 )
 
 func newProber(m *Semaphore, size *sizeWatch) prober {
-	p := prober{Semaphore: m, size: size}
+	p := prober{Semaphore: m, sizeWatch: size}
 	if m.s.stack.CanBatch() {
 		p.state = probesOn
 	}
@@ -95,7 +95,7 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	if len(free) == 0 {
 		p.s.acquirer.EndOutage()
 	}
-	p.size.crowded.Store(2*len(free) < len(slots))
+	p.sizeWatch.mostSlotsHeld.Store(2*len(free) < len(slots))
 	queueStamp := stamps[len(slots)]
 	return free, queueStamp != 0, true
 }

@@ -46,9 +46,9 @@ type sizeWatch struct {
 
 	scannedAt time.Time // when a waiter last tried all slots; guarded by sizeWatches.mu
 
-	// crowded is set if the last probe found most slots held, so that a try at random would waste a
+	// mostSlotsHeld is set if the last probe found most slots held, so that a try at random would waste a
 	// request.
-	crowded atomic.Bool
+	mostSlotsHeld atomic.Bool
 
 	reported atomic.Bool
 
@@ -84,11 +84,11 @@ func (all *sizeWatches) join(m *Semaphore) *sizeWatch {
 
 func (w *sizeWatch) leave() { w.users.Add(-1) }
 
-// claimScan reports whether it is the caller's turn to try all slots. That can cost n requests, so
+// claimFullScan reports whether it is the caller's turn to try all slots. That can cost n requests, so
 // only one waiter of the session does it at a time.
-func (w *sizeWatch) claimScan() bool {
-	w.m.s.sizes.mu.Lock()
-	defer w.m.s.sizes.mu.Unlock()
+func (w *sizeWatch) claimFullScan() bool {
+	w.m.s.sizeWatches.mu.Lock()
+	defer w.m.s.sizeWatches.mu.Unlock()
 	due := time.Since(w.scannedAt) >= rescanInterval
 	if due {
 		w.scannedAt = time.Now()
@@ -124,15 +124,15 @@ func (w *sizeWatch) check() {
 // that no caller joins it.
 func (w *sizeWatch) takeUsage() (needed, sustained bool) {
 	s := w.m.s
-	s.sizes.mu.Lock()
-	defer s.sizes.mu.Unlock()
+	s.sizeWatches.mu.Lock()
+	defer s.sizeWatches.mu.Unlock()
 	lastUse := w.usedAt
 	w.usedAt = time.Time{}
 	if w.users.Load() > 0 {
 		lastUse = time.Now()
 	}
 	if s.closed() || lastUse.IsZero() {
-		delete(s.sizes.byID, semaphoreID{w.m.key, w.m.n})
+		delete(s.sizeWatches.byID, semaphoreID{w.m.key, w.m.n})
 		return false, false
 	}
 	return true, lastUse.Sub(w.began) >= sizeCheckInterval
@@ -204,8 +204,8 @@ func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int,
 // announce publishes this session's n: it tries to lock the key marker, and stores n in that lock's
 // label.
 func (w *sizeWatch) announce(ctx context.Context, marker string) {
-	opts := w.m.opts.auxiliary(fmt.Sprintf(sizeLabelFormat, w.m.n))
-	h, err := w.m.s.lock(ctx, request{key: marker, opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true})
+	opts := w.m.opts.forAuxiliaryLock(fmt.Sprintf(sizeLabelFormat, w.m.n))
+	h, err := w.m.s.lock(ctx, request{key: marker, opts: opts, waits: acquire.ForNothing, kind: provisionalHold, skipObserver: true})
 	if err == nil {
 		w.announcement = h
 		h.inner.Describe(ctx)

@@ -34,9 +34,9 @@ const (
 	// maxTryRounds limits how often a TryAcquire tries when other callers take the slots first.
 	maxTryRounds = 5
 
-	// refusalsBeforeHurry is the number of refused slots after which a search tries more slots at a
+	// refusalsBeforeWidening is the number of refused slots after which a search tries more slots at a
 	// time, if slotSearch.hurry is set.
-	refusalsBeforeHurry = 8
+	refusalsBeforeWidening = 8
 )
 
 // slotCall is the collector of one call of Semaphore.Acquire or TryAcquire.
@@ -46,16 +46,16 @@ const (
 // slots at once, or none.
 type slotCall struct {
 	*Semaphore
-	weight int
-	try    bool
-	size   *sizeWatch
+	weight    int
+	try       bool
+	sizeWatch *sizeWatch
 
 	gathered        *gatheredLocks
 	queueHold       *Hold // nil until the caller has got the queue lock
 	nextSlot        int
 	probes          prober
 	awaitsQueueLock bool // while this is set, the holder of the queue lock has priority
-	raced           bool // a slot that a probe had shown to be free was refused
+	lostRaceForSlot bool // a slot that a probe had shown to be free was refused
 
 	mu        sync.Mutex // guards the fields below during parallel requests
 	heldSlots map[int]*Hold
@@ -67,7 +67,7 @@ func (c *slotCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, erro
 	c.gathered = g
 	c.queueHold = nil
 	c.heldSlots = make(map[int]*Hold)
-	c.probes = newProber(c.Semaphore, c.size)
+	c.probes = newProber(c.Semaphore, c.sizeWatch)
 
 	// Begin at a random slot, so that callers spread out. Callers that want more than half of the
 	// slots exclude each other, so they all begin at slot 0, where one of them wins.
@@ -118,11 +118,11 @@ func (c *slotCall) tryAll(ctx context.Context) error {
 	for n := 1; ; n++ {
 		begun := time.Now()
 		first := c.nextSlot
-		c.raced = false
+		c.lostRaceForSlot = false
 		if err := c.takeFree(ctx, slotSearch{maxRefusals: c.n - c.weight}); err != nil || c.hasEnough() {
 			return err
 		}
-		metRivals := len(c.heldSlots) > 0 || c.raced
+		metRivals := len(c.heldSlots) > 0 || c.lostRaceForSlot
 		if !metRivals || n == maxTryRounds {
 			return ErrHeld
 		}
@@ -139,7 +139,7 @@ func (c *slotCall) tryAll(ctx context.Context) error {
 func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 	if c.mayKeepQueueLock() && ctx.Err() == nil {
 		back := c.s.misses.findComeback(c.missID())
-		c.queueHold, _ = c.size.queueLockGrace.Swap(nil).take()
+		c.queueHold, _ = c.sizeWatch.queueLockGrace.Swap(nil).take()
 		defer c.noteOutcome(ctx, back)
 	}
 	if c.queueHold != nil { // the session still has its entries in the queues of the slots
@@ -174,7 +174,7 @@ func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
 		return
 	}
 	c.s.misses.noteMiss(c.missID(), back, 0)
-	if d := back.graceTime(ctx); d > 0 && c.queueHold != nil {
+	if d := back.gracePeriod(ctx); d > 0 && c.queueHold != nil {
 		c.keepQueueLock(ctx, d)
 	}
 }
@@ -186,7 +186,7 @@ func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
 func (c *slotCall) keepQueueLock(ctx context.Context, d time.Duration) {
 	hold := c.queueHold
 	c.gathered.remove(hold)
-	c.size.queueLockGrace.Store(newGrace(hold, d, func() { _ = hold.Unlock(ctx) }))
+	c.sizeWatch.queueLockGrace.Store(newGrace(hold, d, func() { _ = hold.Unlock(ctx) }))
 }
 
 // mayKeepQueueLock reports whether this call, if it times out, could pass the queue lock on to a
@@ -203,7 +203,7 @@ func (c *slotCall) waitWithQueueLock(ctx context.Context) error {
 	scan := c.weight < c.n // a caller that wants all slots queues for them at once
 	for !c.hasEnough() {
 		if scan {
-			if err := c.takeFree(ctx, slotSearch{maxRefusals: c.n, hurry: true}); err != nil || c.hasEnough() {
+			if err := c.takeFree(ctx, slotSearch{maxRefusals: c.n, widenAfterRefusals: true}); err != nil || c.hasEnough() {
 				return err
 			}
 		}
@@ -225,7 +225,7 @@ func (c *slotCall) waitWithQueueLock(ctx context.Context) error {
 // any free slot will do. Otherwise the caller may only try a few, which it has chosen at random.
 func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
 	// Try one slot at random first. While most slots are free, that saves the probe.
-	if c.probes.state != probesOff && !c.size.crowded.Load() {
+	if c.probes.state != probesOff && !c.sizeWatch.mostSlotsHeld.Load() {
 		if err := c.takeFree(ctx, slotSearch{maxRefusals: 0}); err != nil || c.hasEnough() {
 			return err
 		}
@@ -261,7 +261,7 @@ func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 	defer func() { c.awaitsQueueLock = false }()
 
 	lockQueue := func(ctx context.Context) {
-		c.queueHold, err = c.gathered.lock(ctx, request{key: c.queueLockKey(), opts: c.opts.auxiliary(c.opts.Label), unobserved: true})
+		c.queueHold, err = c.gathered.lock(ctx, request{key: c.queueLockKey(), opts: c.opts.forAuxiliaryLock(c.opts.Label), skipObserver: true})
 	}
 	lookAround := func(ctx context.Context) {
 		for c.weight < c.n && sleep.For(ctx, rescanInterval) {
@@ -283,8 +283,8 @@ func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 func (c *slotCall) takeWithoutQueueLock(ctx context.Context) bool {
 	spare := c.n - c.weight // after more refusals, too few slots are left
 	how := slotSearch{maxRefusals: min(maxNewcomerTries/2-1, spare)}
-	if c.size.claimScan() {
-		how = slotSearch{maxRefusals: spare, hurry: true}
+	if c.sizeWatch.claimFullScan() {
+		how = slotSearch{maxRefusals: spare, widenAfterRefusals: true}
 	}
 	_ = c.takeFree(ctx, how) // the caller goes on waiting for the queue lock in any case
 	if c.hasEnough() {
@@ -298,9 +298,9 @@ func (c *slotCall) takeWithoutQueueLock(ctx context.Context) bool {
 type slotSearch struct {
 	maxRefusals int // the search ends when more slots than this were held
 
-	// hurry makes the search try more slots at a time after many refusals. The caller may then get
+	// widenAfterRefusals makes the search try more slots at a time after many refusals. The caller may then get
 	// a few too many.
-	hurry bool
+	widenAfterRefusals bool
 }
 
 // takeFree tries one slot after the other, until the caller has enough, all were tried, or too many
@@ -310,7 +310,7 @@ type slotSearch struct {
 // semaphore is crowded.
 func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 	mayProbe := c.probes.state != probesOff
-	if mayProbe && !how.hurry {
+	if mayProbe && !how.widenAfterRefusals {
 		mayProbe = c.try && !c.probes.allUsedLocally()
 	}
 	var (
@@ -320,7 +320,7 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 		free     []int // slots that a probe has shown as free, and that were not tried yet
 	)
 	for !c.hasEnough() && left > 0 && refusals <= how.maxRefusals {
-		if mayProbe && (refusals > 0 || c.size.crowded.Load()) {
+		if mayProbe && (refusals > 0 || c.sizeWatch.mostSlotsHeld.Load()) {
 			// The search begins anew, once, so that the probe shows all slots at one time.
 			mayProbe = false
 			probing = true
@@ -337,7 +337,7 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 
 		// The more slots the caller has got, the more it tries at a time.
 		count := min(c.missingSlotCount(), 1+len(c.heldSlots))
-		if how.hurry && !probing && refusals >= refusalsBeforeHurry {
+		if how.widenAfterRefusals && !probing && refusals >= refusalsBeforeWidening {
 			count += refusals / 2
 		}
 		count = min(count, left, maxSlotQueues)
@@ -356,7 +356,7 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 		left -= len(slots)
 		refusals += refused
 		if probing && refused > 0 {
-			c.raced = true
+			c.lostRaceForSlot = true
 		}
 	}
 	return nil
@@ -430,7 +430,7 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 	}
 
 	lock := func(ctx context.Context, i int, batched *localGrant) {
-		h, err := c.gathered.lock(ctx, request{key: keys[i], opts: c.opts, waits: waits, unobserved: true, batched: batched})
+		h, err := c.gathered.lock(ctx, request{key: keys[i], opts: c.opts, waits: waits, skipObserver: true, batched: batched})
 		held := errors.Is(err, ErrHeld)
 		refused := onlyTries && held
 		queuesLater := waits == acquire.ForServer && errors.Is(err, errOtherCallerAwaitsServer)
@@ -484,17 +484,17 @@ func (c *slotCall) checkForLargerSize(ctx context.Context) {
 	if !sleep.For(ctx, rescanInterval) {
 		return
 	}
-	h, err := c.gathered.lock(ctx, request{key: c.slotKey(c.n), opts: c.opts.auxiliary(c.opts.Label), waits: acquire.ForNothing, unobserved: true})
+	h, err := c.gathered.lock(ctx, request{key: c.slotKey(c.n), opts: c.opts.forAuxiliaryLock(c.opts.Label), waits: acquire.ForNothing, skipObserver: true})
 	switch {
 	case err == nil:
 		c.gathered.giveBack(ctx, h)
 	case errors.Is(err, ErrHeld) && ctx.Err() == nil:
-		c.size.report(c.n + 1)
+		c.sizeWatch.report(c.n + 1)
 	}
 }
 
-// callerError adds ErrHeld to err if the call's context ended while slots were held.
-func (c *slotCall) callerError(ctx context.Context, err error) error {
+// explainError adds ErrHeld to err if the call's context ended while slots were held.
+func (c *slotCall) explainError(ctx context.Context, err error) error {
 	explained := errors.Is(err, ErrHeld) || errors.Is(err, backend.ErrUnavailable)
 	if ctx.Err() == nil || !c.contended || explained {
 		return err

@@ -109,9 +109,9 @@ func (o *settings) forReader() *settings {
 	return &reader
 }
 
-// auxiliary returns the settings for a lock that only serves another, such as a semaphore's queue
+// forAuxiliaryLock returns the settings for a lock that only serves another, such as a semaphore's queue
 // lock.
-func (o *settings) auxiliary(label string) *settings {
+func (o *settings) forAuxiliaryLock(label string) *settings {
 	aux := *o
 	aux.MinHold = 0
 	aux.Label = label

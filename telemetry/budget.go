@@ -28,11 +28,11 @@ func (l *layer) startOperationSpan(ctx context.Context, o *operation, e mutex.Ev
 	}
 	ctx, o.budget = spanbudget.Of(ctx)
 	if muted != nil || l.followsUnsampledLock(ctx, e) || !o.budget.TakeKey() {
-		o.late = &lateSpan{name, options}
+		o.lateSpan = &lateSpan{name, options}
 		return spanbudget.With(ctx, spanbudget.Empty)
 	}
 	ctx, o.span = l.startSpan(ctx, name, e.Key, options...)
-	o.recorded = o.span.IsRecording()
+	o.spanRecorded = o.span.IsRecording()
 	return ctx
 }
 
@@ -43,7 +43,7 @@ func (l *layer) untracedLockOf(e mutex.Event) *operation {
 	if e.Op != mutex.OpRenew {
 		return nil
 	}
-	if lock := l.lockOperation(e); lock != nil && (lock.late != nil || lock.lock.hold.isUntraced(e.Key)) {
+	if lock := l.lockOperation(e); lock != nil && (lock.lateSpan != nil || lock.lock.hold.isUntraced(e.Key)) {
 		return lock
 	}
 	return nil
@@ -67,10 +67,10 @@ func (l *layer) followsUnsampledLock(ctx context.Context, e mutex.Event) bool {
 	return beginsTrace && request.IsValid() && !sampled
 }
 
-// earnsLateSpan reports whether an operation that started without a span should get one now that it
+// shouldGetLateSpan reports whether an operation that started without a span should get one now that it
 // has ended. It should if it failed or had to wait, and the span budget allows it, since those are
 // the keys that people look for in a trace.
-func (o *operation) earnsLateSpan(ctx context.Context, out outcome) bool {
+func (o *operation) shouldGetLateSpan(ctx context.Context, out outcome) bool {
 	if o.op == mutex.OpRenew && ctx.Err() == context.Canceled {
 		return false // Unlock has canceled the renewal, which is not a failure
 	}

@@ -51,8 +51,8 @@ type lockState struct {
 	// ErrHeld.
 	refusedBy *holder
 
-	// storeUnanswered is true if the last Acquire is still in flight, or the last call has failed.
-	storeUnanswered bool
+	// requestPendingOrFailed is true if the last Acquire is still in flight, or the last call has failed.
+	requestPendingOrFailed bool
 
 	// writersBlocker and readersBlocker are shared by all pending writers, and all pending readers,
 	// that no holder has blocked yet. Each is nil if there are no such callers.
@@ -82,7 +82,7 @@ func (c *contentionTracker) update(id lockID, f func(*lockState)) {
 		return
 	}
 	s.refusedBy = nil
-	s.storeUnanswered = false
+	s.requestPendingOrFailed = false
 	if s.holds.Len() == 0 {
 		delete(c.locks, id)
 	}
@@ -115,7 +115,7 @@ func (c *contentionTracker) beginLock(id lockID, reader bool) (b *blockerRef) {
 func (c *contentionTracker) endLock(id lockID) (unanswered bool) {
 	c.update(id, func(s *lockState) {
 		s.inProgress--
-		unanswered = s.storeUnanswered
+		unanswered = s.requestPendingOrFailed
 	})
 	return unanswered
 }
@@ -126,7 +126,7 @@ func (c *contentionTracker) beginRequest(id lockID, v *callKind) {
 		s.inProgress++
 		delete(c.lostHolders, id)
 		if v != waitCall {
-			s.storeUnanswered = true
+			s.requestPendingOrFailed = true
 		}
 	})
 }
@@ -136,7 +136,7 @@ func (c *contentionTracker) beginRequest(id lockID, v *callKind) {
 func (c *contentionTracker) endRequest(id lockID, failed bool, refusal *holder) {
 	c.update(id, func(s *lockState) {
 		s.inProgress--
-		s.storeUnanswered = failed
+		s.requestPendingOrFailed = failed
 		if failed || refusal != nil {
 			s.refusedBy = refusal
 			s.recordBlockers(id)

@@ -60,7 +60,7 @@ func (l *layer) onAcquired(ctx context.Context, e mutex.Event) {
 		return
 	}
 	o.lock.noteGrant(e.Token)
-	if e.Token != 0 && o.recorded {
+	if e.Token != 0 && o.spanRecorded {
 		o.span.SetAttributes(attrToken.Int64(int64(e.Token)))
 		if e.LeaseToken > e.Token {
 			o.span.SetAttributes(attrLease.Int64(int64(e.LeaseToken)))
@@ -75,7 +75,7 @@ func (l *layer) onAcquired(ctx context.Context, e mutex.Event) {
 		holder: &holder{token: e.Token, leaseToken: e.LeaseToken, lockSpan: o.span.SpanContext()},
 	}
 	p.element = l.contention.addHold(o.lock.id, localHold{p.holder, e.Reader})
-	if e.LeaseToken != 0 && o.recorded {
+	if e.LeaseToken != 0 && o.spanRecorded {
 		l.tel.holders.Store(p.lease, p.holder)
 	}
 	h := &o.lock.hold
@@ -92,7 +92,7 @@ func (l *layer) onAcquired(ctx context.Context, e mutex.Event) {
 		h.untracedSlots[e.Key] = true
 	}
 	h.parts[e.Key] = p
-	if !o.recorded || o.lock.leader {
+	if !o.spanRecorded || o.lock.leader {
 		return
 	}
 	if h.span == nil {

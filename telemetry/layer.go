@@ -70,9 +70,9 @@ type callKind struct {
 	name     string
 	spanName string
 
-	// coveredBy is the session operation whose span already covers this call. Within that
+	// tracedByOp is the session operation whose span already covers this call. Within that
 	// operation, the call gets no span of its own.
-	coveredBy mutex.Op
+	tracedByOp mutex.Op
 }
 
 var (
@@ -140,10 +140,10 @@ func (l *layer) beginBackendCall(ctx context.Context, v *callKind, of backend.Ca
 		}
 	case c.parent.lock == nil:
 		// An operation that is not recorded gets no child spans.
-		a.untraced = c.parent.op == v.coveredBy || !c.parent.recorded
+		a.untraced = c.parent.op == v.tracedByOp || !c.parent.spanRecorded
 	default:
 		a = outerCall{lock: c.parent.lock, untraced: !c.parent.lock.beginCall(v)}
-		if c.parent.recorded || c.parent.late != nil {
+		if c.parent.spanRecorded || c.parent.lateSpan != nil {
 			ctx = context.WithValue(ctx, outerCallKey{}, a)
 		}
 	}

@@ -78,7 +78,7 @@ func (c *lockCall) beginCall(v *callKind) (shown bool) {
 	defer c.mu.Unlock()
 	behind := c.firstHolder()
 	switch {
-	case !c.operation.recorded, c.isSemaphore() && c.hasCallSpan:
+	case !c.operation.spanRecorded, c.isSemaphore() && c.hasCallSpan:
 		return false
 	case !v.canGrant():
 		// This request may be caused by a later user call, so don't count it against this Lock's
@@ -186,7 +186,7 @@ func (c *lockCall) end(out outcome) outcome {
 	if c.operation.metricsEnabled {
 		c.measureStall(out)
 	}
-	if !c.operation.recorded {
+	if !c.operation.spanRecorded {
 		return out
 	}
 	if out.err != nil && c.ctx.Err() != nil {

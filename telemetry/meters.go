@@ -56,7 +56,7 @@ type meters struct {
 
 	acquire, hold, renew, release, node, validity, stall metric.Float64Histogram
 	attempts                                             metric.Int64Histogram
-	waiting, held, aside                                 metric.Int64UpDownCounter
+	waiting, held, nodesSetAside                         metric.Int64UpDownCounter
 	lost, failures                                       metric.Int64Counter
 }
 
@@ -82,7 +82,7 @@ func newMeters(m metric.Meter, withKey bool) (*meters, error) {
 	seconds(&ms.stall, "distmutex.stall.duration", "For how long Locks had been giving up behind the same hold, when one more did.", stallBounds)
 	upDown(&ms.waiting, "distmutex.waiting", "{caller}", "Callers that Lock keeps waiting.")
 	upDown(&ms.held, "distmutex.held", "{lock}", "Locks held.")
-	upDown(&ms.aside, "distmutex.node.aside", "{node}", "Nodes set aside by a quorum.")
+	upDown(&ms.nodesSetAside, "distmutex.node.aside", "{node}", "Nodes set aside by a quorum.")
 	var err error
 	ms.attempts, err = m.Int64Histogram("distmutex.acquire.attempts", metric.WithUnit("{attempt}"),
 		metric.WithDescription("Attempts that a Lock or TryLock made."), metric.WithExplicitBucketBoundaries(attemptBounds...))
@@ -201,5 +201,5 @@ func (m *meters) recordNodeState(s backend.NodeState) {
 	if s.Aside {
 		by = 1
 	}
-	m.aside.Add(context.Background(), by, m.optionsFor(metricLabels{node: escapeInvalidUTF8(s.Name)}).add...)
+	m.nodesSetAside.Add(context.Background(), by, m.optionsFor(metricLabels{node: escapeInvalidUTF8(s.Name)}).add...)
 }

@@ -26,17 +26,17 @@ type operation struct {
 	// not counted either.
 	metricsEnabled bool
 
-	begun      time.Time
-	left, term time.Duration // set only for a renewal; see mutex.Event
-	span       trace.Span
-	recorded   bool // the span was recording before it ended
-	attempts   atomic.Int64
+	begun        time.Time
+	left, term   time.Duration // set only for a renewal; see mutex.Event
+	span         trace.Span
+	spanRecorded bool // the span was recording before it ended
+	attempts     atomic.Int64
 
 	// budget limits the number of spans for the user call to which the operation belongs. It is nil
 	// unless the operation is traced.
 	budget *spanbudget.Budget
 
-	late *lateSpan // set only if the operation got no span at its start
+	lateSpan *lateSpan // set only if the operation got no span at its start
 }
 
 // operationKey is the context key of a layer's operation. Each layer has its own, so
@@ -182,8 +182,8 @@ func (l *layer) endOperation(ctx context.Context, o *operation, key string, out 
 		}
 	}
 	span := o.span
-	if o.late != nil && o.earnsLateSpan(ctx, out) {
-		_, span = l.startSpan(ctx, o.late.name, key, append(o.late.options, trace.WithTimestamp(o.begun))...)
+	if o.lateSpan != nil && o.shouldGetLateSpan(ctx, out) {
+		_, span = l.startSpan(ctx, o.lateSpan.name, key, append(o.lateSpan.options, trace.WithTimestamp(o.begun))...)
 	}
 	if o.op == mutex.OpLock && span.IsRecording() {
 		span.SetAttributes(attrAttempts.Int64(o.attempts.Load()))

@@ -109,17 +109,17 @@ func TestQuorumOnServersIsMeasuredByAddress(t *testing.T) {
 
 // nodeStates records the calls of OnNode.
 type nodeStates struct {
-	mu          sync.Mutex
-	asideByName map[string]bool
+	mu         sync.Mutex
+	isSetAside map[string]bool
 }
 
 func (s *nodeStates) set(n backend.NodeState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.asideByName == nil {
-		s.asideByName = make(map[string]bool)
+	if s.isSetAside == nil {
+		s.isSetAside = make(map[string]bool)
 	}
-	s.asideByName[n.Name] = n.Aside
+	s.isSetAside[n.Name] = n.Aside
 }
 
 // asideNodes returns the nodes that are set aside.
@@ -127,7 +127,7 @@ func (s *nodeStates) asideNodes() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var all []string
-	for name, aside := range s.asideByName {
+	for name, aside := range s.isSetAside {
 		if aside {
 			all = append(all, name)
 		}

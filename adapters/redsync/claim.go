@@ -87,20 +87,20 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 		// Even after a refusal the key may be ours: the client may have resent a request that was
 		// granted.
 		l.mayDelete = a.vote == voteAgreed || !c.hasCustomValue
-		c.disownIfExpired(l, expires)
+		c.forbidDeleteIfExpired(l, expires)
 		return a
 	}})
 	if got.hasMajority(voteAgreed) && c.startTerm(s, start) {
 		return nil
 	}
 	c.lastTryUndone = got.count(voteAgreed)+got.count(votePending) > 0
-	c.undo(ctx, key, value, expires, got)
+	c.undoTry(ctx, key, value, expires, got)
 	return cmp.Or(got.err(), ErrFailed)
 }
 
-// disownIfExpired clears l.mayDelete if the try has expired and the program chose the value. By
+// forbidDeleteIfExpired clears l.mayDelete if the try has expired and the program chose the value. By
 // then another holder may have set the key to the same value.
-func (c *claim) disownIfExpired(l *requestQueue, expires time.Time) {
+func (c *claim) forbidDeleteIfExpired(l *requestQueue, expires time.Time) {
 	if c.hasCustomValue && !time.Now().Before(expires) {
 		l.mayDelete = false
 	}
@@ -113,9 +113,9 @@ func (c *claim) settledWithoutLaggards(got answers) bool {
 	return got.settled() || got.count(voteRefused) > 0 && c.onlyLaggardsLeft(got)
 }
 
-// undo deletes what a failed try may have set, and waits for the servers that answered the try. It
+// undoTry deletes what a failed try may have set, and waits for the servers that answered the try. It
 // wakes nobody, or waiters would keep waking each other.
-func (c *claim) undo(ctx context.Context, key, value string, expires time.Time, try answers) {
+func (c *claim) undoTry(ctx context.Context, key, value string, expires time.Time, try answers) {
 	settled := func(undone answers) bool {
 		for i, a := range try {
 			if (a.vote == voteAgreed || a.vote == voteRefused) && undone[i].vote == votePending {
@@ -126,7 +126,7 @@ func (c *claim) undo(ctx context.Context, key, value string, expires time.Time, 
 	}
 	ctx, cancel := plainlock.ForRelease(ctx)
 	c.runRound(ctx, cancel, round{settled: settled, failFast: true, isRelease: true, send: func(conn redis.Conn, l *requestQueue) answer {
-		c.disownIfExpired(l, expires)
+		c.forbidDeleteIfExpired(l, expires)
 		if !l.mayDelete {
 			return answer{vote: voteSkipped}
 		}

@@ -58,7 +58,7 @@ func (c *claim) runRound(ctx context.Context, cancel context.CancelFunc, r round
 		case a := <-arrivals:
 			got[a.node] = a.answer
 		case <-tooLate:
-			c.noteLaggards(got)
+			c.markPendingAsLagging(got)
 			return got
 		}
 	}
@@ -74,7 +74,7 @@ func (c *claim) onlyLaggardsLeft(got answers) bool {
 	return true
 }
 
-func (c *claim) noteLaggards(got answers) {
+func (c *claim) markPendingAsLagging(got answers) {
 	for i, a := range got {
 		if a.vote == votePending {
 			c.queues[i].node.lagging.Store(true)

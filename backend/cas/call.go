@@ -95,8 +95,8 @@ func backOff(roundTrip time.Duration, n int) time.Duration {
 	return rand.N(min(longest, maxPause/2))
 }
 
-// maxRefusals limits how many Swaps one call sends with the same version.
-const maxRefusals = 7
+// maxSwapsPerVersion limits how many Swaps one call sends with the same version.
+const maxSwapsPerVersion = 7
 
 var errStuck = backend.Unavailable(errors.New("the store keeps refusing a write with the version that it returns for the record"))
 
@@ -123,7 +123,7 @@ func (c *call) swap(ctx context.Context, s *state) error {
 		c.refusals = 0
 	}
 	c.refusals++
-	if c.refusals >= maxRefusals {
+	if c.refusals >= maxSwapsPerVersion {
 		return errStuck
 	}
 	if c.refusals > 1 {
@@ -151,7 +151,7 @@ func (c *call) read(ctx context.Context) (*state, error) {
 	}
 	s.askedAt = asked
 	s.roundTrip = time.Since(asked)
-	if term, ok := c.tracker.unanswered(c.key, s); ok {
+	if term, ok := c.tracker.findUnansweredSwaps(c.key, s); ok {
 		s.markUsedFor(term)
 		s.dirty = true
 	}
@@ -183,7 +183,7 @@ func (b *Backend) stateOf(key string, e Entry) (*state, error) {
 		s.adoptForeign(*e.Foreign)
 	}
 	b.tracker.observe(key, s)
-	s.outdated = b.lateCreates.outdated(&s.draft)
+	s.outdated = b.lateCreates.needsNewToken(&s.draft)
 	s.wasShared = s.shared()
 	return s, nil
 }
@@ -213,7 +213,7 @@ func (c *call) write(ctx context.Context, s *state) error {
 		if !answered && s.makesClaim {
 			c.tracker.noteUnanswered(c.key, s)
 		}
-		late := c.lateCreates.note(&s.draft, answered)
+		late := c.lateCreates.noteSwap(&s.draft, answered)
 		if late && err == nil {
 			return ErrConflict // the token may be outdated, so make the caller read again
 		}

@@ -48,7 +48,7 @@ type queueEntry struct {
 	// expires is the time after which the waiter is skipped. It is compared with clockReading.now.
 	expires time.Time
 
-	neededTurn time.Duration // how long the waiter needs to take the key
+	timeToTakeKey time.Duration // how long the waiter needs to take the key
 }
 
 // queue is the record of a queue as one call has read it. Its Token is the last number given out.

@@ -57,7 +57,7 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 		}
 		called, ok := c.startNextTurn(ctx, s)
 		if ok && missed.isSet() && s.queueHasTurn() {
-			s.beginTurn(turnLengthAfterMiss(missed.length(), called.neededTurn))
+			s.beginTurn(turnLengthAfterMiss(missed.length(), called.timeToTakeKey))
 		}
 	case s.newTurn && s.hasQueueMark(): // a foreign holder has left
 		c.startNextTurn(ctx, s)

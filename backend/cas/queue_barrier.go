@@ -82,15 +82,15 @@ func (c *call) closeBarrier(ctx context.Context) {
 
 // lostRaces counts the consecutive writes of a record that failed with a conflict.
 type lostRaces struct {
-	losses    int
-	firstLoss time.Time
+	losses      int
+	firstLossAt time.Time
 }
 
 func (r *lostRaces) noteLoss() {
 	if r.losses == 0 {
-		r.firstLoss = time.Now()
+		r.firstLossAt = time.Now()
 	}
 	r.losses++
 }
 
-func (r *lostRaces) stuck() bool { return r.losses > 1 && time.Since(r.firstLoss) > stuckAfter }
+func (r *lostRaces) stuck() bool { return r.losses > 1 && time.Since(r.firstLossAt) > stuckAfter }

@@ -44,12 +44,12 @@ type joiner struct {
 	hasReadQueue bool
 
 	// stall is zero unless the reader was last refused only because other readers are ahead of it.
-	stall markStall
+	stall queueStall
 }
 
-// markStall records since when the queue mark has named the same waiter as next. A long stall means
+// queueStall records since when the queue mark has named the same waiter as next. A long stall means
 // that this waiter has died.
-type markStall struct {
+type queueStall struct {
 	since      time.Time
 	markNumber int64
 }
@@ -65,11 +65,11 @@ func newJoinerIfReader(ctx context.Context, want backend.Lease, a applicant) *jo
 	return j
 }
 
-// groupCapacity returns how many readers can keep their leases alive in one record. A renewal
+// readerCapacity returns how many readers can keep their leases alive in one record. A renewal
 // conflicts if another renewal succeeds during its write, and gets no priority when it retries. A
 // reader renews about three times per TTL, so with this many readers, fewer than half of the writes
 // conflict.
-func (c *call) groupCapacity(read time.Duration) int {
+func (c *call) readerCapacity(read time.Duration) int {
 	readers := c.joiner.ttl / (8 * max(read, c.writeTimes.usual(), 1))
 	return int(min(max(readers, minGroupCapacity), maxReaders))
 }
@@ -131,7 +131,7 @@ func (c *call) noteGroupConflict(ctx context.Context) {
 	// The barrier does not stop renewals, so a reader with high latency may never manage to join.
 	// Such a reader leaves the barrier open at intervals, or it would keep all other readers out
 	// for ever.
-	rests := c.joiner != nil && time.Since(c.groupRaces.firstLoss)%barrierRecloseInterval > maxTimeToJoin
+	rests := c.joiner != nil && time.Since(c.groupRaces.firstLossAt)%barrierRecloseInterval > maxTimeToJoin
 	if c.groupRaces.stuck() && !rests {
 		c.closeBarrier(ctx)
 	}
@@ -142,7 +142,7 @@ func (c *call) noteGroupConflict(ctx context.Context) {
 func (c *call) joinGroup(ctx context.Context, s *state) (admitted bool) {
 	j := c.joiner
 	lastStall := j.stall
-	j.stall = markStall{}
+	j.stall = queueStall{}
 
 	// Any item other than queueMark is a waiter from a version of distmutex that has no queue
 	// record. All such waiters are writers.
@@ -153,7 +153,7 @@ func (c *call) joinGroup(ctx context.Context, s *state) (admitted bool) {
 		if !j.hasReadQueue {
 			j.queue, _ = c.readQueue(ctx, s)
 		}
-		if j.isTryLock && others >= c.groupCapacity(s.roundTrip) && c.writeTimes.outdated() {
+		if j.isTryLock && others >= c.readerCapacity(s.roundTrip) && c.writeTimes.outdated() {
 			c.measureWrite(ctx)
 		}
 		admitted = c.tryJoinInQueueOrder(s, others, lastStall)
@@ -165,19 +165,19 @@ func (c *call) joinGroup(ctx context.Context, s *state) (admitted bool) {
 // tryJoinInQueueOrder reports whether the waiters in the queue and the group's capacity allow the
 // reader to join now. If so, it advances the queue past the reader's entry. others is the number of
 // readers in the group.
-func (c *call) tryJoinInQueueOrder(s *state, others int, lastStall markStall) bool {
+func (c *call) tryJoinInQueueOrder(s *state, others int, lastStall queueStall) bool {
 	j := c.joiner
 
 	// A queue mark without a number stands for a waiting writer that can't write the queue.
 	if j.queue == nil || s.hasQueueMark() && s.next == 0 {
-		return !s.hasQueueMark() && others < c.groupCapacity(s.roundTrip)
+		return !s.hasQueueMark() && others < c.readerCapacity(s.roundTrip)
 	}
 
 	// Look for waiting writers in the queue itself. The queue mark in the lock's record is
 	// unreliable: a writer with high latency can't set it, and it stays when a writer gives up.
 	ahead, own, behind := j.queue.splitAround(j.ticketID, s.next)
 	writerAhead := slices.ContainsFunc(ahead, func(e queueEntry) bool { return !e.isReader() })
-	full := others >= c.groupCapacity(min(s.roundTrip, j.queue.roundTrip))
+	full := others >= c.readerCapacity(min(s.roundTrip, j.queue.roundTrip))
 	if writerAhead || full {
 		return false
 	}
@@ -189,7 +189,7 @@ func (c *call) tryJoinInQueueOrder(s *state, others int, lastStall markStall) bo
 	if len(ahead) > 0 { // the readers ahead go first, unless they have died
 		j.stall = lastStall
 		if lastStall.since.IsZero() || lastStall.markNumber != s.next {
-			j.stall = markStall{since: time.Now(), markNumber: s.next}
+			j.stall = queueStall{since: time.Now(), markNumber: s.next}
 		}
 		if time.Since(j.stall.since) < time.Duration(len(ahead))*turnLength {
 			return false

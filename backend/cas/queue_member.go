@@ -32,8 +32,8 @@ type queueMember struct {
 
 	queueFull bool
 
-	// nextWhenFull is the queue number that was next to be served when the queue was found full.
-	nextWhenFull int64
+	// nextNumberWhenFull is the queue number that was next to be served when the queue was found full.
+	nextNumberWhenFull int64
 
 	hasLeft bool // the member has removed its entry
 
@@ -48,12 +48,12 @@ func (m *queueMember) ensureEntry(ctx context.Context, lock *state) bool {
 		m.nextAttempt = time.Time{}
 	}
 	began := time.Now()
-	mayHaveRoom := m.queueFull && m.nextWhenFull != lock.next // a full queue has moved
+	mayHaveRoom := m.queueFull && m.nextNumberWhenFull != lock.next // a full queue has moved
 	if began.Before(m.nextAttempt) && !mayHaveRoom {
 		return false
 	}
 	m.queueFull = false
-	if !m.getPastBarrier(ctx) {
+	if !m.tryPassBarrier(ctx) {
 		return false
 	}
 
@@ -66,12 +66,12 @@ func (m *queueMember) ensureEntry(ctx context.Context, lock *state) bool {
 	if !ok {
 		m.number = 0
 		m.queueFull = true
-		m.nextWhenFull = lock.next
+		m.nextNumberWhenFull = lock.next
 		m.nextAttempt = began.Add(queueEntryLife / 3)
 		return false
 	}
 	q.entries[i].expires = q.now.Add(queueEntryLife)
-	q.entries[i].neededTurn = neededTurnLength(lock.roundTrip, m.writeTimes.estimateNext(lock.roundTrip))
+	q.entries[i].timeToTakeKey = neededTurnLength(lock.roundTrip, m.writeTimes.estimateNext(lock.roundTrip))
 	q.makesClaim = true
 	m.sent = true // from now on, a caller that gives up has to release
 	if err := m.writeQueue(ctx, q); err != nil {
@@ -84,9 +84,9 @@ func (m *queueMember) ensureEntry(ctx context.Context, lock *state) bool {
 	return true
 }
 
-// getPastBarrier reports whether the member may write the queue. If not, it schedules the next
+// tryPassBarrier reports whether the member may write the queue. If not, it schedules the next
 // attempt.
-func (m *queueMember) getPastBarrier(ctx context.Context) bool {
+func (m *queueMember) tryPassBarrier(ctx context.Context) bool {
 	// A reader passes the barrier only once, since it may have closed the barrier itself.
 	if m.joiner != nil && m.joiner.passedBarrier {
 		m.arrived = time.Time{}

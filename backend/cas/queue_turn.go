@@ -11,9 +11,9 @@ import (
 // see a turn, so the turn after a missed turn can be shorter. That way several dead waiters in a
 // row cost little more than one.
 const (
-	turnLength     = 2 * time.Second
-	minPauseInTurn = 40 * time.Millisecond
-	turnSlack      = 10 * time.Millisecond // margin for timers that fire late
+	turnLength      = 2 * time.Second
+	minPauseInTurn  = 40 * time.Millisecond
+	lateTimerMargin = 10 * time.Millisecond // margin for timers that fire late
 )
 
 // maxPauseDuringTurn returns a waiter's longest pause between two reads while the key is reserved
@@ -23,7 +23,9 @@ func maxPauseDuringTurn(length time.Duration) time.Duration { return max(length/
 
 // neededTurnLength returns how long a key must stay reserved for a waiter whose reads and writes
 // take the given times. It allows for one retry, since the waiter's first write may conflict.
-func neededTurnLength(read, write time.Duration) time.Duration { return turnSlack + 4*(read+write) }
+func neededTurnLength(read, write time.Duration) time.Duration {
+	return lateTimerMargin + 4*(read+write)
+}
 
 // turnLengthAfterMiss returns how long to reserve the key for the next waiter, after the previous
 // waiter has let its reservation expire.

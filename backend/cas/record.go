@@ -22,9 +22,9 @@ const (
 
 	// These limits keep a record below MaxRecord. Like recordFormat, the limits of the two lists
 	// are part of the stored format: a client refuses a record that exceeds them.
-	maxTurnList    = 128
-	maxRetired     = 16
-	maxHolderBytes = 8 << 10 // the size as JSON
+	maxTurnList      = 128
+	maxRetiredOwners = 16
+	maxHolderBytes   = 8 << 10 // the size as JSON
 )
 
 // record is what is stored for a key. It is a released format: see doc/dev/formats/record.md.
@@ -162,7 +162,7 @@ func (r *record) flaw() string {
 		return "it has only a part of a lease"
 	case r.Turn.isSet() != needsTurn, slices.Contains(r.TurnList, ""):
 		return "its queue is inconsistent"
-	case len(r.TurnList) > maxTurnList || len(r.Retired) > maxRetired:
+	case len(r.TurnList) > maxTurnList || len(r.Retired) > maxRetiredOwners:
 		return "a list is too long"
 	}
 	return ""

@@ -51,10 +51,10 @@ func unpackExtras(r *record) (x recordExtras) {
 // already.
 func packExtras(key string, r record, x recordExtras) record {
 	if x.next > 0 {
-		x.note = nextNote(x.next)
+		x.note = nextNumberNote(x.next)
 	}
 	if x.note != "" {
-		r.Retired = slices.Concat(lastN(r.Retired, maxRetired-1), []string{string(x.note)})
+		r.Retired = slices.Concat(lastN(r.Retired, maxRetiredOwners-1), []string{string(x.note)})
 	}
 	if i := slices.Index(r.TurnList, queueMark); i >= 0 {
 		r.TurnList = slices.Clone(r.TurnList)
@@ -103,7 +103,7 @@ func (n packedNote) fields(kind string) []string {
 	return nil
 }
 
-func nextNote(number int64) packedNote { return packedNote(fmt.Sprintf("~next %x", number)) }
+func nextNumberNote(number int64) packedNote { return packedNote(fmt.Sprintf("~next %x", number)) }
 
 func (n packedNote) next() int64 {
 	if f := n.fields("next"); len(f) == 1 {
@@ -118,8 +118,8 @@ func (n packedNote) next() int64 {
 func queueNote(all []queueEntry) packedNote {
 	text := []byte("~line")
 	for _, e := range all {
-		if e.neededTurn < turnLength {
-			e.id += fmt.Sprintf(":%x", e.neededTurn.Milliseconds())
+		if e.timeToTakeKey < turnLength {
+			e.id += fmt.Sprintf(":%x", e.timeToTakeKey.Milliseconds())
 		}
 		text = fmt.Appendf(text, " %v %x", e.ticket, e.expires.UnixMicro())
 	}
@@ -134,7 +134,7 @@ func (n packedNote) entries() (all []queueEntry) {
 			needs = time.Duration(ms) * time.Millisecond
 		}
 		t := ticket{id: id, number: fromHex(f[1])}
-		all = append(all, queueEntry{ticket: t, expires: time.UnixMicro(fromHex(f[2])), neededTurn: needs})
+		all = append(all, queueEntry{ticket: t, expires: time.UnixMicro(fromHex(f[2])), timeToTakeKey: needs})
 	}
 	return all
 }

@@ -199,10 +199,10 @@ func (t *tracker) noteUnanswered(key string, s *state) {
 	}
 }
 
-// unanswered reports whether a Swap of this client can still succeed after s was read, and returns
+// findUnansweredSwaps reports whether a Swap of this client can still succeed after s was read, and returns
 // the longest term of such Swaps. A Swap that creates the record can succeed again after a sweep,
 // which matters if its term outlasts Retain.
-func (t *tracker) unanswered(key string, s *state) (term time.Duration, found bool) {
+func (t *tracker) findUnansweredSwaps(key string, s *state) (term time.Duration, found bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	k := t.keys[key]

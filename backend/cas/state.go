@@ -104,16 +104,16 @@ func (s *state) free() {
 	}
 }
 
-// retire adds the owner to Retired, so that its further calls are refused. For a group, it also
+// retireOwner adds the owner to Retired, so that its further calls are refused. For a group, it also
 // adds as many of the last readers as fit.
-func (s *state) retire() {
+func (s *state) retireOwner() {
 	all := slices.Clip(s.Retired)
 	for _, r := range s.readers {
 		all = append(all, r.owner)
 	}
 	// The owner comes last, so that it is never cut off.
 	all = append(all, s.Owner)
-	s.Retired = lastN(all, maxRetired)
+	s.Retired = lastN(all, maxRetiredOwners)
 	s.dirty = true
 }
 

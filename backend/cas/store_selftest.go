@@ -16,13 +16,13 @@ const controlKey = "distmutex-control"
 
 // storeTrust is the result of the self-test.
 type storeTrust struct {
-	passed atomic.Bool
+	selfTestPassed atomic.Bool
 
-	// semaphore makes the first calls of a backend share one self-test.
-	semaphore chan struct{}
+	// selfTestSemaphore makes the first calls of a backend share one self-test.
+	selfTestSemaphore chan struct{}
 }
 
-func newStoreTrust() storeTrust { return storeTrust{semaphore: make(chan struct{}, 1)} }
+func newStoreTrust() storeTrust { return storeTrust{selfTestSemaphore: make(chan struct{}, 1)} }
 
 // Check finds a wrong address or missing rights when a program starts. It runs the self-test, which
 // reads and writes one record, and checks that writes with a wrong version are refused. If they are
@@ -37,7 +37,7 @@ func (b *Backend) Check(ctx context.Context) error {
 	return b.newCall("check", controlKey).wrapError(ctx, b.selfTest(ctx))
 }
 
-func (b *Backend) isTrusted() bool { return b.opts.Check != nil || b.trust.passed.Load() }
+func (b *Backend) isTrusted() bool { return b.opts.Check != nil || b.trust.selfTestPassed.Load() }
 
 // ensureTrusted runs the self-test unless the store has passed it.
 func (b *Backend) ensureTrusted(ctx context.Context) error {
@@ -45,8 +45,8 @@ func (b *Backend) ensureTrusted(ctx context.Context) error {
 		return nil
 	}
 	select {
-	case b.trust.semaphore <- struct{}{}:
-		defer func() { <-b.trust.semaphore }()
+	case b.trust.selfTestSemaphore <- struct{}{}:
+		defer func() { <-b.trust.selfTestSemaphore }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -68,7 +68,7 @@ func (b *Backend) selfTest(ctx context.Context) error {
 		err = b.selfTestOnce(ctx)
 	}
 	if err == nil || errors.Is(err, ErrUnsafe) {
-		b.trust.passed.Store(err == nil)
+		b.trust.selfTestPassed.Store(err == nil)
 	}
 	return err
 }

@@ -16,10 +16,10 @@ type lateCreates struct {
 	pruneAt       int
 }
 
-// note remembers a Swap of d that creates a record with a lease, if the Swap was slow or got no
+// noteSwap remembers a Swap of d that creates a record with a lease, if the Swap was slow or got no
 // reply. It reports whether the Swap was so slow that its token can't be handed out without another
 // read.
-func (l *lateCreates) note(d *draft, answered bool) (late bool) {
+func (l *lateCreates) noteSwap(d *draft, answered bool) (late bool) {
 	createsLease := !d.exists() && d.Owner != ""
 	if !createsLease || !d.hasClock() { // without a clock there is no sweep
 		return false
@@ -44,10 +44,10 @@ func (l *lateCreates) note(d *draft, answered bool) (late bool) {
 	return late
 }
 
-// outdated reports whether the lease in d needs a new token: note has remembered it, and it is so
+// needsNewToken reports whether the lease in d needs a new token: note has remembered it, and it is so
 // old that a sweep may have run before it was written. No caller knows the token of such a lease,
 // since a grant that is answered begins a term with another stamp.
-func (l *lateCreates) outdated(d *draft) bool {
+func (l *lateCreates) needsNewToken(d *draft) bool {
 	age := int64(d.clockToken - d.First) // tokens follow the clock, in µs
 	if d.Owner == "" || age < minRetain.Microseconds() {
 		return false

@@ -49,11 +49,11 @@ type sweepShift struct {
 
 	pass sweepPass
 
-	unused         map[string]string // the versions of the records for the next round
-	gatheringSince time.Time         // when the first record in unused was found
-	startCursor    string
-	scannedCursor  string // the cursor after the last whole page
-	widenAt        time.Time
+	unused            map[string]string // the versions of the records for the next round
+	gatheringSince    time.Time         // when the first record in unused was found
+	startCursor       string
+	scannedCursor     string // the cursor after the last whole page
+	nextWidthIncrease time.Time
 
 	// firstSkipErr is the error of the first record that could not be read or deleted.
 	firstSkipErr error
@@ -198,9 +198,9 @@ func (sh *sweepShift) sweep(ctx context.Context) error {
 		sh.testErr = sh.testDelete(ctx)
 	}()
 
-	sh.widenAt = time.Now().Add(sh.opts.Retain / 16)
+	sh.nextWidthIncrease = time.Now().Add(sh.opts.Retain / 16)
 	visit := func(key string, e Entry) error {
-		sh.gatherIfUnused(key, e)
+		sh.scheduleDeleteIfUnused(key, e)
 		return sh.advance(ctx)
 	}
 	betweenPages := func(next string) error {
@@ -224,8 +224,8 @@ func (sh *sweepShift) testDelete(ctx context.Context) error {
 	return err
 }
 
-// gatherIfUnused adds a record to the next round if it is unused.
-func (sh *sweepShift) gatherIfUnused(key string, e Entry) {
+// scheduleDeleteIfUnused adds a record to the next round if it is unused.
+func (sh *sweepShift) scheduleDeleteIfUnused(key string, e Entry) {
 	r, err := parseRecord(e.Data)
 	if err != nil {
 		sh.firstSkipErr = cmp.Or(sh.firstSkipErr, wrapWithKey(key, err))
@@ -288,9 +288,9 @@ func (sh *sweepShift) deleteRound(ctx context.Context) error {
 	switch now := time.Now(); {
 	case now.Sub(began) > 2*sh.roundTrip+slowRoundMargin:
 		sh.pass.width = max(sh.pass.width/2, minRoundWidth)
-	case len(unused) >= sh.pass.width && now.After(sh.widenAt):
+	case len(unused) >= sh.pass.width && now.After(sh.nextWidthIncrease):
 		sh.pass.width = min(2*sh.pass.width, maxRoundWidth)
-		sh.widenAt = now.Add(sh.opts.Retain / 16)
+		sh.nextWidthIncrease = now.Add(sh.opts.Retain / 16)
 	}
 	return nil
 }

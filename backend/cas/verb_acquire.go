@@ -37,7 +37,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 		// The callers that overtake a reader may be readers too, so a reader keeps trying for a
 		// while.
 		persists := want.Reader && time.Since(began) < maxPause && !c.joiner.outOfTime(0)
-		goesOn := overtaken.count < maxOvertaken || persists
+		goesOn := overtaken.count < maxOvertakesPerAcquire || persists
 		if goesOn && c.admit(ctx, s, a) {
 			got, err = s.grant(me, want)
 			return err
@@ -52,10 +52,10 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	return got, err
 }
 
-// maxOvertaken is how often other owners may take the key during one Acquire before it returns
+// maxOvertakesPerAcquire is how often other owners may take the key during one Acquire before it returns
 // ErrHeld. A caller with high latency may find a busy key free in each read and conflict in each
 // write. It has to be refused, so that it goes on to Wait and joins the queue.
-const maxOvertaken = 3
+const maxOvertakesPerAcquire = 3
 
 // overtakeCounter counts how often another owner has taken the key between two reads of one
 // Acquire.

@@ -46,7 +46,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got bac
 		switch {
 		case s.heldBy(giver) && !s.isRetired(taker):
 			s.Token = max(s.Token, from.Token)
-			s.retire()
+			s.retireOwner()
 		case s.heldBy(taker): // the call is repeated
 		default:
 			return s.confirmLost(taker, to.TTL)
@@ -133,7 +133,7 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		left = s.left.term
 		revoked = s.Owner
 		if !s.isRetired(s.Owner) {
-			s.retire()
+			s.retireOwner()
 			s.Park = period{}
 		}
 		return nil

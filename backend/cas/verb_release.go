@@ -62,7 +62,7 @@ func (r *releaseCall) freeWithoutRead(ctx context.Context) (done bool, err error
 		s.latest = s.latest.Add(time.Since(s.askedAt))
 	}
 	s.markUsedFor(r.held.TTL)
-	r.passOn(ctx, &s)
+	r.freeForNextWaiter(ctx, &s)
 
 	err = r.swap(ctx, &s)
 	if errors.Is(err, ErrConflict) {
@@ -94,7 +94,7 @@ func (r *releaseCall) decide(ctx context.Context, s *state) error {
 	owns := s.Owner == r.ownerDigest && !s.isRetired(r.ownerDigest) // true even after the term
 	lastReader := s.dropReader(r.ownerDigest)
 	if owns || lastReader {
-		r.passOn(ctx, s)
+		r.freeForNextWaiter(ctx, s)
 	}
 
 	if wasHeld {
@@ -110,13 +110,13 @@ func (r *releaseCall) decide(ctx context.Context, s *state) error {
 	return answer
 }
 
-// passOn frees the key, and reserves it for the next waiter. It does not grant it, since a dead
+// freeForNextWaiter frees the key, and reserves it for the next waiter. It does not grant it, since a dead
 // waiter would then block the key for a whole term.
 //
-// The mark has the next waiter's number already, so passOn can usually skip the read of the queue,
+// The mark has the next waiter's number already, so freeForNextWaiter can usually skip the read of the queue,
 // and confirmTurn reads it afterwards. That costs a second write if the waiter has left. So where
-// writes are slow, passOn reads first.
-func (r *releaseCall) passOn(ctx context.Context, s *state) {
+// writes are slow, freeForNextWaiter reads first.
+func (r *releaseCall) freeForNextWaiter(ctx context.Context, s *state) {
 	s.free()
 	readIsCheap := r.writeTimes.estimateNext(s.roundTrip) > 4*s.roundTrip
 	unconfirmed := !s.queueHasTurn() // a client that predates the queue record comes first

@@ -21,10 +21,10 @@ type waiter struct {
 	ownerDigest string
 
 	contended bool   // another owner was seen
-	last      *state // the result of the last step
+	lastState *state // the result of the last step
 
-	// movedAt is when the waiter last saw a new hold or turn: see hasMoved.
-	movedAt time.Time
+	// changedHandsAt is when the waiter last saw a new hold or turn: see hasChangedHands.
+	changedHandsAt time.Time
 
 	lastHold time.Duration // how long the previous hold was seen to last
 	woken    bool          // the last Watch returned nil
@@ -43,10 +43,10 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		return backend.Lease{}, err
 	}
 	w := &waiter{
-		queueMember: queueMember{call: b.newCall("wait", want.Key), ticket: ticketOf(want), formerNumber: backend.RankOf(want.Ticket)},
-		want:        want,
-		ownerDigest: digest(want.Owner),
-		movedAt:     time.Now(),
+		queueMember:    queueMember{call: b.newCall("wait", want.Key), ticket: ticketOf(want), formerNumber: backend.RankOf(want.Ticket)},
+		want:           want,
+		ownerDigest:    digest(want.Owner),
+		changedHandsAt: time.Now(),
 	}
 	w.joiner = newJoinerIfReader(ctx, want, w.applicant())
 	b.waiters.Add(1)
@@ -62,7 +62,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 
 	// Return a hint if possible. After an error the caller would go to the end of the queue, and
 	// leave a dead entry behind.
-	hasEntry := w.last != nil && w.number > 0
+	hasEntry := w.lastState != nil && w.number > 0
 	if hasEntry && !isInvalid(err) && ctx.Err() == nil {
 		return backend.Lease{Key: want.Key, Ticket: w.ticket.String()}, nil
 	}
@@ -79,8 +79,8 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	if err != nil {
 		return nil, err
 	}
-	last := w.last
-	w.last = s
+	last := w.lastState
+	w.lastState = s
 	if last == nil && w.number == 0 {
 		w.arrived = s.now
 	}
@@ -93,16 +93,16 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	w.contended = true
 	// A write conflict in the previous step also means that the lock has changed hands. That step
 	// returned before it reached this comparison.
-	if last == nil || w.keyRaces.losses > 0 || w.hasMoved(last, s) {
+	if last == nil || w.keyRaces.losses > 0 || w.hasChangedHands(last, s) {
 		if last != nil && last.held() {
-			w.lastHold = max(last.askedAt.Sub(w.movedAt), 0) // zero if only one read saw the hold
+			w.lastHold = max(last.askedAt.Sub(w.changedHandsAt), 0) // zero if only one read saw the hold
 		}
-		w.movedAt = time.Now()
+		w.changedHandsAt = time.Now()
 	}
 	w.keyRaces = lostRaces{}
 	unchanged := last != nil && last.version == s.version
 
-	err = w.announce(ctx, s)
+	err = w.announceWaiting(ctx, s)
 	conflict := errors.Is(err, ErrConflict)
 	// The waiter can do without the mark, but a new turn has to be written.
 	if err != nil && !conflict && s.newTurn {
@@ -123,17 +123,17 @@ func (w *waiter) applicant() applicant {
 // classOfRead returns the limiter's class for the next read. The many reads that are unlikely to
 // find anything new count as polls, so that they don't delay other requests.
 func (w *waiter) classOfRead() limit.Class {
-	holdIsOld := w.contended && time.Since(w.movedAt) > maxPause
+	holdIsOld := w.contended && time.Since(w.changedHandsAt) > maxPause
 	if holdIsOld && !w.woken {
 		return limit.Poll
 	}
 	return limit.Ordinary
 }
 
-// hasMoved reports whether the key was granted or reserved anew between two reads. If the waiter is
+// hasChangedHands reports whether the key was granted or reserved anew between two reads. If the waiter is
 // a reader, it also counts when another reader has joined the holders, since the waiter may be
 // next.
-func (w *waiter) hasMoved(before, after *state) bool {
+func (w *waiter) hasChangedHands(before, after *state) bool {
 	readerEntered := w.want.Reader && after.shared() && before.next != after.next
 	return before.First != after.First || before.Turn != after.Turn || readerEntered
 }
@@ -168,16 +168,16 @@ func (w *waiter) needsEntry() bool {
 	// A reader tries the barrier first, since its entry would send all later readers through the
 	// queue.
 	if w.want.Reader {
-		return time.Since(w.keyRaces.firstLoss) > maxPause
+		return time.Since(w.keyRaces.firstLossAt) > maxPause
 	}
 	return w.keyRaces.losses > 1 // the first conflict may be with a copy of its own Swap
 }
 
-// announce writes what admit has changed, and adds the queue mark, which tells the holder that
+// announceWaiting writes what admit has changed, and adds the queue mark, which tells the holder that
 // somebody waits. Waiters write nothing else to the record of a held key, and one mark serves them
 // all. A waiter that can't write the queue sets the mark too, so that Inspect sees it. If that
 // waiter is a writer, its mark also stops new readers.
-func (w *waiter) announce(ctx context.Context, s *state) error {
+func (w *waiter) announceWaiting(ctx context.Context, s *state) error {
 	changed := *s // s stays as it is stored, unless the write succeeds
 	queued := w.firstNumber > 0 && w.number >= max(s.next, 1)
 	refused := w.failures > 0 && s.next == 0
@@ -259,7 +259,7 @@ func (w *waiter) watch(ctx context.Context, s *state, limit time.Duration, uncha
 func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
 	// The holds of a key tend to be equally long, so a long previous hold lengthens the pause too,
 	// by at most Options.Poll.
-	age := now.Sub(w.movedAt) + min(w.lastHold, 8*w.opts.Poll)
+	age := now.Sub(w.changedHandsAt) + min(w.lastHold, 8*w.opts.Poll)
 	ahead := 0
 	switch {
 	case w.number > 0:

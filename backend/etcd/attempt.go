@@ -127,9 +127,9 @@ func (a *attempt) markLeaseForRevocation() {
 	}
 }
 
-// finish cleans up after an owner that has no entry any more, before its caller is told so. holder
+// cleanUp cleans up after an owner that has no entry any more, before its caller is told so. holder
 // is the lock's first entry, if that is known.
-func (a *attempt) finish(ctx context.Context, holder *entry) error {
+func (a *attempt) cleanUp(ctx context.Context, holder *entry) error {
 	left := a.planCleanup(holder)
 	a.entry = nil
 	a.writeInDoubt = false

@@ -160,7 +160,7 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, by answeredBy, s
 	end := began.Add(limit)
 	ctx, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
-	err = classifyError(send(ctx, c.connOf(l, by, end)))
+	err = classifyError(send(ctx, c.connForRequest(l, by, end)))
 	deadline, _ := ctx.Deadline()
 	// The server can notice the deadline before ctx does.
 	silent = ctx.Err() != nil || !time.Now().Before(deadline)
@@ -179,8 +179,8 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, by answeredBy, s
 	return silent, err
 }
 
-// connOf returns the channel for a request on l that has to end by the deadline.
-func (c *cluster) connOf(l *link, by answeredBy, deadline time.Time) grpc.ClientConnInterface {
+// connForRequest returns the channel for a request on l that has to end by the deadline.
+func (c *cluster) connForRequest(l *link, by answeredBy, deadline time.Time) grpc.ClientConnInterface {
 	var conn grpc.ClientConnInterface = l.conn
 	if c.client.Username != "" {
 		conn = loginConn{conn, c.logins}

@@ -61,24 +61,24 @@ func answersInOrder(errs ...error) func(context.Context, int) error {
 // errSilence makes answersInOrder leave a request unanswered.
 var errSilence = status.Error(codes.DeadlineExceeded, "no answer")
 
-func (m *fakeEtcdServer) next(ctx context.Context) error {
+func (m *fakeEtcdServer) nextAnswer(ctx context.Context) error {
 	return m.answer(ctx, int(m.requests.Add(1)-1))
 }
 
 func (m *fakeEtcdServer) Txn(ctx context.Context, _ *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return &pb.TxnResponse{}, m.next(ctx)
+	return &pb.TxnResponse{}, m.nextAnswer(ctx)
 }
 
 func (m *fakeEtcdServer) LeaseGrant(ctx context.Context, _ *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	return &pb.LeaseGrantResponse{}, m.next(ctx)
+	return &pb.LeaseGrantResponse{}, m.nextAnswer(ctx)
 }
 
 func (m *fakeEtcdServer) LeaseTimeToLive(ctx context.Context, _ *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	return &pb.LeaseTimeToLiveResponse{Header: &pb.ResponseHeader{RaftTerm: m.raftTerm}, TTL: m.ttl}, m.next(ctx)
+	return &pb.LeaseTimeToLiveResponse{Header: &pb.ResponseHeader{RaftTerm: m.raftTerm}, TTL: m.ttl}, m.nextAnswer(ctx)
 }
 
 func (m *fakeEtcdServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
-	if err := m.next(stream.Context()); err != nil {
+	if err := m.nextAnswer(stream.Context()); err != nil {
 		return err
 	}
 	return stream.Send(&pb.LeaseKeepAliveResponse{Header: &pb.ResponseHeader{RaftTerm: m.raftTerm}, TTL: m.ttl})

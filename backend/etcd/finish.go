@@ -48,7 +48,7 @@ func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any,
 		return err
 	case <-ctx.Done():
 	}
-	mayFinish := ctx.Err() == context.Canceled || c.cluster.admitOverdue(own)
+	mayFinish := ctx.Err() == context.Canceled || c.cluster.admitOverdueRequest(own)
 	if rest := abandonedRequestTimeout - time.Since(began); rest > 0 && mayFinish {
 		time.AfterFunc(rest, cancel)
 	} else {
@@ -57,9 +57,9 @@ func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any,
 	return status.FromContextError(ctx.Err()).Err()
 }
 
-// admitOverdue reports whether there is room for another overdue request. If so, the request counts
+// admitOverdueRequest reports whether there is room for another overdue request. If so, the request counts
 // until its context ends.
-func (c *cluster) admitOverdue(request context.Context) bool {
+func (c *cluster) admitOverdueRequest(request context.Context) bool {
 	select {
 	case c.overdueSlots <- struct{}{}:
 		context.AfterFunc(request, func() { <-c.overdueSlots })

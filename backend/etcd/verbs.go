@@ -156,7 +156,7 @@ func (a *attempt) create(ctx context.Context, join bool) (queueView, error) {
 		// Undo the write here, since a Release could not read the lock either.
 		if resp.Succeeded {
 			a.markLeaseForRevocation()
-			_ = a.finish(ctx, nil)
+			_ = a.cleanUp(ctx, nil)
 		}
 		return queueView{}, err
 	}
@@ -369,7 +369,7 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 		if isPermanentError(ctx, err) && held.Token == 0 && len(a.leasesToRevoke) == 0 {
 			// Nothing was written, for example because of a wrong password. So don't make the
 			// caller try again.
-			return a.finish(ctx, nil)
+			return a.cleanUp(ctx, nil)
 		}
 		if err != nil {
 			return err
@@ -383,17 +383,17 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	}
 	// A reader does not see other readers, so the writer that it saw may only be waiting for them.
 	// Read the whole lock to find the real holder.
-	if a.reader && d.taken && held.Token != 0 {
+	if a.reader && d.heldByOtherOrRevoked && held.Token != 0 {
 		v, err := a.b.lock(held.Key, "").read(ctx)
 		if err != nil {
 			return err
 		}
-		d.taken = v.first != nil && (!v.first.isReader() || v.first.Revoked)
+		d.heldByOtherOrRevoked = v.first != nil && (!v.first.isReader() || v.first.Revoked)
 	}
 	if !d.perhapsDeleted {
 		found.NoteGone()
 	}
-	err = backend.ReleaseAnswer(held, d.taken)
+	err = backend.ReleaseAnswer(held, d.heldByOtherOrRevoked)
 	if err != nil && d.perhapsDeleted {
 		// Package mutex knows until when the lease was valid, and so whether it was lost.
 		return backend.Repeated(err)
@@ -403,9 +403,9 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 
 // leaveResult is the result of leave.
 type leaveResult struct {
-	deleted        bool // the answered request has deleted the entry
-	perhapsDeleted bool // the entry is gone after a delete that got no reply
-	taken          bool // another owner has the lock, or it is revoked; false if deleted
+	deleted              bool // the answered request has deleted the entry
+	perhapsDeleted       bool // the entry is gone after a delete that got no reply
+	heldByOtherOrRevoked bool // another owner has the lock, or it is revoked; false if deleted
 }
 
 // leave deletes the owner's entry, if own is not nil, and ends the attempt.
@@ -439,11 +439,11 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d leaveResult, 
 		own = v.own
 		first = v.first
 	}
-	if err := a.finish(ctx, first); err != nil {
+	if err := a.cleanUp(ctx, first); err != nil {
 		return d, err
 	}
 	a.b.discardLease(ctx, park)
-	d.taken = first != nil
+	d.heldByOtherOrRevoked = first != nil
 	// Compare the revisions, since Revoke and Transfer keep the entry.
 	d.perhapsDeleted = unanswered != 0 && (first == nil || first.createRevision != unanswered)
 	return d, nil

@@ -107,15 +107,15 @@ func (w *watcher) run(ctx context.Context) {
 		if time.Since(began) > w.timeout {
 			pause = retryPause
 		}
-		if !w.keepRunning(sleep(ctx, pause) == nil) {
+		if !w.continueOrStop(sleep(ctx, pause) == nil) {
 			return
 		}
 	}
 }
 
-// keepRunning reports whether run has to open another stream. If not, it records that run has
+// continueOrStop reports whether run has to open another stream. If not, it records that run has
 // ended.
-func (w *watcher) keepRunning(may bool) bool {
+func (w *watcher) continueOrStop(may bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if may && len(w.added) > 0 {
@@ -195,10 +195,10 @@ func (w *watcher) serve(ctx context.Context) {
 // watchStream is the state of one stream. It creates one watch at a time, because etcd's gRPC proxy
 // chooses the IDs itself and confirms in any order. It ignores errors of Send, which Recv gets too.
 type watchStream struct {
-	stream   pb.Watch_WatchClient
-	watches  map[int64]*watch
-	creating *watch // the watch that was sent, and is not confirmed yet
-	unwanted bool   // the watch being created was removed meanwhile
+	stream            pb.Watch_WatchClient
+	watches           map[int64]*watch
+	creating          *watch // the watch that was sent, and is not confirmed yet
+	cancelOnceCreated bool   // the watch being created was removed meanwhile
 }
 
 // create watches from the current revision. A watch from an earlier one would get its events up to
@@ -210,14 +210,14 @@ func (s *watchStream) create(x *watch) {
 		req.PrevKv = true
 	}
 	s.creating = x
-	s.unwanted = false
+	s.cancelOnceCreated = false
 	_ = s.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: req}})
 }
 
 func (s *watchStream) cancel(x *watch) {
 	switch x {
 	case s.creating:
-		s.unwanted = true
+		s.cancelOnceCreated = true
 	case s.watches[x.id]:
 		delete(s.watches, x.id)
 		close(x.responses)
@@ -235,7 +235,7 @@ func (s *watchStream) deliver(resp *pb.WatchResponse) bool {
 		x.id = resp.WatchId
 		s.watches[resp.WatchId] = x
 		s.creating = nil
-		if s.unwanted {
+		if s.cancelOnceCreated {
 			s.cancel(x)
 		}
 	}

@@ -52,8 +52,8 @@ func fakeWatcher(t *testing.T) (*watcher, chan *fakeStream) {
 	return w, streams
 }
 
-// drain returns how many responses x has, and whether it has ended.
-func drain(x *watch) (n int, ended bool) {
+// drainResponses returns how many responses x has, and whether it has ended.
+func drainResponses(x *watch) (n int, ended bool) {
 	for synctest.Wait(); ; n++ {
 		select {
 		case _, ok := <-x.responses:
@@ -68,7 +68,7 @@ func drain(x *watch) (n int, ended bool) {
 
 func wantResponses(t *testing.T, x *watch, want int, wantEnded bool) {
 	t.Helper()
-	if n, ended := drain(x); n != want || ended != wantEnded {
+	if n, ended := drainResponses(x); n != want || ended != wantEnded {
 		t.Errorf("watch %s: got %d responses and ended = %t, want %d and %t", x.key, n, ended, want, wantEnded)
 	}
 }

@@ -27,10 +27,10 @@ const (
 // a user's requests together, so the pause lets renewals through. A held key pauses only after a
 // 429 of its own, and for at most half of the rest of its term.
 type throttle struct {
-	mu      sync.Mutex
-	all     pause
-	held    map[string]*heldKey
-	pruneAt int
+	mu       sync.Mutex
+	all      pause
+	heldKeys map[string]*heldKeyState
+	pruneAt  int
 }
 
 type pause struct {
@@ -38,7 +38,7 @@ type pause struct {
 	cause error
 }
 
-type heldKey struct {
+type heldKeyState struct {
 	ends time.Time
 	pause
 }
@@ -49,20 +49,20 @@ func (t *throttle) noteTerm(key string, term time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if term == 0 {
-		delete(t.held, key)
+		delete(t.heldKeys, key)
 		return
 	}
 	now := time.Now()
 	// Prune when the number of keys has doubled, so that the amortized cost for each key is
 	// constant.
-	if len(t.held) >= t.pruneAt {
-		held := make(map[string]*heldKey)
-		maps.DeleteFunc(t.held, func(_ string, k *heldKey) bool { return !now.Before(k.ends) })
-		maps.Copy(held, t.held)
-		t.held = held
+	if len(t.heldKeys) >= t.pruneAt {
+		held := make(map[string]*heldKeyState)
+		maps.DeleteFunc(t.heldKeys, func(_ string, k *heldKeyState) bool { return !now.Before(k.ends) })
+		maps.Copy(held, t.heldKeys)
+		t.heldKeys = held
 		t.pruneAt = max(64, 2*len(held))
 	}
-	t.held[key] = &heldKey{ends: now.Add(term)}
+	t.heldKeys[key] = &heldKeyState{ends: now.Add(term)}
 }
 
 // pauseIfThrottled reports whether the reply to a request for key is a 429, and then begins a
@@ -82,7 +82,7 @@ func (t *throttle) pauseIfThrottled(key string, header http.Header, err error) b
 	if until := now.Add(d); until.After(t.all.until) {
 		t.all = pause{until, err}
 	}
-	if k := t.held[key]; k != nil {
+	if k := t.heldKeys[key]; k != nil {
 		k.pause = pause{now.Add(min(d, max(k.ends.Sub(now)/2, minPause))), err}
 	}
 	return true
@@ -110,7 +110,7 @@ func (t *throttle) wait(ctx context.Context, key string) error {
 func (t *throttle) pauseOf(key string) pause {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if k := t.held[key]; k != nil && time.Now().Before(k.ends) {
+	if k := t.heldKeys[key]; k != nil && time.Now().Before(k.ends) {
 		return k.pause
 	}
 	return t.all

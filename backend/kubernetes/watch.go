@@ -52,8 +52,8 @@ func (w *leaseWatch) stateOf(name string) *leaseState {
 
 // leaseEvent is what waiters need to know about a state of the Lease.
 type leaseEvent struct {
-	version string
-	turn    string // the waiter for which the key is reserved
+	version     string
+	reservedFor string // the waiter for which the key is reserved
 
 	// vacated is set if another program has freed the key. The key is then reserved for nobody, so
 	// all waiters wake.
@@ -66,7 +66,7 @@ func eventOf(kind watch.EventType, l *coordinationv1.Lease) leaseEvent {
 		return leaseEvent{vacated: true}
 	}
 	term, _ := cas.TermOf(e.Data) // the waiter's own read reports a bad record
-	return leaseEvent{version: e.Version, turn: cas.Turn(e.Data), vacated: term.Foreign && e.Foreign.Holder == ""}
+	return leaseEvent{version: e.Version, reservedFor: cas.Turn(e.Data), vacated: term.Foreign && e.Foreign.Holder == ""}
 }
 
 func (s *store) Watch(ctx context.Context, key, version, waiter string) error {
@@ -80,7 +80,7 @@ func (s *store) Watch(ctx context.Context, key, version, waiter string) error {
 		last := state.last
 		changed := state.changed
 		s.mu.Unlock()
-		if last.version != version && (last.vacated || last.turn == waiter) {
+		if last.version != version && (last.vacated || last.reservedFor == waiter) {
 			return nil
 		}
 		select {

@@ -16,8 +16,8 @@ var sharedOwner = crand.Text()
 
 // reader is one shared lease.
 type reader struct {
-	termEnd       time.Duration // measured by Backend.now
-	maybeRepeated bool
+	termEnd            time.Duration // measured by Backend.now
+	duplicateMayArrive bool
 }
 
 // hasReader reports whether owner holds a shared lease that is neither expired nor revoked.
@@ -34,7 +34,7 @@ func (h *hold) grantShared(want backend.Lease, r reader) backend.Lease {
 	old := h.readers[want.Owner]
 	// Clone the owner even for a known reader, since an assignment replaces the map's key.
 	owner := strings.Clone(want.Owner)
-	h.readers[owner] = reader{max(old.termEnd, r.termEnd), old.maybeRepeated || r.maybeRepeated}
+	h.readers[owner] = reader{max(old.termEnd, r.termEnd), old.duplicateMayArrive || r.duplicateMayArrive}
 	h.setOwner(sharedOwner)
 	h.termEnd = max(h.termEnd, r.termEnd)
 	want.Token = h.token
@@ -48,14 +48,14 @@ func (b *Backend) admitReaders(h *hold) {
 	for head := h.queue.Front(); h.ownedBy(sharedOwner) && head != nil && head.Value.(*waiter).want.Reader; head = h.queue.Front() {
 		w := h.queue.Remove(head).(*waiter)
 		w.want.Start = time.Now()
-		w.granted <- h.grantShared(w.want, reader{b.termEnd(w.want), w.maybeRepeated})
+		w.granted <- h.grantShared(w.want, reader{b.termEnd(w.want), w.duplicateMayArrive})
 	}
 }
 
 // releaseReader ends the lease of a reader. If that was the last reader, it also ends the hold.
 func (b *Backend) releaseReader(s *shard, h *hold, held backend.Lease, now time.Duration) {
 	r := h.readers[held.Owner]
-	if r.maybeRepeated || isAbandonedAttempt(held) {
+	if r.duplicateMayArrive || isAbandonedAttempt(held) {
 		b.rememberRelease(s, held, now)
 	}
 	delete(h.readers, held.Owner)

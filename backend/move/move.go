@@ -35,9 +35,9 @@ type Backend struct {
 	// got no answer.
 	pendingUndos *attemptNotes[partialFailure]
 
-	// acquiredStoreByTransfer records, for each Transfer, the index of the store in which it may
+	// storeAcquiredForTransfer records, for each Transfer, the index of the store in which it may
 	// have acquired the key instead of transferring it.
-	acquiredStoreByTransfer *attemptNotes[int]
+	storeAcquiredForTransfer *attemptNotes[int]
 }
 
 // memberStore is one of the two stores.
@@ -70,7 +70,7 @@ func New(from, to backend.Backend) (*Backend, error) {
 		return nil, &backend.InvalidError{Field: "to", Reason: "is nil"}
 	}
 	sides := [2]memberStore{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}
-	return &Backend{stores: sides, pendingUndos: new(attemptNotes[partialFailure]), acquiredStoreByTransfer: new(attemptNotes[int])}, nil
+	return &Backend{stores: sides, pendingUndos: new(attemptNotes[partialFailure]), storeAcquiredForTransfer: new(attemptNotes[int])}, nil
 }
 
 // Acquire implements [backend.Backend]. It inspects both stores, and first asks the store that is

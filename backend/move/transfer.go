@@ -81,7 +81,7 @@ func (b *Backend) storeWithoutLease(ctx context.Context, from, to backend.Lease)
 	// On a retry, return the store in which the first call acquired the key. That store must not
 	// get a Transfer: to.Owner already holds the key there, so the Transfer would succeed as a
 	// duplicate, even if the exported lease has expired.
-	if store := b.acquiredStoreByTransfer.find(to); store != nil {
+	if store := b.storeAcquiredForTransfer.find(to); store != nil {
 		return *store, nil
 	}
 	seen, errs := b.inspectBoth(ctx, to.Key)
@@ -123,12 +123,12 @@ func matchScore(seen backend.Inspection, exported backend.Lease) int {
 // acquireForTransfer acquires the key in the store that lacks the exported lease. After an error
 // the caller of Transfer repeats the call or releases.
 func (b *Backend) acquireForTransfer(ctx context.Context, store int, to backend.Lease) (backend.Lease, error) {
-	b.acquiredStoreByTransfer.add(to, store)
+	b.storeAcquiredForTransfer.add(to, store)
 	got, err := b.stores[store].Acquire(ctx, to)
 	switch {
 	case errors.Is(err, backend.ErrHeld):
 		// The holder may be another importer, so make the next call look again.
-		b.acquiredStoreByTransfer.remove(to)
+		b.storeAcquiredForTransfer.remove(to)
 		return backend.Lease{}, backend.WrapError(ctx, "transfer", to.Key, "", errHeldInOtherStore)
 	case err != nil:
 		return backend.Lease{}, backend.Repeated(err)

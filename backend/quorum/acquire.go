@@ -82,7 +82,7 @@ func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *
 	if inBatch != nil {
 		// Let every vote wake the one goroutine that collects the votes for the whole batch.
 		b.votes.wakeUp = inBatch.wakeUp
-		b.votes.quietVotesLeft = 0
+		b.votes.votesBeforeWakeUp = 0
 	}
 
 	// If the caller was granted the lease before, aim at the same token again, unless the caller
@@ -126,15 +126,15 @@ func (b *ballot) askNode(i int, l backend.Lease, isHolder bool, inBatch *batch) 
 		b.votes.cast(i, backend.Lease{}, err)
 		return
 	}
-	request := b.call.queue(i, isHolder)
-	if inBatch != nil && request.isFirst() {
+	request := b.call.enqueueRequest(i, isHolder)
+	if inBatch != nil && request.wasFirstInQueue() {
 		inBatch.parts[i] = append(inBatch.parts[i], batchPart{b, nr, request})
 		return
 	}
 	// If no request is ahead of this one, commit to sending it now, so that a later release can't
 	// drop it. Otherwise goroutine scheduling would decide which nodes see a short hold, and their
 	// token counters would drift apart. A release may drop only requests that have to wait.
-	sent := request.isFirst() && b.call.trySend(i)
+	sent := request.wasFirstInQueue() && b.call.trySend(i)
 	b.q.sendInOrder(request, func() {
 		if sent || b.trySend(nr) {
 			b.askUnbatched(nr, l)
@@ -184,7 +184,7 @@ func (nr nodeRequest) acquire(ctx context.Context, want backend.Lease, c *call) 
 		c.undoSend(nr.index)
 		return got, err
 	}
-	err = nr.runCounted(ctx, c, func(ctx context.Context) (err error) {
+	err = nr.runAndNoteOutcome(ctx, c, func(ctx context.Context) (err error) {
 		got, err = nr.backend.Acquire(ctx, nr.withOwnerSuffix(want))
 		return err
 	})

@@ -48,7 +48,7 @@ func (b *ballot) advance() bool {
 		b.dropSelfCausedRefusals()
 		now := time.Now()
 		b.aside = b.q.nodesWhere(func(n *node) bool {
-			return b.replies[n.index].has(isOpen) && n.health.stateAt(now).aside
+			return b.replies[n.index].has(isReplyPending) && n.health.stateAt(now).aside
 		})
 	}
 	return b.verdict() != undecided
@@ -60,7 +60,7 @@ func (b *ballot) raiseTokens() {
 	raised := b.want
 	raised.Token = b.token
 	for i, r := range b.replies {
-		if r.has(isOK) && !r.has(isOpen) && r.value.Token < b.token {
+		if r.has(isOK) && !r.has(isReplyPending) && r.value.Token < b.token {
 			b.replies[i].replyKind |= isRaising
 			b.askNode(i, raised, true, nil)
 		}

@@ -143,7 +143,7 @@ func (s *batch) send(ctx context.Context, all []batchPart) {
 			x.ballot.noteMissedGrant(nr.index, r.Err)
 		}
 		x.to.done()
-		x.ballot.votes.castQuietly(nr.index, r.Lease, r.Err)
+		x.ballot.votes.castWithoutWaking(nr.index, r.Lease, r.Err)
 		x.request.done()
 	}
 	s.wake() // one wake-up covers all these votes

@@ -31,17 +31,17 @@ func newThreeNodeQuorum() *quorum.Backend {
 	return q
 }
 
-// reportLease returns a ten-second lease for the key "report".
-func reportLease(owner string) backend.Lease {
+// newReportLease returns a ten-second lease for the key "report".
+func newReportLease(owner string) backend.Lease {
 	return backend.Lease{Key: "report", Owner: owner, TTL: 10 * time.Second, Start: time.Now()}
 }
 
 func ExampleBackend_Acquire() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, err := q.Acquire(ctx, reportLease("a"))
+	held, err := q.Acquire(ctx, newReportLease("a"))
 	fmt.Println(held.Token, err)
-	_, err = q.Acquire(ctx, reportLease("b"))
+	_, err = q.Acquire(ctx, newReportLease("b"))
 	fmt.Println(errors.Is(err, backend.ErrHeld))
 	// Output:
 	// 1 <nil>
@@ -51,10 +51,10 @@ func ExampleBackend_Acquire() {
 func ExampleBackend_Renew() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, reportLease("a"))
+	held, _ := q.Acquire(ctx, newReportLease("a"))
 	held.Start = time.Now() // the new term counts from now
 	fmt.Println(q.Renew(ctx, held))
-	fmt.Println(errors.Is(q.Renew(ctx, reportLease("b")), backend.ErrLost))
+	fmt.Println(errors.Is(q.Renew(ctx, newReportLease("b")), backend.ErrLost))
 	// Output:
 	// <nil>
 	// true
@@ -63,7 +63,7 @@ func ExampleBackend_Renew() {
 func ExampleBackend_Release() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, reportLease("a"))
+	held, _ := q.Acquire(ctx, newReportLease("a"))
 	fmt.Println(q.Release(ctx, held))
 	fmt.Println(q.Release(ctx, held)) // a repeated call, as after a lost reply
 	// Output:
@@ -76,12 +76,12 @@ func ExampleBackend_Release() {
 func ExampleBackend_Wait() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, reportLease("a"))
+	held, _ := q.Acquire(ctx, newReportLease("a"))
 	go q.Release(ctx, held)
 
 	ticket := ""
 	for i := 1; ; i++ {
-		want := reportLease(fmt.Sprint("a new one for each attempt: ", i))
+		want := newReportLease(fmt.Sprint("a new one for each attempt: ", i))
 		want.Ticket = ticket
 		hint, err := q.Wait(ctx, want)
 		if err != nil {
@@ -101,7 +101,7 @@ func ExampleBackend_Wait() {
 // Close waits for the requests that are still running after their calls have returned.
 func ExampleBackend_Close() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
-	held, _ := q.Acquire(ctx, reportLease("a"))
+	held, _ := q.Acquire(ctx, newReportLease("a"))
 	q.Release(ctx, held)
 	fmt.Println(q.Close(ctx))
 	// Output: <nil>
@@ -127,7 +127,7 @@ func ExampleIsRepair() {
 		}
 		return backend.Lease{}, &quorum.UncountedError{Reason: quorum.Recovering}
 	}
-	_, err := acquire(ctx, reportLease("a"))
+	_, err := acquire(ctx, newReportLease("a"))
 	seen, _ := store.Inspect(ctx, "report")
 	fmt.Println(seen.Held, err)
 	// Output: false quarantined: it may have forgotten locks
@@ -136,7 +136,7 @@ func ExampleIsRepair() {
 func ExampleBackend_Inspect() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	q.Acquire(ctx, reportLease("a"))
+	q.Acquire(ctx, newReportLease("a"))
 	seen, err := q.Inspect(ctx, "report")
 	fmt.Println(seen.Held, seen.Token, err)
 	// Output: true 1 <nil>
@@ -145,7 +145,7 @@ func ExampleBackend_Inspect() {
 func ExampleBackend_Describe() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, reportLease("a"))
+	held, _ := q.Acquire(ctx, newReportLease("a"))
 	q.Describe(ctx, held, backend.Holder{Label: "nightly"})
 	seen, _ := q.Inspect(ctx, "report")
 	fmt.Println(seen.Holder.Label)
@@ -155,7 +155,7 @@ func ExampleBackend_Describe() {
 func ExampleBackend_Revoke() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, reportLease("a"))
+	held, _ := q.Acquire(ctx, newReportLease("a"))
 	left, err := q.Revoke(ctx, "report", held.Token)
 	fmt.Println(left.Round(time.Second), err)
 	fmt.Println(errors.Is(q.Renew(ctx, held), backend.ErrLost))
@@ -167,8 +167,8 @@ func ExampleBackend_Revoke() {
 func ExampleBackend_Transfer() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, reportLease("a"))
-	next, err := q.Transfer(ctx, held, reportLease("b"))
+	held, _ := q.Acquire(ctx, newReportLease("a"))
+	next, err := q.Transfer(ctx, held, newReportLease("b"))
 	fmt.Println(next.Token, err)
 	// Output: 2 <nil>
 }
@@ -176,7 +176,7 @@ func ExampleBackend_Transfer() {
 func ExampleBackend_Park() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, reportLease("a"))
+	held, _ := q.Acquire(ctx, newReportLease("a"))
 	fmt.Println(q.Park(ctx, held, 12*time.Hour, backend.Holder{Label: "nightly"}))
 	seen, _ := q.Inspect(ctx, "report")
 	fmt.Println(seen.Parked, seen.Left.Round(time.Hour), seen.Holder.Label)
@@ -188,7 +188,7 @@ func ExampleBackend_Park() {
 func ExampleBackend_List() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	q.Acquire(ctx, reportLease("a"))
+	q.Acquire(ctx, newReportLease("a"))
 	all, err := q.List(ctx, "rep")
 	for _, l := range all {
 		fmt.Println(l.Key, l.Held)
@@ -202,8 +202,8 @@ func ExampleBackend_List() {
 func ExampleBackend_AcquireBatch() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	q.Acquire(ctx, reportLease("a"))
-	results, _ := q.AcquireBatch(ctx, []backend.Lease{reportLease("b"), {Key: "invoice", Owner: "c", TTL: 10 * time.Second}})
+	q.Acquire(ctx, newReportLease("a"))
+	results, _ := q.AcquireBatch(ctx, []backend.Lease{newReportLease("b"), {Key: "invoice", Owner: "c", TTL: 10 * time.Second}})
 	fmt.Println(errors.Is(results[0].Err, backend.ErrHeld))
 	fmt.Println(results[1].Lease.Key, results[1].Err)
 	// Output:
@@ -214,7 +214,7 @@ func ExampleBackend_AcquireBatch() {
 func ExampleBackend_Probe() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	q.Acquire(ctx, reportLease("a"))
+	q.Acquire(ctx, newReportLease("a"))
 	stamps, err := q.Probe(ctx, []string{"report", "invoice"})
 	fmt.Println(stamps[0] == 0, stamps[1] == 0, err)
 	// Output: false true <nil>

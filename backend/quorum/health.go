@@ -205,8 +205,8 @@ func (h *health) endPing() {
 	h.pinging = false
 }
 
-// begin counts a request. The caller must then call noteAnswer, noteFailure or cancel.
-func (h *health) begin(now time.Time) {
+// beginRequest counts a request. The caller must then call noteAnswer, noteFailure or cancel.
+func (h *health) beginRequest(now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.inFlight++

@@ -73,14 +73,14 @@ func (n *node) inspect(ctx context.Context, key string) (backend.Inspection, err
 
 // keyView has the nodes' replies about one key.
 type keyView struct {
-	need   int
-	nodes  []backend.Inspection // the replies of the nodes that have answered
-	open   int                  // how many nodes may still answer
-	failed int                  // how many nodes have failed
+	need           int
+	nodes          []backend.Inspection // the replies of the nodes that have answered
+	pendingReplies int                  // how many nodes may still answer
+	failed         int                  // how many nodes have failed
 }
 
 func keyViewOf(s *votes[backend.Inspection]) keyView {
-	v := keyView{need: s.need, open: s.count(isOpen), failed: s.count(isFailed)}
+	v := keyView{need: s.need, pendingReplies: s.count(isReplyPending), failed: s.count(isFailed)}
 	for _, r := range s.replies {
 		if r.has(isOK) {
 			v.nodes = append(v.nodes, r.value)
@@ -108,23 +108,23 @@ func (v keyView) isUnanimous() bool {
 		agrees := func(b backend.Inspection) bool {
 			return isSameHold(a, b) && b.Parked == a.Parked && b.Revoked == a.Revoked
 		}
-		return a.Held && a.Token > 0 && len(v.where(agrees)) >= v.need
+		return a.Held && a.Token > 0 && len(v.filterNodes(agrees)) >= v.need
 	})
 }
 
-func (v keyView) where(is func(backend.Inspection) bool) []backend.Inspection {
+func (v keyView) filterNodes(is func(backend.Inspection) bool) []backend.Inspection {
 	return slices.DeleteFunc(slices.Clone(v.nodes), func(n backend.Inspection) bool { return !is(n) })
 }
 
 // decide returns the state of the key on a majority, if the answers so far determine it.
 func (v keyView) decide() (seen backend.Inspection, known bool) {
 	var held, leftovers []backend.Inspection
-	unanswered := v.open + v.failed
+	unanswered := v.pendingReplies + v.failed
 	// undecided counts the parks that may be on a majority, depending on the nodes that have not
 	// answered.
 	undecided := 0
 	for _, n := range v.nodes {
-		same := v.where(func(other backend.Inspection) bool { return isSameHold(n, other) })
+		same := v.filterNodes(func(other backend.Inspection) bool { return isSameHold(n, other) })
 		switch {
 		case !n.Held:
 		case n.Token > 0 && len(same) >= v.need:
@@ -140,7 +140,7 @@ func (v keyView) decide() (seen backend.Inspection, known bool) {
 	switch {
 	case len(held)+undecided+unanswered < v.need: // the key is free, whatever the other nodes say
 		return v.describeFree(leftovers), true
-	case v.open == 0 && len(held) >= v.need: // locked, but not with one token
+	case v.pendingReplies == 0 && len(held) >= v.need: // locked, but not with one token
 		return v.describeHold(0, held), true
 	}
 	return backend.Inspection{}, false

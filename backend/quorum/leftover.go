@@ -37,7 +37,7 @@ func (e *LeftoverError) Is(target error) bool { return target == backend.ErrUnav
 func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	failure.Verdict = backend.ErrSplit
 	// Count the answers of the nodes that have no leftover.
-	answers := b.count(isOK|isHeld) - b.countFunc(b.isLongRefusal)
+	answers := b.count(isOK|isHeld) - b.countFunc(b.refusalSuggestsPark)
 	if answers >= b.need {
 		return nil
 	}
@@ -60,14 +60,16 @@ func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	return nil
 }
 
-// isLongRefusal reports whether the node has refused and keeps the key locked for longer than the
+// refusalSuggestsPark reports whether the node has refused and keeps the key locked for longer than the
 // caller's term, which suggests a park.
-func (b *ballot) isLongRefusal(r *acquireReply) bool {
+func (b *ballot) refusalSuggestsPark(r *acquireReply) bool {
 	return r.has(isHeld) && r.value.TTL > b.want.TTL
 }
 
 // mayHaveLeftover reports whether, judging by its vote, the node may have a stale park of the key.
-func (b *ballot) mayHaveLeftover(r *acquireReply) bool { return b.isLongRefusal(r) || mayYetGrant(r) }
+func (b *ballot) mayHaveLeftover(r *acquireReply) bool {
+	return b.refusalSuggestsPark(r) || mayYetGrant(r)
+}
 
 // inspectForLeftovers inspects the key on each node that may have a leftover.
 func (b *ballot) inspectForLeftovers() *votes[backend.Inspection] {
@@ -76,12 +78,12 @@ func (b *ballot) inspectForLeftovers() *votes[backend.Inspection] {
 		switch r := &b.replies[i]; {
 		case !b.mayHaveLeftover(r):
 			s.skip(n, backend.ErrHeld) // any error keeps the node out of the counts
-		case r.has(isOpen) && n.health.stateAt(time.Now()).aside:
-			s.skip(n, &asideError{})
+		case r.has(isReplyPending) && n.health.stateAt(time.Now()).aside:
+			s.skip(n, &nodeSetAsideError{})
 		default:
 			s.ask(context.WithoutCancel(b.ctx), n, b.q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
 				seen, err := n.stack.Inspect(ctx, b.want.Key)
-				if b.isLongRefusal(r) && err != nil {
+				if b.refusalSuggestsPark(r) && err != nil {
 					return backend.Inspection{}, nil // report no park, so the node's refusal counts
 				}
 				return seen, err

@@ -109,6 +109,6 @@ func (q *Backend) inspectListed(ctx context.Context, key string) (backend.Inspec
 	}
 	// A majority answered, and the key is not known to be free, so at least one node has the key.
 	// Report the hold with the most time left.
-	held := v.where(func(n backend.Inspection) bool { return n.Held })
+	held := v.filterNodes(func(n backend.Inspection) bool { return n.Held })
 	return slices.MaxFunc(held, func(a, b backend.Inspection) int { return cmp.Compare(a.Left, b.Left) }), nil
 }

@@ -76,7 +76,7 @@ func (n *node) withOwnerSuffixAt(l backend.Lease, index int) backend.Lease {
 	switch {
 	case n.server.identifier == nil:
 	case l.Reader:
-		l.Owner = readerOwner(l.Owner, index, len(n.q.nodes))
+		l.Owner = readerOwnerOnNode(l.Owner, index, len(n.q.nodes))
 	default:
 		l.Owner += "/" + strconv.Itoa(index)
 	}
@@ -132,7 +132,7 @@ func (nr nodeRequest) done() {
 // Only NodeTimeout cancels the operation, not the caller's context, so that a later release knows
 // what it has to undo.
 func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) error) error {
-	if !nr.takeSlot() {
+	if !nr.takeInFlightSlot() {
 		return nr.wrap(errBusy)
 	}
 	defer func() { <-nr.slots }()
@@ -144,7 +144,7 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 		return nr.setAsideError()
 	}
 
-	nr.health.begin(begun)
+	nr.health.beginRequest(begun)
 	bound := lazy.WithDeadline(context.WithoutCancel(ctx), begun.Add(nr.q.opts.NodeTimeout))
 	defer bound.Cancel(nil)
 	err := verb(bound)
@@ -173,10 +173,10 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 	return err
 }
 
-// takeSlot waits until fewer than MaxInFlight requests are in flight. It gives up after
+// takeInFlightSlot waits until fewer than MaxInFlight requests are in flight. It gives up after
 // NodeTimeout, unless a caller needs the answer and the node keeps answering. So a burst of calls
 // succeeds, while requests that nobody waits for do not pile up behind a slow node for long.
-func (nr nodeRequest) takeSlot() bool {
+func (nr nodeRequest) takeInFlightSlot() bool {
 	select {
 	case nr.slots <- struct{}{}:
 		return true
@@ -198,9 +198,9 @@ func (nr nodeRequest) takeSlot() bool {
 	}
 }
 
-// runCounted runs an operation that can give the owner the key or extend its term, and records the
+// runAndNoteOutcome runs an operation that can give the owner the key or extend its term, and records the
 // outcome in the owner's state. The caller must already have counted the request there.
-func (nr nodeRequest) runCounted(ctx context.Context, c *call, verb func(ctx context.Context) error) error {
+func (nr nodeRequest) runAndNoteOutcome(ctx context.Context, c *call, verb func(ctx context.Context) error) error {
 	sent := false
 	err := nr.run(ctx, func(ctx context.Context) error {
 		err := verb(ctx)
@@ -219,7 +219,7 @@ func (nr nodeRequest) noteOutcome(c *call, sent bool, err error) {
 		if !backend.SentAgain(err) { // if the request was sent twice, one copy is still unanswered
 			c.noteAnswer(nr.index)
 		}
-		c.noteHolds(nr.index, err == nil)
+		c.setHoldsLease(nr.index, err == nil)
 	case !sent || backend.Unsent(err):
 		c.undoSend(nr.index)
 	}
@@ -227,7 +227,7 @@ func (nr nodeRequest) noteOutcome(c *call, sent bool, err error) {
 
 func (nr nodeRequest) setAsideError() error {
 	last := nr.health.stateAt(time.Now()).lastErr
-	return &backend.Error{Op: nr.op, Key: nr.key, Node: nr.name, Err: &asideError{last}}
+	return &backend.Error{Op: nr.op, Key: nr.key, Node: nr.name, Err: &nodeSetAsideError{last}}
 }
 
 func (nr nodeRequest) wrap(err error) error { return nr.node.wrap(nr.op, nr.key, err) }
@@ -257,10 +257,10 @@ func (n *node) wrap(op, key string, err error) error {
 
 var errBusy = fmt.Errorf("%w: too many calls under way", backend.ErrUnavailable)
 
-// asideError is the error of a node that was not asked because it is set aside.
-type asideError struct{ last error }
+// nodeSetAsideError is the error of a node that was not asked because it is set aside.
+type nodeSetAsideError struct{ last error }
 
-func (e *asideError) Error() string {
+func (e *nodeSetAsideError) Error() string {
 	if e.last == nil {
 		return "set aside: it does not answer"
 	}
@@ -271,10 +271,12 @@ func (e *asideError) Error() string {
 	return fmt.Sprintf("set aside: %v", cause)
 }
 
-func (e *asideError) Unwrap() error { return e.last }
+func (e *nodeSetAsideError) Unwrap() error { return e.last }
 
 // Is reports a silent node as ErrUnavailable. For a node that failed, its last error decides.
-func (e *asideError) Is(target error) bool { return e.last == nil && target == backend.ErrUnavailable }
+func (e *nodeSetAsideError) Is(target error) bool {
+	return e.last == nil && target == backend.ErrUnavailable
+}
 
 // timeoutError is the error of a request that got no answer in time. It is not
 // context.DeadlineExceeded, which callers would mistake for their own deadline.

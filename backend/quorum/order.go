@@ -25,12 +25,12 @@ type keyOrder struct {
 	attemptMu sync.Mutex
 
 	refs int // the number of unfinished calls, requests and pending releases
-	last []lastRequests
+	last []lastRequestsDone
 }
 
-// lastRequests has the channels that are closed when the last requests to a node are done: one for
+// lastRequestsDone has the channels that are closed when the last requests to a node are done: one for
 // holders, and one for all other owners. A channel is nil if its request is done.
-type lastRequests struct{ other, holder chan struct{} }
+type lastRequestsDone struct{ other, holder chan struct{} }
 
 // call is one operation in progress, such as an Acquire, for one key and one owner. Its methods
 // about the owner are in owner.go.
@@ -46,7 +46,7 @@ func (o *requestOrder) begin(key, owner string) *call {
 	defer o.mu.Unlock()
 	k := o.keys[key]
 	if k == nil {
-		k = &keyOrder{key: key, last: make([]lastRequests, o.nodes)}
+		k = &keyOrder{key: key, last: make([]lastRequestsDone, o.nodes)}
 		o.keys[key] = k
 	}
 	c := &call{order: o, key: k, owner: o.owner(owner)}
@@ -82,10 +82,10 @@ type queuedRequest struct {
 	finished chan struct{}    // closed when this request is done
 }
 
-// queue puts a request behind all earlier requests to the node. If isHolder is set, the owner has
+// enqueueRequest puts a request behind all earlier requests to the node. If isHolder is set, the owner has
 // the lock and keeps it, and the request waits only for that owner's earlier requests. The caller
 // must call done on the result.
-func (c *call) queue(node int, isHolder bool) *queuedRequest {
+func (c *call) enqueueRequest(node int, isHolder bool) *queuedRequest {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	own := &c.owner.nodes[node].lastRequestDone
@@ -103,8 +103,8 @@ func (c *call) queue(node int, isHolder bool) *queuedRequest {
 	return r
 }
 
-// isFirst reports whether no earlier request was running when this one was queued.
-func (r *queuedRequest) isFirst() bool { return r.ahead == [3]chan struct{}{} }
+// wasFirstInQueue reports whether no earlier request was running when this one was queued.
+func (r *queuedRequest) wasFirstInQueue() bool { return r.ahead == [3]chan struct{}{} }
 
 // wait returns when the earlier requests are done. The node's time-out limits each of them.
 func (r *queuedRequest) wait() {

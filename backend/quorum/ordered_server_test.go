@@ -20,12 +20,12 @@ type orderedServer struct {
 	*backendtest.Double
 	server         *modelServer
 	mu             sync.Mutex
-	last           map[string]backend.Token // the number of the last message for each owner
+	lastSeqByOwner map[string]backend.Token // the number of the last message for each owner
 	quarantineEnds time.Time
 }
 
 func newOrderedServer(s *modelServer) *orderedServer {
-	o := &orderedServer{server: s, last: make(map[string]backend.Token)}
+	o := &orderedServer{server: s, lastSeqByOwner: make(map[string]backend.Token)}
 	o.Double = backendtest.Through(s, o.admit)
 	return o
 }
@@ -50,8 +50,8 @@ var errOvertaken = errors.New("a later message was here first")
 func (o *orderedServer) checkOvertaken(l backend.Lease) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.last[l.Owner] = max(o.last[l.Owner], l.First)
-	return l.First < o.last[l.Owner]
+	o.lastSeqByOwner[l.Owner] = max(o.lastSeqByOwner[l.Owner], l.First)
+	return l.First < o.lastSeqByOwner[l.Owner]
 }
 
 func (o *orderedServer) admit(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {

@@ -21,18 +21,18 @@ type ownerState struct {
 	released bool   // Release was called, so nothing else is sent
 	ticket   string // the ticket of the queue entry that Wait made
 
-	askedAt time.Time     // when the lease was first requested; zero if it never was
-	granted bool          // the caller was told of a grant
-	token   backend.Token // the token of that grant
-	shared  bool          // whether that grant was shared
-	ends    time.Time     // the end of that grant, or of a grant whose reply may have been lost
+	askedAt   time.Time     // when the lease was first requested; zero if it never was
+	granted   bool          // the caller was told of a grant
+	token     backend.Token // the token of that grant
+	shared    bool          // whether that grant was shared
+	leaseEnds time.Time     // the end of that grant, or of a grant whose reply may have been lost
 
-	askedUntil time.Time // the latest end of any term that an Acquire or a Renew has asked for
+	requestedExpiry time.Time // the latest end of any term that an Acquire or a Renew has asked for
 
 	description *description // the last description that a majority has stored
 
-	parkEnds time.Time // when the last park that a node may have is over; zero if there was no Park
-	lostPark bool      // a park was lost, and the owner has not asked for the lease since
+	parkEnds        time.Time // when the last park that a node may have is over; zero if there was no Park
+	parkedLeaseLost bool      // a park was lost, and the owner has not asked for the lease since
 
 	repair *repair // nil if none is planned or running
 
@@ -132,7 +132,7 @@ func (s *ownerState) keepParked(until time.Time) {
 // extend moves the end of the lease, but never back: a call that is repeated after a renewal has an
 // earlier Start.
 func (s *ownerState) extend(ends time.Time) {
-	s.ends = latest(ends, s.ends)
+	s.leaseEnds = latest(ends, s.leaseEnds)
 	s.keepUntil(ends)
 }
 
@@ -158,9 +158,9 @@ func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, a
 	s := c.owner
 	before = *s
 	now := time.Now()
-	again = now.Before(s.ends)
-	s.askedUntil = latest(s.askedUntil, now.Add(want.TTL))
-	s.lostPark = false
+	again = now.Before(s.leaseEnds)
+	s.requestedExpiry = latest(s.requestedExpiry, now.Add(want.TTL))
+	s.parkedLeaseLost = false
 
 	firstSeen := s.refs == 1 && s.forgetAt.IsZero()
 	if isNew && firstSeen {
@@ -181,7 +181,7 @@ func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, a
 func (c *call) noteRenewal(held backend.Lease) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	c.owner.askedUntil = latest(c.owner.askedUntil, time.Now().Add(held.TTL))
+	c.owner.requestedExpiry = latest(c.owner.requestedExpiry, time.Now().Add(held.TTL))
 }
 
 // noteGrant records that the caller is told of its lease. It keeps the largest token so far, since
@@ -191,7 +191,7 @@ func (c *call) noteGrant(l backend.Lease) {
 	defer c.order.mu.Unlock()
 	s := c.owner
 	if !s.granted {
-		s.ends = time.Time{} // a grant may be shorter than what was asked for
+		s.leaseEnds = time.Time{} // a grant may be shorter than what was asked for
 	}
 	s.granted = true
 	s.token = max(s.token, l.Token)
@@ -225,7 +225,7 @@ func (c *call) noteTransfer(to backend.Lease) backend.Token {
 	s := c.owner
 	s.askedAt = cmp.Or(s.askedAt, to.Start)
 	s.keepUntil(to.Start.Add(to.TTL))
-	if s.granted && time.Now().Before(s.ends) {
+	if s.granted && time.Now().Before(s.leaseEnds) {
 		return s.token
 	}
 	return 0
@@ -274,20 +274,20 @@ func (c *call) keepParked(until time.Time) {
 	c.owner.keepParked(until)
 }
 
-// noteLostPark records that too few nodes had the lease to park it again.
-func (c *call) noteLostPark() {
+// noteParkedLeaseLost records that too few nodes had the lease to park it again.
+func (c *call) noteParkedLeaseLost() {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	c.owner.lostPark = true
+	c.owner.parkedLeaseLost = true
 }
 
-// giveUpLostPark marks the owner of a lost parked lease as released, so that it is granted nothing
+// markReleasedIfStillLost marks the owner of a lost parked lease as released, so that it is granted nothing
 // until the release is done. It does nothing and reports false if the owner has asked for the lease
 // again since the loss.
-func (c *call) giveUpLostPark() bool {
+func (c *call) markReleasedIfStillLost() bool {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	if !c.owner.lostPark {
+	if !c.owner.parkedLeaseLost {
 		return false
 	}
 	c.owner.released = true
@@ -297,12 +297,12 @@ func (c *call) giveUpLostPark() bool {
 // ownerView is a snapshot of an owner on one node.
 type ownerView struct {
 	ownerOnNode
-	askedAt, askedUntil time.Time
-	ends, parkEnds      time.Time
-	token               backend.Token
-	isReleased          bool // nothing but a release is to be sent to the node
-	isUntouched         bool // no request has reached the node
-	granted             bool // the caller was told of a grant
+	askedAt, requestedExpiry time.Time
+	leaseEnds, parkEnds      time.Time
+	token                    backend.Token
+	isReleased               bool // nothing but a release is to be sent to the node
+	isUntouched              bool // no request has reached the node
+	granted                  bool // the caller was told of a grant
 }
 
 // ownerStateOn returns the owner's state on a node.
@@ -311,15 +311,15 @@ func (c *call) ownerStateOn(node int) ownerView {
 	defer c.order.mu.Unlock()
 	s := c.owner
 	return ownerView{
-		ownerOnNode: s.nodes[node],
-		askedAt:     s.askedAt,
-		askedUntil:  s.askedUntil,
-		ends:        s.ends,
-		parkEnds:    s.parkEnds,
-		token:       s.token,
-		isReleased:  s.isReleased(node),
-		isUntouched: s.isUntouched(node),
-		granted:     s.granted,
+		ownerOnNode:     s.nodes[node],
+		askedAt:         s.askedAt,
+		requestedExpiry: s.requestedExpiry,
+		leaseEnds:       s.leaseEnds,
+		parkEnds:        s.parkEnds,
+		token:           s.token,
+		isReleased:      s.isReleased(node),
+		isUntouched:     s.isUntouched(node),
+		granted:         s.granted,
 	}
 }
 
@@ -434,9 +434,9 @@ func (c *call) undoSend(node int) {
 	n.unanswered = max(n.unanswered-1, 0) // noteAnswer may have reset the count
 }
 
-// noteSend counts the request of a Wait or a Transfer, which is sent even if the owner is released.
+// noteRequestSent counts the request of a Wait or a Transfer, which is sent even if the owner is released.
 // The node may give the owner an entry in its queue, or the lease, which a Release has to undo.
-func (c *call) noteSend(node int) {
+func (c *call) noteRequestSent(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.nodes[node].countRequest()
@@ -450,8 +450,8 @@ func (c *call) noteAnswer(node int) {
 	c.owner.nodes[node].unanswered = 0
 }
 
-// noteHolds records whether the owner has the lease on the node, by the node's own answer.
-func (c *call) noteHolds(node int, holds bool) {
+// setHoldsLease records whether the owner has the lease on the node, by the node's own answer.
+func (c *call) setHoldsLease(node int, holds bool) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.nodes[node].holds = holds

@@ -67,10 +67,10 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 // the owner asks for the lease again meanwhile.
 func (q *Backend) releaseLater(ctx context.Context, held backend.Lease) {
 	c := q.order.begin(held.Key, held.Owner)
-	c.noteLostPark()
+	c.noteParkedLeaseLost()
 	time.AfterFunc(q.opts.NodeTimeout, func() {
 		defer c.end()
-		if c.giveUpLostPark() {
+		if c.markReleasedIfStillLost() {
 			_ = q.Release(ctx, held) // a node that misses it gets it later
 		}
 	})
@@ -91,7 +91,7 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 		return nr.wrap(backend.ErrLost)
 	}
 	var unsupported error
-	err := nr.runCounted(ctx, c, func(ctx context.Context) error {
+	err := nr.runAndNoteOutcome(ctx, c, func(ctx context.Context) error {
 		err := nr.stack.Park(ctx, nr.withOwnerSuffix(held), d, by)
 		if errors.Is(err, errors.ErrUnsupported) {
 			unsupported = err

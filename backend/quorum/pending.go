@@ -192,7 +192,7 @@ func (p *pendingReleases) send() {
 		var all sync.WaitGroup
 		var failed atomic.Bool
 		for _, r := range batch {
-			request := r.call.queue(p.node.index, false)
+			request := r.call.enqueueRequest(p.node.index, false)
 			all.Go(func() {
 				defer request.done()
 				request.wait()

@@ -35,7 +35,7 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	v := newVotes[releaseResult](q, "release", held.Key)
 	v.untouched = c.noteRelease(held)
 	q.sendRelease(ctx, c, held, q.allNodes(), v)
-	err := v.settle(ctx)
+	err := v.awaitVerdict(ctx)
 	wantsReceipt := found != backend.Receipt{}
 	if err == nil && wantsReceipt && leaseWasGone(ctx, v) {
 		found.NoteGone()
@@ -66,7 +66,7 @@ func leaseWasGone(ctx context.Context, v *votes[releaseResult]) bool {
 	spare := len(v.replies) - v.need
 	gone := func() int { return v.countFunc(func(r *reply[releaseResult]) bool { return r.value.gone }) }
 	mayBeGone := func(r *reply[releaseResult]) bool {
-		return r.value.gone || r.has(isOpen) && !slices.Contains(v.untouched, r.node)
+		return r.value.gone || r.has(isReplyPending) && !slices.Contains(v.untouched, r.node)
 	}
 	decided := func() bool { return gone() > spare || v.countFunc(mayBeGone) <= spare }
 	_ = v.collect(ctx, decided) // the key is released in any case
@@ -100,7 +100,7 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			v.cast(i, releaseResult{}, nr.handleMissedRelease(ctx, l, c, err))
 			continue
 		}
-		q.sendInOrder(c.queue(i, false), func() {
+		q.sendInOrder(c.enqueueRequest(i, false), func() {
 			var err error
 			var found releaseResult
 			switch before := c.ownerStateOn(i); {

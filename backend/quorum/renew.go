@@ -39,7 +39,7 @@ func (nr nodeRequest) renew(ctx context.Context, c *call, held backend.Lease) er
 	if nr.round.failed() || !c.trySend(nr.index) {
 		return nr.wrap(backend.ErrLost)
 	}
-	err := nr.runCounted(ctx, c, func(ctx context.Context) error { return nr.backend.Renew(ctx, nr.withOwnerSuffix(held)) })
+	err := nr.runAndNoteOutcome(ctx, c, func(ctx context.Context) error { return nr.backend.Renew(ctx, nr.withOwnerSuffix(held)) })
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 			v.skip(n, err)
 			continue
 		}
-		q.sendInOrder(c.queue(i, true), func() {
+		q.sendInOrder(c.enqueueRequest(i, true), func() {
 			err := ask(nr)
 			nr.done()
 			v.cast(i, struct{}{}, err)
@@ -86,7 +86,7 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 			}
 		})
 	}
-	return v.settle(ctx)
+	return v.awaitVerdict(ctx)
 }
 
 // admitHolder returns a request that extends a lease on the node, or an error if the node is to be

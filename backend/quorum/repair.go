@@ -94,7 +94,7 @@ func (rs *repairScheduler) plan(ctx context.Context, c *call, held backend.Lease
 // gets no repair, since its grant would not count.
 func (n *node) needsRepair(c *call, held backend.Lease) bool {
 	owner := c.ownerStateOn(n.index)
-	halfway := owner.ends.Add(-held.TTL / 2)
+	halfway := owner.leaseEnds.Add(-held.TTL / 2)
 	if !owner.promise.until.Before(halfway) || owner.isReleased || owner.repairTries >= maxRepairTries {
 		return false
 	}
@@ -194,7 +194,7 @@ func (n *node) pingFor(r *repair) {
 	}
 	c := q.order.begin(r.held.Key, r.held.Owner)
 	defer c.end()
-	q.sendInOrder(c.queue(n.index, true), func() {
+	q.sendInOrder(c.enqueueRequest(n.index, true), func() {
 		defer nr.done()
 		if err := nr.renewEarly(r, c); isAnswer(err) {
 			q.repairs.checkSoon()
@@ -284,7 +284,7 @@ func (q *Backend) restOfTerm(r *repair) backend.Lease {
 	rest.Token = owner.token
 	rest.Ticket = ""
 	rest.Start = time.Now()
-	roundedUp := (owner.askedUntil.Sub(rest.Start) + time.Millisecond - 1).Truncate(time.Millisecond)
+	roundedUp := (owner.requestedExpiry.Sub(rest.Start) + time.Millisecond - 1).Truncate(time.Millisecond)
 	rest.TTL = min(max(roundedUp, backend.MinTTL), q.MaxTTL())
 	return rest
 }

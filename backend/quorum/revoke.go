@@ -107,7 +107,7 @@ func checkReadersToken(ctx context.Context, inspections *votes[backend.Inspectio
 		return inspections.countFunc(isAt)+more > 0 && inspections.countFunc(isNotNext)+more >= inspections.need
 	}
 	named := func() bool { return namedWith(0) }
-	ruledOut := func() bool { return !namedWith(inspections.count(isOpen | isFailed)) }
+	ruledOut := func() bool { return !namedWith(inspections.count(isReplyPending | isFailed)) }
 
 	// Wait for at most half of NodeTimeout, to leave the other half for the revocation.
 	inspections.collectFor(ctx, inspections.q.opts.NodeTimeout/2, func() bool { return named() || ruledOut() })

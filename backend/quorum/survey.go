@@ -10,7 +10,7 @@ import (
 // are too rare for wake-ups to matter: Inspect, Describe, Revoke, Transfer, List and Probe.
 func newSurvey[T any](q *Backend, op, key string) *votes[T] {
 	v := newVotes[T](q, op, key)
-	v.quietVotesLeft = 0 // any reply may decide
+	v.votesBeforeWakeUp = 0 // any reply may decide
 	return v
 }
 
@@ -47,7 +47,7 @@ func (v *votes[T]) askActiveNodes(ctx context.Context, timeout time.Duration, f 
 		if all || !n.health.stateAt(now).aside {
 			v.ask(ctx, n, timeout, f)
 		} else {
-			v.skip(n, &asideError{})
+			v.skip(n, &nodeSetAsideError{})
 		}
 	}
 }
@@ -65,7 +65,7 @@ func (v *votes[T]) collectFor(ctx context.Context, d time.Duration, enough func(
 // a node that is set aside, or that was too slow the last time, so a silent node costs d only once.
 func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func() bool) {
 	isExpected := func(n *node) bool {
-		return v.replies[n.index].has(isOpen) && !n.isStraggler.Load() && !n.health.stateAt(time.Now()).aside
+		return v.replies[n.index].has(isReplyPending) && !n.isStraggler.Load() && !n.health.stateAt(time.Now()).aside
 	}
 	timedOut := v.collectFor(ctx, d, func() bool {
 		if enough() {
@@ -75,7 +75,7 @@ func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func
 		return !moreToCount
 	})
 	for i, n := range v.q.nodes {
-		if timedOut && v.replies[i].has(isOpen) {
+		if timedOut && v.replies[i].has(isReplyPending) {
 			n.isStraggler.Store(true)
 		}
 	}

@@ -83,7 +83,7 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 	ask := func(n *node) {
 		// Queue the request as the new owner's, so that a Release by that owner runs after the
 		// transfer and frees the node.
-		q.sendInOrder(c.queue(n.index, true), func() {
+		q.sendInOrder(c.enqueueRequest(n.index, true), func() {
 			token, err := n.forceAdmit("transfer", to.Key).transfer(ctx, c, from, to)
 			s.cast(n.index, token, err)
 		})
@@ -92,7 +92,7 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 	if arbiter != nil && ctx.Err() == nil {
 		ask(arbiter)
 		patience := min(q.silenceLimit(), to.TTL/8)
-		hasAnswered := func() bool { return !s.replies[arbiter.index].has(isOpen) }
+		hasAnswered := func() bool { return !s.replies[arbiter.index].has(isReplyPending) }
 		s.collectFor(ctx, patience+time.Since(begun), hasAnswered)
 		if s.replies[arbiter.index].has(isLost) {
 			// The arbiter has refused, so pause to let a rival Transfer take the other nodes, which
@@ -130,7 +130,7 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	qualifies := func(r *reply[bool]) bool { return r.has(isOK) && r.value }
 	decided := func() bool {
 		qualified := s.countFunc(qualifies)
-		return qualified >= q.majority || qualified+s.count(isOpen) < q.majority
+		return qualified >= q.majority || qualified+s.count(isReplyPending) < q.majority
 	}
 	if err := s.collect(ctx, decided); err != nil {
 		return nil
@@ -161,8 +161,8 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 func (nr nodeRequest) transfer(ctx context.Context, c *call, from, to backend.Lease) (token backend.Token, err error) {
 	for i := range nr.q.nodes {
 		old := nr.withOwnerSuffixAt(from, (nr.index+i)%len(nr.q.nodes))
-		c.noteSend(nr.index)
-		err = nr.runCounted(ctx, c, func(ctx context.Context) error {
+		c.noteRequestSent(nr.index)
+		err = nr.runAndNoteOutcome(ctx, c, func(ctx context.Context) error {
 			got, err := nr.stack.Transfer(ctx, old, nr.withOwnerSuffix(to))
 			token = got.Token
 			return err

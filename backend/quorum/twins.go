@@ -9,8 +9,8 @@ import (
 // node's index and the number of nodes. The nodes store that owner, and Twins parses it.
 const readerSuffix = "/reader/"
 
-// readerOwner returns the owner that a reader has on the node with this index.
-func readerOwner(owner string, index, nodes int) string {
+// readerOwnerOnNode returns the owner that a reader has on the node with this index.
+func readerOwnerOnNode(owner string, index, nodes int) string {
 	return owner + readerSuffix + strconv.Itoa(index) + "/" + strconv.Itoa(nodes)
 }
 
@@ -32,7 +32,7 @@ func Twins(owner string) (twins []string) {
 	}
 	for i := range int(nodes) {
 		if i != int(index) {
-			twins = append(twins, readerOwner(owner[:at], i, int(nodes)))
+			twins = append(twins, readerOwnerOnNode(owner[:at], i, int(nodes)))
 		}
 	}
 	return twins

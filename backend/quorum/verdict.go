@@ -24,13 +24,13 @@ type reply[T any] struct {
 type replyKind uint8
 
 const (
-	isAwaited replyKind = 1 << iota // there is no reply yet
-	isRaising                       // the node was asked for a larger token, and will reply again
-	isOK                            // the node has succeeded
-	isFailed                        // the node has returned an error
-	isHeld                          // the node has returned ErrHeld
-	isLost                          // the node has returned ErrLost
-	isOpen    = isAwaited | isRaising
+	isAwaited      replyKind = 1 << iota // there is no reply yet
+	isRaising                            // the node was asked for a larger token, and will reply again
+	isOK                                 // the node has succeeded
+	isFailed                             // the node has returned an error
+	isHeld                               // the node has returned ErrHeld
+	isLost                               // the node has returned ErrLost
+	isReplyPending = isAwaited | isRaising
 )
 
 func (k replyKind) has(anyOf replyKind) bool { return k&anyOf != 0 }
@@ -100,7 +100,7 @@ func (t *tally[T]) countFunc(is func(*reply[T]) bool) (n int) {
 func (t *tally[T]) verdict() verdict {
 	yes := t.count(isOK)
 	no := t.countFunc(func(r *reply[T]) bool { return r.has(isLost) && !slices.Contains(t.untouched, r.node) })
-	more := t.count(isOpen)
+	more := t.count(isReplyPending)
 	spare := len(t.replies) - t.need // the nodes that a majority can do without
 	switch {
 	case yes >= t.need:
@@ -121,7 +121,7 @@ func (t *tally[T]) definite() bool { return t.agreed() || t.verdict() == refused
 type acquireReply = reply[backend.Lease]
 
 // mayYetGrant reports whether the node has not granted the lease, but a reply is still to come.
-func mayYetGrant(r *acquireReply) bool { return r.has(isOpen) && !r.has(isOK) }
+func mayYetGrant(r *acquireReply) bool { return r.has(isReplyPending) && !r.has(isOK) }
 
 func isSharedGrant(r *acquireReply) bool      { return r.has(isOK) && r.value.Shared }
 func isRefusalByReaders(r *acquireReply) bool { return r.has(isHeld) && r.value.Shared }
@@ -203,8 +203,8 @@ func (s *acquireTally) possibleVotes() (n int) {
 		case r.has(isOK):
 			// A node above a fixed token can't reach it, since a node's token can only be raised.
 			tooHigh := !s.shared && s.choice == tokenFixed && r.value.Token > s.token
-			possible = r.has(isOpen) || !tooHigh
-		case r.has(isOpen):
+			possible = r.has(isReplyPending) || !tooHigh
+		case r.has(isReplyPending):
 			possible = s.grantedBefore || !slices.Contains(s.aside, i)
 		}
 		if possible {

@@ -23,16 +23,16 @@ type votes[T any] struct {
 // tells the requests whether the call has ended. It wakes that goroutine only for a vote that can
 // decide something. While all nodes agree, that is the vote which completes a majority.
 type round struct {
-	mu             sync.Mutex
-	quietVotesLeft int // how many more successful votes may arrive without a wake-up
-	wakeUp         chan struct{}
+	mu                sync.Mutex
+	votesBeforeWakeUp int // how many more successful votes may arrive without a wake-up
+	wakeUp            chan struct{}
 
 	closed chan struct{} // closed when the call has ended
 	won    atomic.Bool   // the call has succeeded; set before the channel is closed
 }
 
 func newRound(need int) round {
-	return round{quietVotesLeft: need - 1, wakeUp: make(chan struct{}, 1), closed: make(chan struct{})}
+	return round{votesBeforeWakeUp: need - 1, wakeUp: make(chan struct{}, 1), closed: make(chan struct{})}
 }
 
 func newVotes[T any](q *Backend, op, key string) *votes[T] {
@@ -51,22 +51,22 @@ func newVotes[T any](q *Backend, op, key string) *votes[T] {
 
 // cast delivers a node's reply. It does not block.
 func (v *votes[T]) cast(node int, value T, err error) {
-	if v.castQuietly(node, value, err) {
+	if v.castWithoutWaking(node, value, err) {
 		v.wake()
 	}
 }
 
-// castQuietly delivers a node's reply without waking the collecting goroutine. It reports whether
+// castWithoutWaking delivers a node's reply without waking the collecting goroutine. It reports whether
 // that goroutine needs to be woken.
-func (v *votes[T]) castQuietly(node int, value T, err error) bool {
+func (v *votes[T]) castWithoutWaking(node int, value T, err error) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.unread = append(v.unread, reply[T]{kindOf(err), node, value, err})
-	v.quietVotesLeft--
+	v.votesBeforeWakeUp--
 	if err != nil {
-		v.quietVotesLeft = -1 // the nodes don't all agree, so any vote may decide
+		v.votesBeforeWakeUp = -1 // the nodes don't all agree, so any vote may decide
 	}
-	return v.quietVotesLeft < 0
+	return v.votesBeforeWakeUp < 0
 }
 
 // collect counts votes until enough reports true or no node is left to answer. It fails if ctx
@@ -79,7 +79,7 @@ func (v *votes[T]) collect(ctx context.Context, enough func() bool) error {
 // drain counts the votes that have arrived, one at a time, and never waits. It reports whether
 // collecting is over, because enough has reported true or no node is left to answer.
 func (v *votes[T]) drain(enough func() bool) bool {
-	for !enough() && v.count(isOpen) > 0 {
+	for !enough() && v.count(isReplyPending) > 0 {
 		if !v.hasUnread() {
 			return false
 		}
@@ -98,9 +98,9 @@ func (v *votes[T]) hasUnread() bool {
 	return len(v.unread) > 0
 }
 
-// settle collects the votes on a Renew, a Park or a Release, and ends the round. It returns nil if
+// awaitVerdict collects the votes on a Renew, a Park or a Release, and ends the round. It returns nil if
 // a majority agreed.
-func (v *votes[T]) settle(ctx context.Context) (err error) {
+func (v *votes[T]) awaitVerdict(ctx context.Context) (err error) {
 	defer func() { v.close(err == nil) }()
 	if err := ctx.Err(); err != nil {
 		// Fail with the context's error, even if the answers have arrived already.

@@ -43,7 +43,7 @@ func holdForAMinute(t *testing.T, b *redis.Backend, key string) backend.Lease {
 func wantHeldAfterRetry(t *testing.T, b *redis.Backend, key string, refuser *refusingHook, command, reply string) {
 	t.Helper()
 	refuser.refuseNext(command, reply)
-	if _, err := b.Acquire(t.Context(), newLease(key, time.Minute)); !errors.Is(err, backend.ErrHeld) || !refuser.done() {
+	if _, err := b.Acquire(t.Context(), newLease(key, time.Minute)); !errors.Is(err, backend.ErrHeld) || !refuser.hasRefused() {
 		t.Errorf("%s after %q: got %v, want ErrHeld at the second request", command, reply, err)
 	}
 }
@@ -59,11 +59,11 @@ func TestHookPrefixIsAddedOnceAfterAReplicaRefuses(t *testing.T) {
 		plain := newQuietBackend(t, c, redis.Options{MaxTTL: time.Minute, Plain: true})
 		held := holdForAMinute(t, plain, "plain")
 		refuser.refuseNext("pttl", readOnlyReply)
-		if seen, err := plain.Inspect(t.Context(), "plain"); err != nil || !seen.Held || !refuser.done() {
+		if seen, err := plain.Inspect(t.Context(), "plain"); err != nil || !seen.Held || !refuser.hasRefused() {
 			t.Errorf("Inspect: got %+v and %v, want a held lock at the second request", seen, err)
 		}
 		refuser.refuseNext("exec", readOnlyReply)
-		if err := plain.Renew(t.Context(), held); err != nil || !refuser.done() {
+		if err := plain.Renew(t.Context(), held); err != nil || !refuser.hasRefused() {
 			t.Errorf("Renew: got %v, want success in the second transaction", err)
 		}
 		wantHeldAfterRetry(t, plain, "plain", refuser, "set", readOnlyReply)
@@ -120,7 +120,7 @@ func TestTokensKeyIsPrefixedOnceAfterARingRetries(t *testing.T) {
 			t.Fatal(err)
 		}
 		refuser.refuseNext("eval", loadingReply)
-		if _, err := tokens.Next(t.Context(), "k", 0); err != nil || !refuser.done() {
+		if _, err := tokens.Next(t.Context(), "k", 0); err != nil || !refuser.hasRefused() {
 			t.Errorf("got %v, want a token at the second request", err)
 		}
 		if twice := s.Look().Keys(t.Context(), "app:app:*").Val(); len(twice) > 0 {

@@ -97,8 +97,8 @@ func (*plannedError) RedisError()     {}
 // refuseNext makes the next request with a command of that name fail, with all of its pipeline.
 func (r *refusingHook) refuseNext(command, reply string) { r.next.Store(&plannedError{command, reply}) }
 
-// done reports whether the refusal that refuseNext planned has happened.
-func (r *refusingHook) done() bool { return r.next.Load() == nil }
+// hasRefused reports whether the refusal that refuseNext planned has happened.
+func (r *refusingHook) hasRefused() bool { return r.next.Load() == nil }
 
 func (r *refusingHook) refuse(cmds ...goredis.Cmder) error {
 	next := r.next.Load()

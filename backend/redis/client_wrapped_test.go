@@ -43,7 +43,7 @@ func TestWrappedClientQueueLetsUnorderedClientsPass(t *testing.T) {
 		q := hintedRig{[]*redistest.Server{s}, func() *redistest.Server { return s }, func(user, password string) goredis.UniversalClient {
 			return defaultClient(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = user, password })
 		}}
-		q.withWrappedClients().runSingleCalls(t)
+		q.withWrappedClients().runNonBatchTests(t)
 	})
 }
 

@@ -30,9 +30,9 @@ func ExampleQuorum_Acquire() {
 	}
 	defer q.Close(ctx)
 
-	_, err = q.Acquire(ctx, reportLease("a"))
+	_, err = q.Acquire(ctx, newReportLease("a"))
 	fmt.Println(err)
-	_, err = q.Acquire(ctx, reportLease("b"))
+	_, err = q.Acquire(ctx, newReportLease("b"))
 	fmt.Println(errors.Is(err, backend.ErrHeld))
 	// Output:
 	// <nil>
@@ -54,9 +54,9 @@ func ExampleQuorum_AcquireBatch() {
 	}
 	defer q.Close(ctx)
 
-	invoice := reportLease("b")
+	invoice := newReportLease("b")
 	invoice.Key = "invoice"
-	results, _ := q.AcquireBatch(ctx, []backend.Lease{reportLease("a"), invoice})
+	results, _ := q.AcquireBatch(ctx, []backend.Lease{newReportLease("a"), invoice})
 	for _, r := range results {
 		fmt.Println(r.Lease.Key, r.Err)
 	}
@@ -84,7 +84,7 @@ func ExampleOpenQuorum() {
 	defer q.Close(ctx)
 	fmt.Println(q.DeclareNew(ctx))
 
-	_, err = q.Acquire(ctx, reportLease("a"))
+	_, err = q.Acquire(ctx, newReportLease("a"))
 	fmt.Println(err)
 	// Output:
 	// <nil>

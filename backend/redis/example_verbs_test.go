@@ -28,8 +28,8 @@ func newExampleBackend() (b *redis.Backend, end func()) {
 	}
 }
 
-// reportLease returns a request to hold the key "report" for ten seconds.
-func reportLease(owner string) backend.Lease {
+// newReportLease returns a request to hold the key "report" for ten seconds.
+func newReportLease(owner string) backend.Lease {
 	return backend.Lease{Key: "report", Owner: owner, TTL: 10 * time.Second, Start: time.Now()}
 }
 
@@ -38,9 +38,9 @@ func ExampleBackend_Acquire() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, err := b.Acquire(ctx, reportLease("a"))
+	held, err := b.Acquire(ctx, newReportLease("a"))
 	fmt.Println(err)
-	seen, err := b.Acquire(ctx, reportLease("b"))
+	seen, err := b.Acquire(ctx, newReportLease("b"))
 	fmt.Println(errors.Is(err, backend.ErrHeld), seen.TTL > 9*time.Second, seen.Token == held.Token)
 	// Output:
 	// <nil>
@@ -52,10 +52,10 @@ func ExampleBackend_AcquireBatch() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	b.Acquire(ctx, reportLease("a"))
-	invoice := reportLease("b")
+	b.Acquire(ctx, newReportLease("a"))
+	invoice := newReportLease("b")
 	invoice.Key = "invoice"
-	results, _ := b.AcquireBatch(ctx, []backend.Lease{reportLease("c"), invoice})
+	results, _ := b.AcquireBatch(ctx, []backend.Lease{newReportLease("c"), invoice})
 	fmt.Println(errors.Is(results[0].Err, backend.ErrHeld), results[1].Err)
 	// Output: true <nil>
 }
@@ -65,7 +65,7 @@ func ExampleBackend_Probe() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	b.Acquire(ctx, reportLease("a"))
+	b.Acquire(ctx, newReportLease("a"))
 	stamps, _ := b.Probe(ctx, []string{"report", "invoice"})
 	fmt.Println(stamps[0] == 0, stamps[1] == 0)
 	// Output: false true
@@ -75,10 +75,10 @@ func ExampleBackend_Renew() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, reportLease("a"))
+	held, _ := b.Acquire(ctx, newReportLease("a"))
 	held.Start = time.Now() // when this renewal began
 	fmt.Println(b.Renew(ctx, held))
-	fmt.Println(errors.Is(b.Renew(ctx, reportLease("b")), backend.ErrLost))
+	fmt.Println(errors.Is(b.Renew(ctx, newReportLease("b")), backend.ErrLost))
 	// Output:
 	// <nil>
 	// true
@@ -88,7 +88,7 @@ func ExampleBackend_Release() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, reportLease("a"))
+	held, _ := b.Acquire(ctx, newReportLease("a"))
 	fmt.Println(b.Release(ctx, held))
 	fmt.Println(b.Release(ctx, held)) // a retry, as after a lost reply
 	// Output:
@@ -101,7 +101,7 @@ func ExampleBackend_Close() {
 	defer end()
 	ctx := context.Background()
 	fmt.Println(b.Close(ctx))
-	_, err := b.Acquire(ctx, reportLease("a"))
+	_, err := b.Acquire(ctx, newReportLease("a"))
 	fmt.Println(errors.Is(err, goredis.ErrClosed))
 	// Output:
 	// <nil>
@@ -134,7 +134,7 @@ func ExampleQuorum_Close() {
 	q, end := newExampleQuorum()
 	defer end()
 	ctx := context.Background()
-	held, _ := q.Acquire(ctx, reportLease("a"))
+	held, _ := q.Acquire(ctx, newReportLease("a"))
 	q.Release(ctx, held)
 	fmt.Println(q.Close(ctx))
 	// Output: <nil>
@@ -151,7 +151,7 @@ func ExampleQuorum_DeclareNew() {
 		fmt.Println(err)
 		return
 	}
-	held, err := q.Acquire(ctx, reportLease("a"))
+	held, err := q.Acquire(ctx, newReportLease("a"))
 	fmt.Println(err, q.Release(ctx, held))
 	// Output: <nil> <nil>
 }
@@ -160,7 +160,7 @@ func ExampleBackend_Inspect() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, reportLease("a"))
+	held, _ := b.Acquire(ctx, newReportLease("a"))
 	seen, err := b.Inspect(ctx, "report")
 	fmt.Println(seen.Held, seen.Token == held.Token, seen.Waiting, err)
 	// Output: true true 0 <nil>
@@ -170,7 +170,7 @@ func ExampleBackend_Describe() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, reportLease("a"))
+	held, _ := b.Acquire(ctx, newReportLease("a"))
 	b.Describe(ctx, held, backend.Holder{Label: "nightly"})
 	seen, _ := b.Inspect(ctx, "report")
 	fmt.Println(seen.Holder.Label)
@@ -181,7 +181,7 @@ func ExampleBackend_Revoke() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, reportLease("a"))
+	held, _ := b.Acquire(ctx, newReportLease("a"))
 	left, err := b.Revoke(ctx, "report", held.Token)
 	fmt.Println(left > 9*time.Second, err)
 	fmt.Println(errors.Is(b.Renew(ctx, held), backend.ErrLost))
@@ -194,8 +194,8 @@ func ExampleBackend_Transfer() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, reportLease("a"))
-	next, err := b.Transfer(ctx, held, reportLease("b"))
+	held, _ := b.Acquire(ctx, newReportLease("a"))
+	next, err := b.Transfer(ctx, held, newReportLease("b"))
 	fmt.Println(next.Token > held.Token, err)
 	// Output: true <nil>
 }
@@ -204,7 +204,7 @@ func ExampleBackend_Park() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, reportLease("a"))
+	held, _ := b.Acquire(ctx, newReportLease("a"))
 	err := b.Park(ctx, held, 12*time.Hour, backend.Holder{Label: "nightly"})
 	seen, _ := b.Inspect(ctx, "report")
 	fmt.Println(seen.Parked, seen.Left.Round(time.Hour), err)
@@ -215,7 +215,7 @@ func ExampleBackend_List() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, reportLease("a"))
+	held, _ := b.Acquire(ctx, newReportLease("a"))
 	b.Describe(ctx, held, backend.Holder{Host: "web-3"})
 	locks, _ := b.List(ctx, "")
 	for _, l := range locks {

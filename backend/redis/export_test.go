@@ -35,17 +35,17 @@ var (
 	CounterKey     = counterKey
 	TombsKey       = tombstonesKey
 	WakeChannel    = wakeChannel
-	OutsideChannel = outsideChannel
+	OutsideChannel = outsideQueueChannel
 	HandoffKey     = handoffKey
 	TicketQueueKey = ticketQueueKey
-	WaitersKey     = waitersKey
-	NextKey        = nextKey
+	WaitersKey     = hintedQueueKey
+	NextKey        = hintedTurnKey
 	TurnKey        = turnKey
 	ParkKey        = parkKey
 	HolderKey      = holderKey
 	ReadersKey     = readersKey
 	GapKey         = gapKey
-	SourceKey      = sourceKey // the counter of Tokens
+	SourceKey      = tokenSourceKey // the counter of Tokens
 	Slot           = hashSlot
 	KeySlot        = keySlot
 )
@@ -113,8 +113,8 @@ var ValuesOf = valuesOf
 func Scripts() (texts []string) {
 	for _, s := range []script{
 		acquireScript, renewScript, releaseScript, waitScript, passScript, joinScript, reserveScript, enqueueScript,
-		clockScript, reachScript, parkScript, describeScript, inspectScript, revokeScript, transferScript,
-		readScript, leaveScript, reopenScript, renewReaderScript, renewApartScript, describeReaderScript,
+		clockScript, publishProbeScript, parkScript, describeScript, inspectScript, revokeScript, transferScript,
+		readScript, leaveScript, reopenScript, renewReaderScript, renewReaderKeyScript, describeReaderScript,
 	} {
 		texts = append(texts, s.text)
 	}

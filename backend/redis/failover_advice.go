@@ -59,5 +59,5 @@ func (b *Backend) wasUsed() bool {
 	if b.guard != nil {
 		return b.guard.WasUsed()
 	}
-	return b.server.quarantine != nil && b.server.quarantine.wasUsed.Load()
+	return b.server.quarantineLog != nil && b.server.quarantineLog.wasUsed.Load()
 }

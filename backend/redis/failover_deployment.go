@@ -31,7 +31,7 @@ func (b *Backend) Deployment(ctx context.Context) (Deployment, error) {
 		return Deployment{}, fmt.Errorf("identify %s: %w", b.Name(), b.classifyError(client.Cause(ctx, err)))
 	}
 	d := Deployment{Replicas: b.server.replicas}
-	if b.server.quarantine != nil {
+	if b.server.quarantineLog != nil {
 		d.Quarantine = guard.Quarantine(b.server.maxTTL)
 	}
 	for _, info := range infos {
@@ -48,7 +48,7 @@ func (b *Backend) Deployment(ctx context.Context) (Deployment, error) {
 // a refused attempt writes a key. If a primary has any key, DeclareNew writes nothing and returns
 // ErrNotNew. Never call it at each start of a program: a server that has restarted empty looks new.
 func (b *Backend) DeclareNew(ctx context.Context) error {
-	if b.server.quarantine == nil {
+	if b.server.quarantineLog == nil {
 		return nil
 	}
 	if err := b.server.declareNew(ctx); err != nil {
@@ -93,7 +93,7 @@ func (s *server) declareNew(ctx context.Context) error {
 		return err
 	}
 	// Any quarantine from now on is due to a restart or a failover.
-	s.quarantine.wasUsed.Store(true)
+	s.quarantineLog.wasUsed.Store(true)
 	for _, own := range s.ShardKeys(ctx, tenuresKey, len(infos)) {
 		// Ignore a failure, since the declaration is stored already. A shard that misses this copy
 		// gets it with its first lock.

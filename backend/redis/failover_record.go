@@ -61,7 +61,7 @@ func (s *server) lookForEarlierTenure(ctx context.Context, t tenure, key string)
 	if !sharded {
 		record = tenuresKey
 	}
-	if s.quarantine.wasUsed.Load() || !s.quarantine.noteTenure(record, t.String()) {
+	if s.quarantineLog.wasUsed.Load() || !s.quarantineLog.noteTenure(record, t.String()) {
 		return
 	}
 	get := goredis.NewStringCmd(ctx, "get", record)
@@ -70,7 +70,7 @@ func (s *server) lookForEarlierTenure(ctx context.Context, t tenure, key string)
 	}
 	for line := range strings.Lines(get.Val()) {
 		if !strings.HasPrefix(line, t.id) {
-			s.quarantine.wasUsed.Store(true)
+			s.quarantineLog.wasUsed.Store(true)
 		}
 	}
 }

@@ -102,6 +102,6 @@ func (s *server) confirmReplicas(ctx context.Context, t tenure) error {
 	}
 	// Some connections share an address, and may be dead. Have the replicas confirm a write, which
 	// a dead connection can't do.
-	_, err := s.runScript(ctx, tenureTouchScript, []string{tenuresKey}, &secretArg{})
+	_, err := s.runScript(ctx, rewriteTenuresScript, []string{tenuresKey}, &secretArg{})
 	return explainTenuresKeyError(err)
 }

@@ -60,7 +60,7 @@ func (s *server) runInTenure(ctx context.Context, script script, keys []string, 
 	for range 4 { // retry a few times if the primary changes
 		r, err := s.runScript(ctx, script, keys, owner, append(slices.Clip(args), trusted)...)
 		if err == nil {
-			s.quarantine.noteInUse(trusted)
+			s.quarantineLog.noteInUse(trusted)
 		}
 		if !isTenureMismatch(err) {
 			return r, err
@@ -113,7 +113,7 @@ func (s *server) checkTenureAge(ctx context.Context, t tenure, key string) error
 	}
 	why := &quorum.UncountedError{Reason: quorum.Recovering, Left: left}
 	s.lookForEarlierTenure(ctx, t, key)
-	s.quarantine.noteQuarantined(t.String(), why)
+	s.quarantineLog.noteQuarantined(t.String(), why)
 	return why
 }
 

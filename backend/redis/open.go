@@ -110,7 +110,7 @@ func openOne(ctx context.Context, c *client.Client, o *Options) (*Backend, error
 		return nil, err
 	}
 	err = b.checkAtOpen(ctx)
-	switch quarantine := b.server.quarantine != nil; {
+	switch quarantine := b.server.quarantineLog != nil; {
 	case quarantine && err == nil:
 		err = b.server.probeQuarantine(ctx)
 		if err != nil {

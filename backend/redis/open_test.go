@@ -43,10 +43,10 @@ func openForSlowMachine(t *testing.T, o *redis.Options, urls ...string) (redis.C
 			}
 		}
 	}
-	return openAsIs(t, o, urls...)
+	return openWithCleanup(t, o, urls...)
 }
 
-func openAsIs(t *testing.T, o *redis.Options, urls ...string) (redis.Closer, error) {
+func openWithCleanup(t *testing.T, o *redis.Options, urls ...string) (redis.Closer, error) {
 	b, err := redis.Open(t.Context(), o, urls...)
 	if err == nil {
 		t.Cleanup(func() { b.Close(context.Background()) })
@@ -329,7 +329,7 @@ func TestOpenNamesTheRightKindOfURL(t *testing.T) {
 func TestURLWithSpaceAroundItAndWithoutTimeout(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, u := range []string{" redis://" + s.Addr + "/0\n", "redis://" + s.Addr + "?dial_timeout=0", "redis://" + s.Addr + "?dial_timeout=0&read_timeout=0\r\n"} {
-			b, err := openAsIs(t, nil, u)
+			b, err := openWithCleanup(t, nil, u)
 			if err != nil {
 				t.Errorf("%q: %v", u, err)
 				continue
@@ -369,7 +369,7 @@ func TestFirstErrorNamesTheRightKindOfClient(t *testing.T) {
 		} {
 			c.options.MaxRetries, c.options.DialerRetries, c.options.ReadTimeout = -1, 1, redistest.Patience
 			c.options.DialTimeout = cmp.Or(c.options.DialTimeout, redistest.Patience)
-			for constructor, err := range firstErrors(t, goredis.NewUniversalClient(&c.options)) {
+			for constructor, err := range firstCallErrors(t, goredis.NewUniversalClient(&c.options)) {
 				if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "Options.Plain") {
 					t.Errorf("%s: got %v, want %q and no other advice", constructor, err, c.want)
 				}
@@ -395,7 +395,7 @@ func TestSentinelAuthErrorNamesTheSentinelPassword(t *testing.T) {
 				MasterName: redistest.Watched, SentinelAddrs: []string{sentinel.Addr}, SentinelPassword: password,
 				MaxRetries: -1, DialerRetries: 1, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience,
 			})
-			for constructor, err := range firstErrors(t, c) {
+			for constructor, err := range firstCallErrors(t, c) {
 				if err == nil || !strings.Contains(err.Error(), "SentinelPassword") {
 					t.Errorf("%s: got %v, want advice on SentinelPassword", constructor, err)
 				}
@@ -413,7 +413,7 @@ func TestFirstErrorDoesNotBypassTheClientsDialer(t *testing.T) {
 			Addr: direct.Addr, TLSConfig: new(tls.Config), MaxRetries: -1, DialerRetries: 1,
 			Dialer: func(context.Context, string, string) (net.Conn, error) { return nil, io.EOF },
 		})
-		for constructor, err := range firstErrors(t, c) {
+		for constructor, err := range firstCallErrors(t, c) {
 			if !errors.Is(err, backend.ErrUnavailable) || strings.Contains(err.Error(), "TLS") {
 				t.Errorf("%s: got %v, want ErrUnavailable without advice", constructor, err)
 			}
@@ -424,9 +424,9 @@ func TestFirstErrorDoesNotBypassTheClientsDialer(t *testing.T) {
 	})
 }
 
-// firstErrors passes c to each constructor that takes a client, and makes one call on each result.
+// firstCallErrors passes c to each constructor that takes a client, and makes one call on each result.
 // It returns the errors by the constructor's name.
-func firstErrors(t *testing.T, c goredis.UniversalClient) map[string]error {
+func firstCallErrors(t *testing.T, c goredis.UniversalClient) map[string]error {
 	t.Helper()
 	o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
 	o.Quorum.NodeTimeout = redistest.Patience

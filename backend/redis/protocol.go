@@ -70,9 +70,9 @@ type scripted struct {
 	*server
 	guard *guard.Guard // nil if the server is never quarantined
 
-	// hinted is true if this value is part of the hinted protocol, and so uses that protocol's
+	// usesHintedQueue is true if this value is part of the hinted protocol, and so uses that protocol's
 	// queue.
-	hinted bool
+	usesHintedQueue bool
 }
 
 // ticketQueueKeys returns the keys that store a lock's queue and whose turn it is. The hinted
@@ -80,8 +80,8 @@ type scripted struct {
 // versions don't join the queue, and would yield for ever to any waiters found under the quorum's
 // keys.
 func (s scripted) ticketQueueKeys(key string) (queue, turn string) {
-	if s.hinted {
-		return waitersKey(key), nextKey(key)
+	if s.usesHintedQueue {
+		return hintedQueueKey(key), hintedTurnKey(key)
 	}
 	return ticketQueueKey(key), turnKey(key)
 }

@@ -128,7 +128,7 @@ func (e unsentWaitError) Unwrap() error { return e.error }
 //   - On a cluster, an earlier version of lua/pass.lua may send grants to several waiters.
 //   - With Options.Quarantine, the release that sent the grant has not checked for a quarantine.
 func (h *handoff) trustsGrant(want backend.Lease) bool {
-	return !want.Reader && !h.InCluster() && h.quarantine == nil
+	return !want.Reader && !h.InCluster() && h.quarantineLog == nil
 }
 
 // join asks for the lock, and joins the queue if another owner holds it. With an empty entry it

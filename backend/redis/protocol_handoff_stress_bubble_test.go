@@ -21,8 +21,8 @@ import (
 )
 
 var (
-	bubbleCount     = flag.Int("bubbles", 2, "how many storms TestStormInABubble makes")
-	firstBubbleSeed = flag.Uint64("bubble", 1, "the seed of the first")
+	bubbleCount    = flag.Int("bubbles", 2, "how many storms TestStormInABubble makes")
+	firstStormSeed = flag.Uint64("bubble", 1, "the seed of the first")
 )
 
 // This test is TestStormOverTheHandoffQueue in virtual time. The server is simulated, and its clock
@@ -33,7 +33,7 @@ func TestStormInABubble(t *testing.T) {
 	effort.Long(t, "storms")
 	t.Parallel()
 	for i := range *bubbleCount {
-		seed := *firstBubbleSeed + uint64(i)
+		seed := *firstStormSeed + uint64(i)
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { newSimServer(t, seed).runStorm(t) })
 		})

@@ -20,9 +20,9 @@ import (
 // A waiter that is not subscribed, or lacks the rights for the queue, would never have its turn. It
 // stays outside the queue, and competes with the first waiter as Unordered clients do.
 type hinted struct {
-	poller         // the protocol of waiters in the queue
-	outside poller // the protocol of waiters outside the queue
-	server  *server
+	poller                // the protocol of waiters in the queue
+	unqueuedPoller poller // the protocol of waiters outside the queue
+	server         *server
 }
 
 // poller is a protocol whose waiters get hints to try again, rather than grants.
@@ -37,14 +37,14 @@ type poller interface {
 const unqueuedSuffix = "!"
 
 func newHinted(s *server) *hinted {
-	return &hinted{poller: ticketQueue{scripted{server: s, hinted: true}}, outside: scripted{server: s}, server: s}
+	return &hinted{poller: ticketQueue{scripted{server: s, usesHintedQueue: true}}, unqueuedPoller: scripted{server: s}, server: s}
 }
 
 func (h *hinted) acquire(ctx context.Context, want backend.Lease, value *secretArg) (reply, error) {
 	var outside bool
 	want.Ticket, outside = h.ticketOf(want)
 	if outside {
-		return h.outside.acquire(ctx, want, value)
+		return h.unqueuedPoller.acquire(ctx, want, value)
 	}
 	return h.poller.acquire(ctx, want, value)
 }
@@ -114,7 +114,7 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 	}
 	channels := []string{wakeChannel(want.Key)}
 	if h.server.subscribers.countableByScript() {
-		channels = append(channels, insideChannel(want.Key))
+		channels = append(channels, insideQueueChannel(want.Key))
 	}
 	w, err := h.server.listenInQueue(ctx, subscriber, want.Key, want.Ticket, channels...)
 	if err != nil {
@@ -161,7 +161,7 @@ func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, queued bool) 
 	if queued {
 		return h.poller.poll(ctx, want)
 	}
-	return h.outside.poll(ctx, want)
+	return h.unqueuedPoller.poll(ctx, want)
 }
 
 // awaitSubscription waits until the next poll of a waiter that is not subscribed, and reports
@@ -175,16 +175,16 @@ func awaitSubscription(ctx context.Context, w listener, r reply) (bool, error) {
 // waitOutsideQueue waits without joining the queue, for a caller that lacks the permission to join.
 // It returns a hint after a release or when the next poll is due.
 //
-// The waiter subscribes to outsideChannel so that scripts count it as outside the queue. They count
-// connections, and its connection is subscribed to insideChannel too.
+// The waiter subscribes to outsideQueueChannel so that scripts count it as outside the queue. They count
+// connections, and its connection is subscribed to insideQueueChannel too.
 func (h *hinted) waitOutsideQueue(ctx context.Context, at *wake.Subscriber, want backend.Lease) (hint backend.Lease, err error) {
 	hint.Ticket = want.Ticket + unqueuedSuffix
-	w, err := h.server.listenOutsideQueue(ctx, at, want.Key, outsideChannel(want.Key))
+	w, err := h.server.listenOutsideQueue(ctx, at, want.Key, outsideQueueChannel(want.Key))
 	if err != nil {
 		return hint, err
 	}
 	defer w.Leave()
-	r, err := h.outside.poll(ctx, want)
+	r, err := h.unqueuedPoller.poll(ctx, want)
 	if err != nil || r.outcome != lockTaken {
 		return hint, err
 	}

@@ -42,12 +42,12 @@ func hintedRigOnSentinels(s *redistest.Sentinels) hintedRig {
 }
 
 func (q hintedRig) run(t *testing.T) {
-	q.runSingleCalls(t)
+	q.runNonBatchTests(t)
 	t.Run("batch", q.reservationRefusesBatch)
 }
 
-// runSingleCalls runs the subtests that need no batch support.
-func (q hintedRig) runSingleCalls(t *testing.T) {
+// runNonBatchTests runs the subtests that need no batch support.
+func (q hintedRig) runNonBatchTests(t *testing.T) {
 	t.Run("in order", q.servesInOrder)
 	t.Run("after a refusal", q.joinsWithOneRequest)
 	t.Run("rank", q.retryKeepsQueuePosition)
@@ -320,9 +320,9 @@ func TestReleaseWakesOnlyThoseWhoNeedIt(t *testing.T) {
 	})
 }
 
-// spy subscribes to the lock's channel by a pattern, which no script counts. The function that it
+// recordBroadcasts subscribes to the lock's channel by a pattern, which no script counts. The function that it
 // returns gives the messages since its last call.
-func (l *listenerRig) spy() func() []string {
+func (l *listenerRig) recordBroadcasts() func() []string {
 	ctx, channel := l.t.Context(), redis.WakeChannel(l.key)
 	spy := l.primary().Client().PSubscribe(ctx, "distmutex:1:wake*")
 	l.t.Cleanup(func() { spy.Close() })
@@ -350,7 +350,7 @@ func (l *listenerRig) spy() func() []string {
 // meanwhile runs while the waiter is queued.
 func (l *listenerRig) handOver(holder, b *redis.Backend, meanwhile func(), want ...string) {
 	l.t.Helper()
-	ctx, heard := l.t.Context(), l.spy()
+	ctx, heard := l.t.Context(), l.recordBroadcasts()
 	held := mustAcquire(l.t, holder, newLease(l.key, 30*time.Second))
 	granted := make(chan backend.Lease, 1)
 	go func() {
@@ -399,7 +399,7 @@ func (l *listenerRig) wakesAWaiterWhoseEntryIsGone() {
 	held := mustAcquire(l.t, holder, newLease(l.key, 30*time.Second))
 	l.waitInQueue(ctx, l.newProcess(l.t), newLease(l.key, held.TTL))
 	l.awaitQueueLength(l.t, l.key, 1)
-	heard := l.spy()
+	heard := l.recordBroadcasts()
 	l.admin.Del(ctx, redis.WaitersKey(l.key))
 	mustRelease(l.t, holder, held)
 	// A poll may have put the entry back, and then the waiter has a turn.
@@ -449,7 +449,7 @@ func (l *listenerRig) wakesAProcessThatAlsoWaitsOutside() {
 	outside := l.waitInQueue(ctx, both, newLease(l.key, held.TTL))
 	l.awaitSubscribers(redis.OutsideChannel(l.key), 1)
 	l.awaitSubscribers(redis.WakeChannel(l.key), 1)
-	heard := l.spy()
+	heard := l.recordBroadcasts()
 	mustRelease(l.t, holder, held)
 	if got := heard(); !slices.Equal(got, []string{"reserved"}) {
 		l.t.Errorf("the release has sent %q, want an announcement", got)

@@ -25,10 +25,10 @@ func (s *server) hasNativeDelete(key string) bool {
 	return known != nil && known.Name != ""
 }
 
-// doAndDetect sends commands for a key. If it is not yet known which native delete command the
-// server has, doAndDetect tests for it in the same request, which costs neither a round trip nor a
+// doAndDetectNativeDelete sends commands for a key. If it is not yet known which native delete command the
+// server has, doAndDetectNativeDelete tests for it in the same request, which costs neither a round trip nor a
 // connection. Only one call at a time makes that test.
-func (s *server) doAndDetect(ctx context.Context, key string, cmds ...goredis.Cmder) error {
+func (s *server) doAndDetectNativeDelete(ctx context.Context, key string, cmds ...goredis.Cmder) error {
 	node := s.Route(key)
 	if node == nil || node.Native.Load() != nil || !node.Detecting.CompareAndSwap(false, true) {
 		return s.Do(ctx, cmds...)

@@ -32,7 +32,7 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secretArg
 	set := goredis.NewCmd(ctx, "set", want.Key, value, "NX", "PX", termArg{value, want.TTL})
 	query := queryLock(ctx, want.Key)
 	err := p.onPrimary(func() error {
-		if err := p.doAndDetect(ctx, want.Key, set, query.pttl, query.get); err != nil {
+		if err := p.doAndDetectNativeDelete(ctx, want.Key, set, query.pttl, query.get); err != nil {
 			return err
 		}
 		return checkSetReply(set)

@@ -27,17 +27,17 @@ func TestPlainSurvivesEveryLostReplyAndRequest(t *testing.T) {
 				direct, p := s.Client(), redistest.NewProxy(t, s.Addr)
 				b := newQuietBackend(t, edit(client(t, p.Addr)), redis.Options{Plain: true, MaxTTL: time.Hour})
 				for nth := 1; nth <= 4; nth++ {
-					runVerbsWithFault(t, b, direct, func() { p.LoseReply(nth, "") })
-					runVerbsWithFault(t, b, direct, func() { p.LoseRequest(nth, "") })
+					runLockCycleWithFault(t, b, direct, func() { p.LoseReply(nth, "") })
+					runLockCycleWithFault(t, b, direct, func() { p.LoseRequest(nth, "") })
 				}
 			})
 		})
 	}
 }
 
-// runVerbsWithFault calls each verb after arm has set a fault. Its terms outlast the retries on any
+// runLockCycleWithFault calls each verb after arm has set a fault. Its terms outlast the retries on any
 // machine.
-func runVerbsWithFault(t *testing.T, b backend.Backend, direct *goredis.Client, arm func()) {
+func runLockCycleWithFault(t *testing.T, b backend.Backend, direct *goredis.Client, arm func()) {
 	t.Helper()
 	ctx := t.Context()
 	again := func(op string, f func() error) error {
@@ -94,14 +94,14 @@ func runVerbsWithFault(t *testing.T, b backend.Backend, direct *goredis.Client, 
 // afterGetHook calls a function after each GET in a transaction has been answered.
 type afterGetHook struct {
 	noNativeDeleteHook
-	meddle func()
+	afterGet func()
 }
 
 func (h *afterGetHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		err := next(ctx, cmd)
-		if cmd.Name() == "get" && h.meddle != nil {
-			h.meddle()
+		if cmd.Name() == "get" && h.afterGet != nil {
+			h.afterGet()
 		}
 		return err
 	}
@@ -134,7 +134,7 @@ func TestPlainLeavesAKeyAloneThatChangedAfterItsRead(t *testing.T) {
 				c.AddHook(hook)
 				b := newPlain(t, c)
 				held := mustAcquirePlainly(t, b, newLease("k", 10*time.Second))
-				hook.meddle = tc.meddle
+				hook.afterGet = tc.meddle
 				var err error
 				if op == "renew" {
 					err = b.Renew(ctx, held)

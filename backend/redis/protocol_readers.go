@@ -35,8 +35,8 @@ func (b *Backend) protocolOf(l backend.Lease) protocol {
 		return b.protocol
 	}
 	p := b.readers()
-	if p.hinted {
-		return &hinted{poller: p, outside: readers{scripted: scripted{server: b.server}}, server: b.server}
+	if p.usesHintedQueue {
+		return &hinted{poller: p, unqueuedPoller: readers{scripted: scripted{server: b.server}}, server: b.server}
 	}
 	return p
 }
@@ -50,7 +50,7 @@ func (b *Backend) readers() readers {
 	case ticketQueue:
 		p.tickets = &writers
 	case *hinted:
-		p.hinted = true
+		p.usesHintedQueue = true
 		p.tickets = &ticketQueue{p.scripted}
 	}
 	return p
@@ -81,8 +81,8 @@ func (p readers) admissionArgs(l backend.Lease, handoffEntry string, more ...any
 	}
 	switch {
 	// With these protocols, all writers are expected to wait in the queue.
-	case p.handoff != nil, p.tickets != nil && !p.hinted:
-	case p.gaps:
+	case p.handoff != nil, p.tickets != nil && !p.usesHintedQueue:
+	case p.gapsForWriters:
 		unordered = "gaps"
 	default:
 		unordered = wakeChannel(l.Key)
@@ -187,9 +187,9 @@ func (p readers) renew(ctx context.Context, held backend.Lease) (reply, error) {
 // lock's slot. Separate scripts can't prove that the lease is lost, so if a script does not find
 // the reader, renewKeysSeparately returns the cluster's refusal.
 func (p readers) renewKeysSeparately(ctx context.Context, held backend.Lease, refusal error) (reply, error) {
-	r, err := p.runScript(ctx, renewApartScript, []string{readersKey(held.Key)}, p.value(held), held.TTL.Milliseconds())
+	r, err := p.runScript(ctx, renewReaderKeyScript, []string{readersKey(held.Key)}, p.value(held), held.TTL.Milliseconds())
 	if r.outcome == succeeded {
-		r, err = p.runScript(ctx, renewApartScript, []string{held.Key}, p.value(held), held.TTL.Milliseconds(), int64(held.Token))
+		r, err = p.runScript(ctx, renewReaderKeyScript, []string{held.Key}, p.value(held), held.TTL.Milliseconds(), int64(held.Token))
 	}
 	switch r.outcome {
 	case succeeded:

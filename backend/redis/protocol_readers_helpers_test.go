@@ -190,8 +190,8 @@ func (l *readerRig) scriptCount() int {
 	return n["eval"] + n["evalsha"]
 }
 
-// pollLast makes the last waiter of the queue, a writer, poll now.
-func (l *readerRig) pollLast() {
+// makeLastWaiterPoll makes the last waiter of the queue, a writer, poll now.
+func (l *readerRig) makeLastWaiterPoll() {
 	waiters, sign := redis.HandoffKey(l.key), ""
 	if l.kind == "tickets" {
 		waiters, sign = redis.TicketQueueKey(l.key), "?"

@@ -44,7 +44,7 @@ var readerScenarios = map[string]struct {
 	"order":       {readersKeepTheOrder, []string{"handoff", "tickets"}},
 	"reader-left": {waitingReaderLeaves, []string{"handoff", "tickets"}},
 	"expired":     {writerIsNextAfterLockExpires, []string{"handoff", "tickets"}},
-	"outsider":    {writerWithoutAnEntry, []string{"handoff", "tickets"}},
+	"outsider":    {readersYieldToUnqueuedWriter, []string{"handoff", "tickets"}},
 	"older":       {olderReaderComesLate, []string{"handoff", "tickets"}},
 	"elsewhere":   {writerWinsOnOtherNodes, []string{"tickets"}},
 	"crossing":    {writerLeavesWithTheLastReader, []string{"handoff", "tickets"}},
@@ -279,7 +279,7 @@ func readerBehindADeadWriter(l *readerRig) {
 		dead.hang()
 		l.wantErr("renewal", l.renew(held), nil) // it notices the dead writer's last poll
 		for range 2 {
-			l.pollLast()
+			l.makeLastWaiterPoll()
 			if ended {
 				mustClose(l.t, dead.b)
 			} else {
@@ -424,9 +424,9 @@ func writerIsNextAfterLockExpires(l *readerRig) {
 	w.wantGrant("the writer")
 }
 
-// writerWithoutAnEntry checks that queued readers leave the lock free for a moment for a writer
+// readersYieldToUnqueuedWriter checks that queued readers leave the lock free for a moment for a writer
 // with Options.Unordered, which has no queue entry.
-func writerWithoutAnEntry(l *readerRig) {
+func readersYieldToUnqueuedWriter(l *readerRig) {
 	held := l.mustRead()
 	outside := *l
 	outside.kind = "unordered"

@@ -83,7 +83,7 @@ const announcementsPerRound = 4
 // threshold gives a broadcast the probability announcementsPerRound/n, so that the average cost of
 // a release does not grow with n.
 func (q ticketQueue) announceUpTo() int64 {
-	if !q.hinted {
+	if !q.usesHintedQueue {
 		return -1 // announce nothing, since all clients of a quorum respect the turn
 	}
 	const steps = 1 << 20

@@ -157,12 +157,12 @@ func (c *queueRig) reservedCount(key string) (n int) {
 
 // countTurnsAndEntries returns the number of nodes that have reserved the lock for the entry first,
 // and the number of queues that contain the entry other.
-func (c *queueRig) countTurnsAndEntries(first, other string) (kept, waiting int) {
+func (c *queueRig) countTurnsAndEntries(turnEntry, queuedEntry string) (kept, waiting int) {
 	for _, s := range c.servers {
-		if s.Look().Get(c.t.Context(), redis.TurnKey("k")).Val() == first {
+		if s.Look().Get(c.t.Context(), redis.TurnKey("k")).Val() == turnEntry {
 			kept++
 		}
-		if s.Look().ZScore(c.t.Context(), redis.TicketQueueKey("k"), other).Err() == nil {
+		if s.Look().ZScore(c.t.Context(), redis.TicketQueueKey("k"), queuedEntry).Err() == nil {
 			waiting++
 		}
 	}

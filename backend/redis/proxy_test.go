@@ -169,8 +169,8 @@ func TestBatchesWorkOnAClusterBehindOneAddress(t *testing.T) {
 type noHelloProxy struct {
 	reply string // if empty, the proxy closes the connection instead
 
-	// restarts imitates a restart at each HELLO, which closes the other connections too.
-	restarts bool
+	// restartOnHello imitates a restart at each HELLO, which closes the other connections too.
+	restartOnHello bool
 
 	hellos atomic.Int64
 }
@@ -195,7 +195,7 @@ func (f *noHelloProxy) serve(c net.Conn) {
 	command := make([]byte, 4096)
 	for f.reply != "" {
 		n, err := c.Read(command)
-		if err != nil || f.restarts && f.hellos.Load() != run {
+		if err != nil || f.restartOnHello && f.hellos.Load() != run {
 			return
 		}
 		if bytes.Contains(bytes.ToUpper(command[:n]), []byte("HELLO")) {
@@ -215,7 +215,7 @@ func TestProxyRejectingHELLOIsNotReportedAsOutage(t *testing.T) {
 		"a proxy with a password":     {front: &noHelloProxy{reply: "-NOAUTH Authentication required"}, outage: false},
 		"a proxy without a server":    {front: &noHelloProxy{reply: "-ERR Connection refused"}, outage: true},
 		"a balancer without a server": {front: &noHelloProxy{}, outage: true},
-		"a restart":                   {front: &noHelloProxy{reply: ":-2", restarts: true}, outage: true},
+		"a restart":                   {front: &noHelloProxy{reply: ":-2", restartOnHello: true}, outage: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			addr := test.front.listen(t)

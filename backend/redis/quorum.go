@@ -20,8 +20,8 @@ import (
 type Quorum struct {
 	_ bypass.Safe
 	*quorum.Backend
-	nodes   []*Backend
-	changes *nodeLog
+	nodes    []*Backend
+	stateLog *nodeLog
 }
 
 // NewQuorum returns a quorum with one node for each client. The servers, usually three or five,
@@ -80,7 +80,7 @@ func newQuorum(clients []*client.Client, o *Options) (*Quorum, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Quorum{Backend: q, nodes: nodes, changes: changes}, nil
+	return &Quorum{Backend: q, nodes: nodes, stateLog: changes}, nil
 }
 
 func nodesOf(clients []*client.Client, o *Options) ([]*Backend, error) {
@@ -211,7 +211,7 @@ func (q *Quorum) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]bac
 // Backend.Close does.
 func (q *Quorum) Close(ctx context.Context) error {
 	errs := []error{q.Backend.Close(ctx)}
-	q.changes.close()
+	q.stateLog.close()
 	for _, b := range q.nodes {
 		errs = append(errs, b.Close(ctx))
 	}

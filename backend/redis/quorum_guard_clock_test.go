@@ -48,7 +48,7 @@ func TestNodeWhoseClockRanAheadDoesNotCount(t *testing.T) {
 					return stepClockAhead(t, s, set, fresh, redis.Options{MaxTTL: term, Unguarded: true}).rivalGetsLock(t, term)
 				})
 				retryWithLongerTerms(t, func(term time.Duration) bool {
-					return stepClockAhead(t, s, set, fresh, redis.Options{MaxTTL: term}).refusedForClockAhead(t, term)
+					return stepClockAhead(t, s, set, fresh, redis.Options{MaxTTL: term}).rivalHitsClockQuarantine(t, term)
 				})
 			})
 		}
@@ -74,9 +74,9 @@ func stepClockAhead(t *testing.T, s []*redistest.Server, set func(time.Duration)
 	return &forgottenLock{held: held, rival: next}
 }
 
-// refusedForClockAhead checks that the rival does not get the lock, and reports whether the reason
+// rivalHitsClockQuarantine checks that the rival does not get the lock, and reports whether the reason
 // was a quarantine for a clock that ran ahead.
-func (a *forgottenLock) refusedForClockAhead(t *testing.T, term time.Duration) bool {
+func (a *forgottenLock) rivalHitsClockQuarantine(t *testing.T, term time.Duration) bool {
 	t.Helper()
 	until := a.held.Until()
 	_, at, told := a.rival.retryAcquire(t, "k", term, time.Until(until)-100*time.Millisecond)
@@ -100,7 +100,7 @@ func TestNodeIsQuarantinedWhenItsClockIsSetForwardAgain(t *testing.T) {
 		retryWithLongerTerms(t, func(term time.Duration) bool {
 			var log logBuffer
 			a := stepClockBackAndForth(t, s, set, redis.Options{MaxTTL: term, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-			if !a.refusedForClockAhead(t, term) {
+			if !a.rivalHitsClockQuarantine(t, term) {
 				return false
 			}
 			got, at, _ := a.rival.retryAcquire(t, "k", term, guard.Quarantine(term)+30*time.Second)

@@ -29,13 +29,13 @@ type nodeRoute struct {
 	conns []net.Conn
 }
 
-var errOutOfReach = errors.New("out of reach")
+var errNodeUnreachable = errors.New("out of reach")
 
 func (r *nodeRoute) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.addr == "" {
-		return nil, errOutOfReach
+		return nil, errNodeUnreachable
 	}
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", r.addr)
 	if err == nil {

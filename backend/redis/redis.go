@@ -343,8 +343,8 @@ func (b *Backend) Close(ctx context.Context) (err error) {
 		// Drop the owners' state only after Drain, since releases in progress need it.
 		b.server.owners.dropAll()
 	}
-	if b.server.quarantine != nil {
-		b.server.quarantine.changes.close()
+	if b.server.quarantineLog != nil {
+		b.server.quarantineLog.changes.close()
 	}
 	return errors.Join(err, b.server.Close())
 }

@@ -50,8 +50,8 @@ var (
 	// protocol_hinted.go.
 	clockScript = newScript(loadLua("clock"), replyForms{0: newForm(notOwned, timeField)})
 
-	// reachScript tests to which of a waiter's channels a script may publish: see wake_inbox.go.
-	reachScript = newScript(loadLua("reach"), replyForms{0: newForm(notOwned, positionField)})
+	// publishProbeScript tests to which of a waiter's channels a script may publish: see wake_inbox.go.
+	publishProbeScript = newScript(loadLua("reach"), replyForms{0: newForm(notOwned, positionField)})
 
 	// assertTokenScript completes a renewal while a cluster moves the lock's slot: see
 	// verb_renew.go.
@@ -69,7 +69,7 @@ var (
 	leaveScript          = primaryScript(loadLua("leave"), ownerOnlyForms)
 	reopenScript         = newScript(loadLua("reopen"), replyForms{1: newForm(succeeded)})
 	renewReaderScript    = extendingScript(loadLua("renew_reader"), ownerOnlyForms)
-	renewApartScript     = newScript(loadLua("renew_reader_apart"), replyForms{1: newForm(succeeded), 0: newForm(notOwned)})
+	renewReaderKeyScript = newScript(loadLua("renew_reader_apart"), replyForms{1: newForm(succeeded), 0: newForm(notOwned)})
 	describeReaderScript = primaryScript(loadLua("describe_reader"), ownerOnlyForms)
 
 	// These scripts handle many locks at once: see script_batch.go. Their forms describe the answer
@@ -80,9 +80,9 @@ var (
 	releaseManyScript = newScript(loadLua("release_many"), replyForms{1: newForm(succeeded)})
 
 	// These scripts implement Options.Quarantine: see failover_tenure.go.
-	tenureAgeScript   = newScript(loadLua("tenure_age"), replyForms{0: newForm(notOwned, leftField)})
-	tenureTouchScript = extendingScript(loadLua("tenure_touch"), replyForms{1: newForm(succeeded)})
-	tenureProbeScript = newScript(loadLua("lib/tenure"), nil)
+	tenureAgeScript      = newScript(loadLua("tenure_age"), replyForms{0: newForm(notOwned, leftField)})
+	rewriteTenuresScript = extendingScript(loadLua("tenure_touch"), replyForms{1: newForm(succeeded)})
+	tenureProbeScript    = newScript(loadLua("lib/tenure"), nil)
 
 	// These scripts implement the optional methods of Backend.
 	parkScript     = extendingScript(loadLua("park"), ownerOnlyForms)

@@ -81,8 +81,8 @@ func newBatchPart(b scriptBatch, value *secretArg, keys []string, args ...any) *
 	return &batchPart{Part: client.Part{Batch: b, Keys: keys, Args: args}, value: value}
 }
 
-// decided reports whether the part has a result.
-func (p *batchPart) decided() bool { return p.err != nil || p.reply.outcome != 0 }
+// hasResult reports whether the part has a result.
+func (p *batchPart) hasResult() bool { return p.err != nil || p.reply.outcome != 0 }
 
 // mayShareScript reports whether a call should be batched with concurrent calls into one script.
 func (s *server) mayShareScript(ctx context.Context) bool { return s.unsharded && s.Busy(ctx) }
@@ -119,7 +119,7 @@ func (p *batchPart) readResult(err error) (again bool) {
 		again = true
 		p.Batch = b
 	}
-	if !p.decided() {
+	if !p.hasResult() {
 		p.value.noteAnswered()
 	}
 	return again
@@ -150,8 +150,8 @@ func (s scripted) newAcquirePart(want backend.Lease, value *secretArg) *batchPar
 	}
 	b := scriptBatch{server: s.server, script: &acquireManyScript, ttl: want.TTL}
 	keys := append(make([]string, 0, 4), want.Key, counterKey(want.Key), tombstonesKey(want.Key))
-	if s.hinted {
-		keys = append(keys, nextKey(want.Key))
+	if s.usesHintedQueue {
+		keys = append(keys, hintedTurnKey(want.Key))
 	}
 	if s.guard != nil {
 		switch p := s.guard.Known(); {

@@ -22,7 +22,7 @@ import (
 func (m *scriptComparison) compareRenewals() error {
 	const token = 7
 	locks := []setupCommand{
-		storedString("b", comparedOwner), storedString("b", "me"), {"set", "b", comparedOwner},
+		storedString("b", scriptTestOwner), storedString("b", "me"), {"set", "b", scriptTestOwner},
 		nil, storedString("b", "other"), storedString("b", redis.Unawaited+"other"), {"sadd", "b", 1},
 	}
 	var counters []setupCommand
@@ -30,14 +30,14 @@ func (m *scriptComparison) compareRenewals() error {
 		counters = append(counters, storedString("b-counter", last))
 	}
 	counters = append(counters, nil, setupCommand{"sadd", "b-counter", 1})
-	keys, owners, tokens := []string{"a", "b", "a-counter", "b-counter"}, []string{redis.Unawaited + "first", comparedOwner}, []int{1, token}
-	for _, term := range []int{comparedTerm, 7 * comparedTerm} {
-		many := evalArgs(m.renewMany, keys, term, comparedCounterTTL, owners[0], tokens[0], owners[1], tokens[1])
+	keys, owners, tokens := []string{"a", "b", "a-counter", "b-counter"}, []string{redis.Unawaited + "first", scriptTestOwner}, []int{1, token}
+	for _, term := range []int{scriptTestTTLMillis, 7 * scriptTestTTLMillis} {
+		many := evalArgs(m.renewMany, keys, term, scriptTestCounterTTLMillis, owners[0], tokens[0], owners[1], tokens[1])
 		for l, lock := range locks {
 			for c, counter := range counters {
 				data := []setupCommand{storedString("a", owners[0]), storedString("a-counter", 1), lock, counter}
 				if err := m.compare(data, many, l < 3 && c < 3, func(i int) []any {
-					return evalArgs(m.renew, []string{keys[i], keys[2+i]}, owners[i], term, tokens[i], comparedCounterTTL)
+					return evalArgs(m.renew, []string{keys[i], keys[2+i]}, owners[i], term, tokens[i], scriptTestCounterTTLMillis)
 				}); err != nil {
 					return err
 				}

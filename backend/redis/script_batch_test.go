@@ -96,10 +96,10 @@ type scriptComparison struct {
 }
 
 const (
-	stoppedClock       = int64(1_800_000_000_000_000)
-	comparedOwner      = redis.Unawaited + "me"
-	comparedTerm       = 3_600_000
-	comparedCounterTTL = 10 * comparedTerm
+	stoppedClock               = int64(1_800_000_000_000_000)
+	scriptTestOwner            = redis.Unawaited + "me"
+	scriptTestTTLMillis        = 3_600_000
+	scriptTestCounterTTLMillis = 10 * scriptTestTTLMillis
 )
 
 // newComparison loads the scripts. It gets the texts of the scripts for many locks from the
@@ -130,22 +130,22 @@ func newComparison(t *testing.T, s *redistest.Server, rights string, lua func(..
 type setupCommand []any
 
 func storedString(key string, value any) setupCommand {
-	return setupCommand{"set", key, value, "px", 5 * comparedTerm}
+	return setupCommand{"set", key, value, "px", 5 * scriptTestTTLMillis}
 }
 
 // compareAll runs all comparisons, and returns the first difference.
 func (m *scriptComparison) compareAll() error {
-	locks := []setupCommand{nil, storedString("b", "other"), storedString("b", comparedOwner), storedString("b", "me"), {"sadd", "b", 1},
+	locks := []setupCommand{nil, storedString("b", "other"), storedString("b", scriptTestOwner), storedString("b", "me"), {"sadd", "b", 1},
 		storedString("b", "\x00readers\x00"), storedString("b", redis.Unawaited+"\x00readers\x00")}
 	counters := []setupCommand{nil}
 	for _, last := range []any{stoppedClock - 1, stoppedClock, stoppedClock + 1, 0, int64(1 << 53), "", "-1", "1e3"} {
 		counters = append(counters, storedString("b-counter", last))
 	}
 	counters = append(counters, setupCommand{"sadd", "b-counter", 1})
-	tombstones := []setupCommand{nil, {"zadd", "b-dead", 1, "other"}, {"zadd", "b-dead", 1, comparedOwner}, storedString("b-dead", "x")}
+	tombstones := []setupCommand{nil, {"zadd", "b-dead", 1, "other"}, {"zadd", "b-dead", 1, scriptTestOwner}, storedString("b-dead", "x")}
 
 	for l, lock := range locks {
-		for _, keep := range []int{0, 2 * comparedTerm} {
+		for _, keep := range []int{0, 2 * scriptTestTTLMillis} {
 			if err := m.compareReleases([]setupCommand{lock, counters[1]}, keep, l == 2); err != nil {
 				return err
 			}
@@ -183,15 +183,15 @@ func (m *scriptComparison) compareAcquires(data []setupCommand, second string, c
 	if marker != "" {
 		keys = append(keys, "a-turn", second+"-turn", "marker")
 	}
-	owners, clocks := []string{redis.Unawaited + "first", comparedOwner}, []int64{stoppedClock, clock}
-	many := evalArgs(m.acquireMany, keys, comparedTerm, 100, comparedCounterTTL, marker, owners[0], clocks[0], owners[1], clocks[1])
+	owners, clocks := []string{redis.Unawaited + "first", scriptTestOwner}, []int64{stoppedClock, clock}
+	many := evalArgs(m.acquireMany, keys, scriptTestTTLMillis, 100, scriptTestCounterTTLMillis, marker, owners[0], clocks[0], owners[1], clocks[1])
 	return m.compare(data, many, usual, func(i int) []any {
 		lock := keys[i]
 		own := []string{lock, lock + "-counter", lock + "-dead", lock + "-park"}
 		if marker != "" {
 			own = append(own, lock+"-queue", lock+"-turn", "marker")
 		}
-		return evalArgs(m.acquire, own, owners[i], comparedTerm, clocks[i], 0, 100, comparedCounterTTL, "", marker, "0")
+		return evalArgs(m.acquire, own, owners[i], scriptTestTTLMillis, clocks[i], 0, 100, scriptTestCounterTTLMillis, "", marker, "0")
 	})
 }
 
@@ -200,9 +200,9 @@ func (m *scriptComparison) compareReleases(data []setupCommand, keep int, usual 
 	if keep > 0 {
 		keys = append(keys, "a-counter", "b-counter")
 	}
-	data = append(data, storedString("a", comparedOwner), storedString("a-counter", 1), storedString("b-counter", 1))
-	return m.compare(data, evalArgs(m.releaseMany, keys, keep, comparedOwner, comparedOwner), usual, func(i int) []any {
-		return evalArgs(m.release, []string{keys[i], keys[i] + "-dead", keys[i] + "-counter"}, comparedOwner, 0, "channel", keep)
+	data = append(data, storedString("a", scriptTestOwner), storedString("a-counter", 1), storedString("b-counter", 1))
+	return m.compare(data, evalArgs(m.releaseMany, keys, keep, scriptTestOwner, scriptTestOwner), usual, func(i int) []any {
+		return evalArgs(m.release, []string{keys[i], keys[i] + "-dead", keys[i] + "-counter"}, scriptTestOwner, 0, "channel", keep)
 	})
 }
 

@@ -43,20 +43,20 @@ func tombstonesKey(key string) string  { return sideKey("dead", key) }
 func handoffKey(key string) string     { return sideKey("line", key) }
 func ticketQueueKey(key string) string { return sideKey("queue", key) }
 func turnKey(key string) string        { return sideKey("turn", key) }
-func waitersKey(key string) string     { return sideKey("waiters", key) }
-func nextKey(key string) string        { return sideKey("next", key) }
+func hintedQueueKey(key string) string { return sideKey("waiters", key) }
+func hintedTurnKey(key string) string  { return sideKey("next", key) }
 func holderKey(key string) string      { return sideKey("holder", key) }
 func parkKey(key string) string        { return sideKey("park", key) }
 func readersKey(key string) string     { return sideKey("holders", key) }
 func gapKey(key string) string         { return sideKey("gap", key) }
 func wakeChannel(key string) string    { return sideKey("wake", key) }
 
-// insideChannel and outsideChannel name channels that carry no messages. Waiters subscribe to them
+// insideQueueChannel and outsideQueueChannel name channels that carry no messages. Waiters subscribe to them
 // in addition to wakeChannel, so that lua/lib/listeners.lua can count the listeners inside and
 // outside the ticket queue. Their names begin with the name of wakeChannel, so a user needs no
 // further channel pattern.
-func insideChannel(key string) string  { return wakeChannel(key) + "\x00inside" }
-func outsideChannel(key string) string { return wakeChannel(key) + "\x00outside" }
+func insideQueueChannel(key string) string  { return wakeChannel(key) + "\x00inside" }
+func outsideQueueChannel(key string) string { return wakeChannel(key) + "\x00outside" }
 
 // inboxPrefix is the prefix of the channels that carry messages to a single process.
 const inboxPrefix = "distmutex:1:wake:"

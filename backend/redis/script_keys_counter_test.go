@@ -198,7 +198,7 @@ func BenchmarkMemoryAfterManyNames(b *testing.B) {
 				return n / 1e6
 			}
 			before := used()
-			lockNames(b, newQuietBackend(b, c, redis.Options{CounterLife: life}))
+			lockAndUnlockDistinctKeys(b, newQuietBackend(b, c, redis.Options{CounterLife: life}))
 			b.StopTimer()
 			b.ReportMetric(used()-before, "MB")
 			if life > 0 && b.N >= 1_000_000 {
@@ -210,7 +210,7 @@ func BenchmarkMemoryAfterManyNames(b *testing.B) {
 	}
 }
 
-func lockNames(b *testing.B, locks *redis.Backend) {
+func lockAndUnlockDistinctKeys(b *testing.B, locks *redis.Backend) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for range 256 {

@@ -178,7 +178,7 @@ func (c scriptSwapHook) change(args []any) {
 // client is a backend that sends the mutant.
 func (m mutant) client(t testing.TB, addr string) backend.Backend {
 	t.Helper()
-	return newBackendWithOptions(t, m.sender(t, addr), &redis.Options{Unordered: m.script == "release", Logger: slog.New(slog.DiscardHandler)})
+	return newBackendWithOptions(t, m.newRedisClient(t, addr), &redis.Options{Unordered: m.script == "release", Logger: slog.New(slog.DiscardHandler)})
 }
 
 // quorum returns a one-node quorum that sends the mutated script. Its reservations for waiters
@@ -187,7 +187,7 @@ func (m mutant) quorum(t testing.TB, addr string) *redis.Quorum {
 	t.Helper()
 	o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
 	o.Quorum.NodeTimeout = longTimeout
-	q, err := redis.NewQuorum([]goredis.UniversalClient{m.sender(t, addr)}, o)
+	q, err := redis.NewQuorum([]goredis.UniversalClient{m.newRedisClient(t, addr)}, o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -197,7 +197,7 @@ func (m mutant) quorum(t testing.TB, addr string) *redis.Quorum {
 	return q
 }
 
-func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
+func (m mutant) newRedisClient(t testing.TB, addr string) *goredis.Client {
 	t.Helper()
 	texts := make(map[string]string)
 	file := redis.Lua(m.script)
@@ -275,7 +275,7 @@ func TestMutant(t *testing.T) {
 	for scenario := range readerScenarios {
 		t.Run("readers-"+scenario, func(t *testing.T) {
 			s := redistest.StartClocked(t, mutantFlavour(), 1)[0]
-			runReaderScenario(t, s, scenario, func() *goredis.Client { return m.sender(t, s.Addr) })
+			runReaderScenario(t, s, scenario, func() *goredis.Client { return m.newRedisClient(t, s.Addr) })
 		})
 	}
 	t.Run("turns", func(t *testing.T) {

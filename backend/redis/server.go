@@ -16,25 +16,25 @@ import (
 // server holds what all protocols share: the client, the state of owners, and the subscribers.
 type server struct {
 	*client.Client
-	maxTTL        time.Duration
-	keepCounter   time.Duration // see Options.keepCounter
-	turnLife      time.Duration // the constant turnLife, unless a test lengthens it
-	clockReachArg any           // clockReach in microseconds, converted once for all acquires
-	owners        ownerTracker
-	contended     contendedKeys
-	subscribers   subscribers
-	inboxes       inboxChoice
-	quarantine    *quarantineLog            // nil without Options.Quarantine
-	replicas      int                       // see Options.Replicas
-	unsharded     bool                      // see Options.Unsharded
-	gaps          bool                      // see Options.Gaps
-	hasScripts    bool                      // the server runs scripts, and so has token counters
-	sentScripts   sync.Map                  // the hashes of scripts whose text was sent
-	mgetRefusedAt atomic.Pointer[time.Time] // nil if the server has never refused MGET
+	maxTTL         time.Duration
+	keepCounter    time.Duration // see Options.keepCounter
+	turnLife       time.Duration // the constant turnLife, unless a test lengthens it
+	clockReachArg  any           // clockReach in microseconds, converted once for all acquires
+	owners         ownerTracker
+	contended      contendedKeys
+	subscribers    subscribers
+	inboxes        inboxChoice
+	quarantineLog  *quarantineLog            // nil without Options.Quarantine
+	replicas       int                       // see Options.Replicas
+	unsharded      bool                      // see Options.Unsharded
+	gapsForWriters bool                      // see Options.Gaps
+	hasScripts     bool                      // the server runs scripts, and so has token counters
+	sentScripts    sync.Map                  // the hashes of scripts whose text was sent
+	mgetRefusedAt  atomic.Pointer[time.Time] // nil if the server has never refused MGET
 }
 
 func newServer(c *client.Client, o Options) *server {
-	s := &server{Client: c, maxTTL: o.MaxTTL, keepCounter: o.keepCounter(), turnLife: turnLife, unsharded: o.Unsharded, gaps: o.Gaps, hasScripts: !o.Plain}
+	s := &server{Client: c, maxTTL: o.MaxTTL, keepCounter: o.keepCounter(), turnLife: turnLife, unsharded: o.Unsharded, gapsForWriters: o.Gaps, hasScripts: !o.Plain}
 	s.owners = ownerTracker{client: c, maxTTL: o.MaxTTL, states: make(map[ownerID]*ownerState)}
 	s.clockReachArg = s.clockReach().Microseconds()
 	s.contended.life = contentionLife
@@ -45,7 +45,7 @@ func newServer(c *client.Client, o Options) *server {
 	})
 	s.replicas = o.Replicas
 	if o.Quarantine {
-		s.quarantine = newQuarantineLog(c.Name, o.Logger, o.Quorum.OnNode)
+		s.quarantineLog = newQuarantineLog(c.Name, o.Logger, o.Quorum.OnNode)
 	}
 	return s
 }
@@ -54,7 +54,7 @@ func newServer(c *client.Client, o Options) *server {
 // spend a round trip on NOSCRIPT. After that it sends the hash, and the text only if the server
 // lacks it: after SCRIPT FLUSH or a restart, or on another node of a cluster.
 func (s *server) runScript(ctx context.Context, script script, keys []string, owner *secretArg, args ...any) (reply, error) {
-	if s.quarantine != nil && script.inTenure != nil {
+	if s.quarantineLog != nil && script.inTenure != nil {
 		return s.runInTenure(ctx, *script.inTenure, keys, owner, args)
 	}
 	replicas := 0
@@ -120,7 +120,7 @@ func (s *server) sendScript(ctx context.Context, command, script any, keys []str
 		if replicas > 0 {
 			request = client.Replicated{Cmder: request, Replicas: replicas}
 		}
-		if err := s.doAndDetect(ctx, keys[0], request); err != nil {
+		if err := s.doAndDetectNativeDelete(ctx, keys[0], request); err != nil {
 			return err
 		}
 		values, err = valuesOf(cmd)

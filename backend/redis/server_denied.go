@@ -59,7 +59,7 @@ func isDeniedInScript(err error) bool {
 }
 
 // canSuggestPlain reports whether this backend could avoid a denial by switching to Options.Plain.
-func (s *server) canSuggestPlain() bool { return s.hasScripts && s.quarantine == nil }
+func (s *server) canSuggestPlain() bool { return s.hasScripts && s.quarantineLog == nil }
 
 // explainDenied adds the remedies to an error by which the server denies a key, all scripts, or a
 // command outside of scripts.

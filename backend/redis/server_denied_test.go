@@ -90,11 +90,11 @@ func TestDenialNamesWhatIsMissingAndTheRemedy(t *testing.T) {
 	})
 }
 
-// rightsAfter returns the rights that follow some words in an error.
-func rightsAfter(t *testing.T, err error, words string) string {
+// parseAdvisedRights returns the rights that follow some words in an error.
+func parseAdvisedRights(t *testing.T, err error, phrase string) string {
 	t.Helper()
-	wantAdvice(t, err, words+" +")
-	_, rest, _ := strings.Cut(err.Error(), words+" +")
+	wantAdvice(t, err, phrase+" +")
+	_, rest, _ := strings.Cut(err.Error(), phrase+" +")
 	return "+" + rest[:strings.IndexAny(rest, ",:")]
 }
 
@@ -116,14 +116,14 @@ func TestAdvisedRightsSuffice(t *testing.T) {
 		}
 		plain := redis.Options{Plain: true}
 		noScripts := cycle(open("+@read +@write", redis.Options{}), "a")
-		if err := cycle(open(rightsAfter(t, noScripts, "allow"), redis.Options{}), "b"); err != nil {
+		if err := cycle(open(parseAdvisedRights(t, noScripts, "allow"), redis.Options{}), "b"); err != nil {
 			t.Errorf("with the rights for scripts: %v", err)
 		}
-		if err := cycle(open(rightsAfter(t, noScripts, "the user needs"), plain), "c"); err != nil {
+		if err := cycle(open(parseAdvisedRights(t, noScripts, "the user needs"), plain), "c"); err != nil {
 			t.Errorf("with Plain and its rights: %v", err)
 		}
 		noWatch := cycle(open("+@read +@write", plain), "d")
-		if err := cycle(open(rightsAfter(t, noWatch, "WATCH: allow"), plain), "e"); err != nil {
+		if err := cycle(open(parseAdvisedRights(t, noWatch, "WATCH: allow"), plain), "e"); err != nil {
 			t.Errorf("with the rights that Plain asks for: %v", err)
 		}
 	})
@@ -137,7 +137,7 @@ func TestOpenReportsMissingINFOPermission(t *testing.T) {
 		_, err := redis.OpenQuorum(t.Context(), o, url)
 		wantAdvice(t, err, "INFO: allow +info")
 		_, err = redis.Open(t.Context(), o, url)
-		createUser(t, []*redistest.Server{s}, "~*", "+@all", "-@dangerous", rightsAfter(t, err, "INFO: allow"))
+		createUser(t, []*redistest.Server{s}, "~*", "+@all", "-@dangerous", parseAdvisedRights(t, err, "INFO: allow"))
 		b, err := redis.Open(t.Context(), o, url)
 		if err != nil {
 			t.Fatal(err)

@@ -422,7 +422,7 @@ func TestIdentityReportsDeadServerAsUnavailable(t *testing.T) {
 func TestClusterNodeWithoutRoomForAClientIsUnavailable(t *testing.T) {
 	m := miniredis.RunT(t)
 	m.SetError("ERR max number of clients + cluster connections reached")
-	for constructor, err := range firstErrors(t, redistest.NewClient(t, m.Addr())) {
+	for constructor, err := range firstCallErrors(t, redistest.NewClient(t, m.Addr())) {
 		if !errors.Is(err, backend.ErrUnavailable) {
 			t.Errorf("%s: got %v, want ErrUnavailable", constructor, err)
 		}

@@ -122,13 +122,13 @@ func recordAllScenarios(t *testing.T, seen *logBuffer, servers []*redistest.Serv
 		for _, s := range servers {
 			clients = append(clients, client(s, password))
 		}
-		recordVerbErrors(t, seen, newBackendWithOptions(t, clients[0], o), clients[0])
+		recordMethodErrors(t, seen, newBackendWithOptions(t, clients[0], o), clients[0])
 		q, err := redis.NewQuorum(clients, o)
 		if err != nil {
 			t.Fatal(err)
 		}
 		fmt.Fprintln(seen, q.DeclareNew(t.Context()))
-		recordVerbErrors(t, seen, q, clients[0])
+		recordMethodErrors(t, seen, q, clients[0])
 		mustClose(t, q)
 		for _, u := range []string{"redis://:" + password + "@" + servers[0].Addr, "redis+cluster://:" + password + "@" + servers[0].Addr, "redis+sentinel://:" + password + "@" + servers[0].Addr + "/x"} {
 			b, err := redis.Open(t.Context(), o, u)
@@ -140,14 +140,14 @@ func recordAllScenarios(t *testing.T, seen *logBuffer, servers []*redistest.Serv
 	}
 	b := newBackendWithOptions(t, client(servers[0], secretPassword), o)
 	servers[0].Freeze()
-	recordVerbErrors(t, seen, b, nil)
+	recordMethodErrors(t, seen, b, nil)
 	servers[0].Kill()
-	recordVerbErrors(t, seen, b, nil)
+	recordMethodErrors(t, seen, b, nil)
 	servers[0].Restart()
 }
 
-// recordVerbErrors calls all verbs in all states of the key, and writes each error to seen.
-func recordVerbErrors(t *testing.T, seen *logBuffer, b redis.Closer, admin goredis.UniversalClient) {
+// recordMethodErrors calls all verbs in all states of the key, and writes each error to seen.
+func recordMethodErrors(t *testing.T, seen *logBuffer, b redis.Closer, admin goredis.UniversalClient) {
 	ctx := t.Context()
 	tell := func(what string, err error) { fmt.Fprintf(seen, "%s: %v | %+v | %#v | %q\n", what, err, err, err, err) }
 	dead, cancel := context.WithCancel(ctx)

@@ -83,7 +83,7 @@ func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (bac
 	if t.noScripts.Load() {
 		return t.drawInTransaction(ctx, key, floor)
 	}
-	keys := []string{sourceKey(key)}
+	keys := []string{tokenSourceKey(key)}
 	text, err := sourceScript.Run(ctx, client.Pinning(t.client), keys, int64(floor), heldCounterMargin.Milliseconds()).Text()
 	switch {
 	case goredis.HasErrorPrefix(err, "NOPERM"), goredis.HasErrorPrefix(err, "unknown command"), isDeniedInScript(err):
@@ -109,7 +109,7 @@ func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (bac
 // drawInTransaction does what the script does, with a transaction. It retries if another client
 // drew a token between the read of the counter and the write.
 func (t *Tokens) drawInTransaction(ctx context.Context, key string, floor backend.Token) (token backend.Token, err error) {
-	counter := sourceKey(key)
+	counter := tokenSourceKey(key)
 	for {
 		err = t.client.Watch(ctx, func(tx *goredis.Tx) error {
 			last, err := tx.Get(ctx, counter).Int64()
@@ -145,4 +145,4 @@ func (t *Tokens) drawInTransaction(ctx context.Context, key string, floor backen
 	}
 }
 
-func sourceKey(key string) string { return sideKey("source", key) }
+func tokenSourceKey(key string) string { return sideKey("source", key) }

@@ -29,7 +29,7 @@ func newTokens(t testing.TB, c goredis.UniversalClient) *redis.Tokens {
 	return s
 }
 
-func mustDraw(t testing.TB, s *redis.Tokens, key string, floor backend.Token) backend.Token {
+func mustDrawToken(t testing.TB, s *redis.Tokens, key string, floor backend.Token) backend.Token {
 	t.Helper()
 	got, err := s.Next(t.Context(), key, floor)
 	if err != nil {
@@ -57,12 +57,12 @@ func TestTokensRiseByTheServersClock(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		last := mustDraw(t, tokens, "k", 0)
+		last := mustDrawToken(t, tokens, "k", 0)
 		if last < backend.Token(now.UnixMicro()) {
 			t.Errorf("the first token is %d, want at least the server's clock, %d", last, now.UnixMicro())
 		}
 		for range 20 {
-			got := mustDraw(t, tokens, "k", last-5)
+			got := mustDrawToken(t, tokens, "k", last-5)
 			if got <= last {
 				t.Errorf("token %d after %d", got, last)
 			}
@@ -75,7 +75,7 @@ func TestTokensRiseByTheServersClock(t *testing.T) {
 		if err := c.FlushAll(t.Context()).Err(); err != nil {
 			t.Fatal(err)
 		}
-		if got := mustDraw(t, tokens, "k", 0); got <= last {
+		if got := mustDrawToken(t, tokens, "k", 0); got <= last {
 			t.Errorf("token %d after the counter was lost, want more than %d", got, last)
 		}
 	})
@@ -90,7 +90,7 @@ func TestTokensBeyondTheClockAreExactAndKept(t *testing.T) {
 		ahead := backend.Token(time.Now().Add(year).UnixMicro())
 		for i, floor := range []backend.Token{ahead, 0, ahead, ahead + 3, 0} {
 			want := ahead + []backend.Token{0, 1, 2, 3, 4}[i]
-			if got := mustDraw(t, tokens, "k", floor); got != want {
+			if got := mustDrawToken(t, tokens, "k", floor); got != want {
 				t.Errorf("Next(%d) = %d, want %d", floor, got, want)
 			}
 		}
@@ -100,7 +100,7 @@ func TestTokensBeyondTheClockAreExactAndKept(t *testing.T) {
 			t.Errorf("the counter lives for %v, %v; want a year and a day", life, err)
 		}
 		for want := backend.MaxToken - 2; want <= backend.MaxToken; want++ {
-			if got := mustDraw(t, tokens, "k", backend.MaxToken-2); got != want {
+			if got := mustDrawToken(t, tokens, "k", backend.MaxToken-2); got != want {
 				t.Errorf("near the end: %d, want %d", got, want)
 			}
 		}
@@ -166,7 +166,7 @@ func TestTokensWorkWithoutScripts(t *testing.T) {
 		var last backend.Token
 		for range 5 {
 			for _, tokens := range []*redis.Tokens{with, without} {
-				got := mustDraw(t, tokens, "k", 0)
+				got := mustDrawToken(t, tokens, "k", 0)
 				if got <= last {
 					t.Errorf("token %d after %d", got, last)
 				}
@@ -179,7 +179,7 @@ func TestTokensWorkWithoutScripts(t *testing.T) {
 		year := 365 * 24 * time.Hour
 		ahead := backend.Token(time.Now().Add(year).UnixMicro())
 		for _, want := range []backend.Token{ahead, ahead + 1, ahead + 2} {
-			if got := mustDraw(t, without, "k", ahead); got != want {
+			if got := mustDrawToken(t, without, "k", ahead); got != want {
 				t.Errorf("token %d, want %d", got, want)
 			}
 		}
@@ -188,7 +188,7 @@ func TestTokensWorkWithoutScripts(t *testing.T) {
 		if life, err := c.PTTL(t.Context(), counter).Result(); err != nil || life < year || life > year+25*time.Hour {
 			t.Errorf("the counter lives for %v, %v; want a year and a day", life, err)
 		}
-		mustDraw(t, without, "k", backend.MaxToken)
+		mustDrawToken(t, without, "k", backend.MaxToken)
 		if got, err := without.Next(t.Context(), "k", 0); err == nil {
 			t.Errorf("after the last token: %d, want an error", got)
 		}
@@ -216,11 +216,11 @@ func TestTokensLeaveAGapAfterALostReply(t *testing.T) {
 		p := redistest.NewProxy(t, s.Addr)
 		tokens := newTokens(t, defaultClient(t, p.Addr))
 		ahead := backend.Token(time.Now().Add(time.Hour).UnixMicro())
-		if got := mustDraw(t, tokens, "k", ahead); got != ahead {
+		if got := mustDrawToken(t, tokens, "k", ahead); got != ahead {
 			t.Fatalf("token %d, want %d", got, ahead)
 		}
 		lost := p.LoseReply(1, "evalsha")
-		if got := mustDraw(t, tokens, "k", 0); got != ahead+2 {
+		if got := mustDrawToken(t, tokens, "k", 0); got != ahead+2 {
 			t.Errorf("token %d of a draw that was sent twice, want %d", got, ahead+2)
 		}
 		<-lost

@@ -75,7 +75,7 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 		if p := s.newAcquirePart(want, value); p != nil {
 			sent := time.Now()
 			s.sendInSharedScript(ctx, p)
-			if p.decided() {
+			if p.hasResult() {
 				return s.batchedAcquireReply(p, want, sent)
 			}
 		}
@@ -92,13 +92,13 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 	case s.guard != nil:
 		copied := append(make([]any, 0, 8), args...) // the copy keeps args off the heap
 		r, err = s.acquireGuarded(ctx, want, value, keys, copied, entry)
-	case s.hinted:
+	case s.usesHintedQueue:
 		queue, turn := s.ticketQueueKeys(want.Key)
 		r, err = s.runScript(ctx, acquireScript, append(keys, queue, turn), value, append(args, entry)...)
 	default:
 		r, err = s.runScript(ctx, acquireScript, keys, value, args...)
 	}
-	if r.outcome == grantedAsProposed && !s.acceptsProposal(want, r.time) {
+	if r.outcome == grantedAsProposed && !s.acceptsProposedToken(want, r.time) {
 		return reply{}, fmt.Errorf("%w: a number that is not the time of a grant", errUnexpectedReply)
 	}
 	return r.withProposedToken(want), err
@@ -107,9 +107,9 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 // clockReach returns how far a proposed token may be from the server's clock.
 func (s *server) clockReach() time.Duration { return s.maxTTL / 4 }
 
-// acceptsProposal reports whether a server whose clock shows serverTime may accept the token that
+// acceptsProposedToken reports whether a server whose clock shows serverTime may accept the token that
 // want proposes.
-func (s *server) acceptsProposal(want backend.Lease, serverTime time.Time) bool {
+func (s *server) acceptsProposedToken(want backend.Lease, serverTime time.Time) bool {
 	proposed := time.UnixMicro(want.Start.UnixMicro())
 	return serverTime.Sub(proposed).Abs() <= s.clockReach()
 }

@@ -73,21 +73,21 @@ func TestPlainRedlockClientsExcludeAndAreExcluded(t *testing.T) {
 
 // wantTermRestarts checks that again, a repeated Acquire for 20 s by the holder, restarts the term
 // and never shortens it.
-func wantTermRestarts(t *testing.T, c *goredis.Client, again func()) {
+func wantTermRestarts(t *testing.T, c *goredis.Client, reacquire func()) {
 	t.Helper()
 	ctx := t.Context()
 	c.PExpire(ctx, "k", 10*time.Second)
-	again()
+	reacquire()
 	if left := c.PTTL(ctx, "k").Val(); left <= 10*time.Second {
 		t.Errorf("the term did not start anew: %v left", left)
 	}
 	c.PExpire(ctx, "k", 30*time.Second)
-	again()
+	reacquire()
 	if left := c.PTTL(ctx, "k").Val(); left <= 20*time.Second {
 		t.Errorf("the term was shortened: %v left", left)
 	}
 	c.Persist(ctx, "k")
-	again()
+	reacquire()
 	if left := c.PTTL(ctx, "k").Val(); left <= 0 {
 		t.Error("the key has no expiry")
 	}

@@ -52,8 +52,8 @@ func (b *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	return results, nil
 }
 
-// probePause is the time for which Probe declines after the server has refused MGET.
-const probePause = time.Minute
+// mgetRetryDelay is the time for which Probe declines after the server has refused MGET.
+const mgetRetryDelay = time.Minute
 
 // Probe reads the locks with one MGET. It declines if the user may not send that command, and if
 // the keys are in several slots of a cluster. Its result is only a hint, so a proxy that answers
@@ -72,7 +72,7 @@ func (b *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 
 // mayProbe reports whether the server is expected to accept one MGET for keys.
 func (s *server) mayProbe(keys []string) bool {
-	if refused := s.mgetRefusedAt.Load(); refused != nil && time.Since(*refused) < probePause {
+	if refused := s.mgetRefusedAt.Load(); refused != nil && time.Since(*refused) < mgetRetryDelay {
 		return false
 	}
 	inOtherSlot := func(key string) bool { return keySlot(key) != keySlot(keys[0]) }

@@ -45,7 +45,7 @@ func (b *Backend) release(ctx context.Context, held backend.Lease) (reply, error
 	defer b.server.Done()
 	last := owners.state(held).abandonedDone
 	if ctx.Err() == nil {
-		r, err := b.releaseAfter(ctx, held, last)
+		r, err := b.waitThenRelease(ctx, held, last)
 		if err == nil || ctx.Err() == nil {
 			return r, err
 		}
@@ -58,14 +58,14 @@ func (b *Backend) release(ctx context.Context, held backend.Lease) (reply, error
 	b.server.Continue(func() {
 		defer close(done)
 		// Ignore the result. The caller got an error, and may repeat the release.
-		_, _ = b.releaseAfter(context.WithoutCancel(ctx), held, last)
+		_, _ = b.waitThenRelease(context.WithoutCancel(ctx), held, last)
 	})
 	return reply{}, ctx.Err()
 }
 
-// releaseAfter waits until the owner's last abandoned request has ended, and then releases the
+// waitThenRelease waits until the owner's last abandoned request has ended, and then releases the
 // lease. last is nil if there is no such request.
-func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-chan struct{}) (reply, error) {
+func (b *Backend) waitThenRelease(ctx context.Context, held backend.Lease, last <-chan struct{}) (reply, error) {
 	owners := &b.server.owners
 	if err := client.WaitFor(ctx, last); err != nil {
 		return reply{}, err
@@ -153,7 +153,7 @@ func (b *Backend) releaseInBackground(l backend.Lease) {
 	owners.update(l, func(s *ownerState) { s.abandonedDone = done })
 	go func() {
 		defer b.server.Done()
-		_, err := b.releaseAfter(context.Background(), l, last)
+		_, err := b.waitThenRelease(context.Background(), l, last)
 		close(done) // the owner's later calls don't wait for the retries
 		giveUp := time.Now().Add(failedReleaseLife)
 		for pause := fallbackPollInterval; b.server.isTemporary(err) && time.Now().Before(giveUp); pause = min(2*pause, pollInterval) {
@@ -162,7 +162,7 @@ func (b *Backend) releaseInBackground(l backend.Lease) {
 				return
 			case <-time.After(jitter(pause)):
 			}
-			_, err = b.releaseAfter(context.Background(), l, nil)
+			_, err = b.waitThenRelease(context.Background(), l, nil)
 		}
 	}()
 }

@@ -17,7 +17,7 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := b.validate(held); err != nil {
 		return err
 	}
-	r, err := b.server.doExtension(ctx, held, func() (reply, error) { return b.protocolOf(held).renew(ctx, held) })
+	r, err := b.server.doRenewOrPark(ctx, held, func() (reply, error) { return b.protocolOf(held).renew(ctx, held) })
 	switch {
 	case err != nil:
 		return b.wrapError(ctx, "renew", held.Key, err)
@@ -27,11 +27,11 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	return nil
 }
 
-// doExtension runs a renewal or a park through owners.do. If the caller gives up, the owner's next
+// doRenewOrPark runs a renewal or a park through owners.do. If the caller gives up, the owner's next
 // call does not wait for the script in flight, whose connection may be dead. That is safe, since a
 // late script can only lengthen its owner's lease. With Options.Plain the next call does wait,
 // since a late transaction could shorten the lease.
-func (s *server) doExtension(ctx context.Context, held backend.Lease, call func() (reply, error)) (reply, error) {
+func (s *server) doRenewOrPark(ctx context.Context, held backend.Lease, call func() (reply, error)) (reply, error) {
 	return s.owners.do(ctx, held, func() (reply, error) {
 		s.DialSoon()
 		r, err := call()

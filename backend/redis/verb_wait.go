@@ -124,11 +124,11 @@ func (r *reply) explainNoExpiry(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", err, errNoExpiry)
 }
 
-// A waiter's poll interval grows with its position, to 1+maxSlowdown times the usual interval at
+// A waiter's poll interval grows with its position, to 1+maxExtraPollIntervals times the usual interval at
 // farPosition and beyond.
 const (
-	farPosition = 32
-	maxSlowdown = 4
+	farPosition           = 32
+	maxExtraPollIntervals = 4
 )
 
 // pollDelay returns how long a waiter sleeps before it asks again: until the holder's term has
@@ -142,7 +142,7 @@ func (r *reply) pollDelay() time.Duration {
 	case r.position < 0:
 		interval = fallbackPollInterval
 	}
-	d := jitter(interval + interval*maxSlowdown*min(ahead, farPosition)/farPosition)
+	d := jitter(interval + interval*maxExtraPollIntervals*min(ahead, farPosition)/farPosition)
 	if r.left >= 0 {
 		d = min(d, r.left+time.Millisecond+rand.N(expirySpread)+ahead*expirySpread)
 	}

@@ -25,9 +25,9 @@ import (
 type inboxChoice struct {
 	perLock atomic.Bool // waiters use an inbox for each lock
 
-	// reachedAt is when a script last succeeded in publishing to the process-wide inbox, or nil if
+	// publishSucceededAt is when a script last succeeded in publishing to the process-wide inbox, or nil if
 	// none has.
-	reachedAt atomic.Pointer[time.Time]
+	publishSucceededAt atomic.Pointer[time.Time]
 
 	warned atomic.Bool // warnOfPolling has logged its warning
 }
@@ -58,7 +58,7 @@ func (s *server) lockInbox(key string) string {
 // waiter's next request reports the error.
 func (s *server) chooseInbox(ctx context.Context, key string) (reachable bool) {
 	perLock := s.inboxes.perLock.Load()
-	reached := s.inboxes.reachedAt.Load()
+	reached := s.inboxes.publishSucceededAt.Load()
 	if !perLock && reached != nil && time.Since(*reached) < inboxRetestInterval {
 		return true
 	}
@@ -68,7 +68,7 @@ func (s *server) chooseInbox(ctx context.Context, key string) (reachable bool) {
 	if perLock {
 		slices.Reverse(channels)
 	}
-	r, err := s.runScript(ctx, reachScript, []string{key}, &secretArg{}, channels...)
+	r, err := s.runScript(ctx, publishProbeScript, []string{key}, &secretArg{}, channels...)
 	switch {
 	case err != nil:
 	case r.position < 0:
@@ -77,7 +77,7 @@ func (s *server) chooseInbox(ctx context.Context, key string) (reachable bool) {
 	case r.position > 0:
 		s.inboxes.perLock.Store(!perLock)
 	case !perLock:
-		s.inboxes.reachedAt.Store(new(time.Now()))
+		s.inboxes.publishSucceededAt.Store(new(time.Now()))
 		if s.inboxes.warned.Swap(false) {
 			s.subscribers.main.Log.InfoContext(ctx, "distmutex: the server lets scripts publish again", "server", s.Name)
 		}

@@ -330,12 +330,12 @@ func TestErrorSuggestsAWrongRegionOnlyIfTheServerDoes(t *testing.T) {
 // connection only in that case.
 type eofTrackingBody struct {
 	io.ReadCloser
-	done *bool
+	sawEOF *bool
 }
 
 func (b eofTrackingBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	*b.done = err == io.EOF
+	*b.sawEOF = err == io.EOF
 	return n, err
 }
 

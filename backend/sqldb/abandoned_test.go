@@ -28,7 +28,7 @@ func (r *storeFixture) processRowForNextStatement(state string) oneRow {
 func (s *fakeServer) setProcessList(row oneRow) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.listed = row
+	s.processListRow = row
 }
 
 // abandonStatement limits the pool to one connection, and lets a statement time out on it.

@@ -89,7 +89,7 @@ func TestChooseSchemaFindsTheTableOrRefusesAnAmbiguousPath(t *testing.T) {
 	} {
 		row := catalogRow{login: "me", role: "me", defaultPath: `"$user", public`, path: strings.Join(test.path, ", "), tables: len(test.tables)}
 		if len(test.path) > 0 {
-			row.current = test.path[0]
+			row.currentSchema = test.path[0]
 		}
 		first := slices.IndexFunc(test.path, func(s string) bool { return slices.Contains(test.tables, s) })
 		rows := []catalogRow{row}

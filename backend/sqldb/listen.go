@@ -42,10 +42,10 @@ type listeningStore struct {
 	closed     bool
 	waiters    map[string]chan struct{}
 
-	// recent is a ring buffer of the last notifications that found no waiter. It is needed because
+	// recentNotifications is a ring buffer of the last notifications that found no waiter. It is needed because
 	// a waiter may be notified between its read and its call of Watch.
-	recent [256]string
-	next   int
+	recentNotifications [256]string
+	nextRecentIndex     int
 }
 
 var _ cas.Watcher = (*listeningStore)(nil)
@@ -82,7 +82,7 @@ func (l *listeningStore) subscribe(waiter string) (chan struct{}, error) {
 		ctx, stop := context.WithCancel(context.Background())
 		l.stop = stop
 		l.generation = generation
-		l.pool.start(func() { l.run(ctx, stop) })
+		l.pool.startGoroutine(func() { l.run(ctx, stop) })
 	}
 	// The pool has discarded its connections as stale since the listener started. Stop the
 	// listener, whose connection is probably stale too.
@@ -93,8 +93,8 @@ func (l *listeningStore) subscribe(waiter string) (chan struct{}, error) {
 	if !l.ready {
 		return nil, errNotListening
 	}
-	if i := slices.Index(l.recent[:], waiter); i >= 0 {
-		l.recent[i] = ""
+	if i := slices.Index(l.recentNotifications[:], waiter); i >= 0 {
+		l.recentNotifications[i] = ""
 		return nil, nil
 	}
 	l.waiters[waiter] = make(chan struct{})
@@ -108,7 +108,7 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 	hear := sync.OnceFunc(func() { close(heard) })
 	verdict := make(chan error, 1)
 	go func() {
-		err := l.verify(ctx, test, heard)
+		err := l.verifyListener(ctx, test, heard)
 		if err != nil {
 			stop()
 		}
@@ -147,9 +147,9 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 	}
 }
 
-// verify sends a test notification until the listener hears it, and then marks the listener ready.
+// verifyListener sends a test notification until the listener hears it, and then marks the listener ready.
 // It returns nil if ctx ends first.
-func (l *listeningStore) verify(ctx context.Context, test string, heard <-chan struct{}) error {
+func (l *listeningStore) verifyListener(ctx context.Context, test string, heard <-chan struct{}) error {
 	limited, cancel := context.WithTimeout(ctx, testNotificationTimeout)
 	defer cancel()
 	for pause := 10 * time.Millisecond; ; pause *= 2 {
@@ -188,8 +188,8 @@ func (l *listeningStore) wake(waiter string) {
 		delete(l.waiters, waiter)
 		return
 	}
-	l.recent[l.next] = waiter
-	l.next = (l.next + 1) % len(l.recent)
+	l.recentNotifications[l.nextRecentIndex] = waiter
+	l.nextRecentIndex = (l.nextRecentIndex + 1) % len(l.recentNotifications)
 }
 
 // Close ends the listener, and then closes the store.

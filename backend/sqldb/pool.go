@@ -90,7 +90,7 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	}
 	began := time.Now()
 	done := make(chan error, 1)
-	started := p.start(func() {
+	started := p.startGoroutine(func() {
 		defer leave()
 		p.withTag(func(t statementTag) (unanswered bool) {
 			defer cancel()
@@ -213,7 +213,7 @@ func (p *pool) retire(generation int, age time.Duration) bool {
 		return generation != p.generation
 	}
 	drained := make(chan struct{})
-	if p.start(func() { p.drain(drained) }) {
+	if p.startGoroutine(func() { p.drain(drained) }) {
 		p.generation = generation + 1
 		p.refreshedAt = time.Now()
 		p.drained = drained
@@ -240,8 +240,8 @@ func (p *pool) drain(drained chan<- struct{}) {
 	wg.Wait()
 }
 
-// start runs f in a goroutine that close waits for, unless the pool is closed.
-func (p *pool) start(f func()) bool {
+// startGoroutine runs f in a goroutine that close waits for, unless the pool is closed.
+func (p *pool) startGoroutine(f func()) bool {
 	if !p.running.Begin() {
 		return false
 	}

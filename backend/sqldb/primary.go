@@ -24,8 +24,8 @@ type primaryCheck struct {
 	writableAt atomic.Pointer[time.Time] // nil if the last answer was read-only
 }
 
-// observe notes a value of @@read_only, and reports whether it means that the server is writable.
-func (c *primaryCheck) observe(value string) bool {
+// observeWritability notes a value of @@read_only, and reports whether it means that the server is writable.
+func (c *primaryCheck) observeWritability(value string) bool {
 	if c == nil {
 		return true
 	}
@@ -67,7 +67,7 @@ func (c *primaryCheck) verifyWritable(ctx context.Context, conn *sql.Conn) error
 	if !commits {
 		return errNoAutocommit
 	}
-	if !c.observe(value) {
+	if !c.observeWritability(value) {
 		return errReadOnly
 	}
 	return nil

@@ -21,15 +21,15 @@ import (
 // fakeServer is a database driver for tests in a synctest bubble. It stores no rows, and reports
 // that each write has changed one row.
 type fakeServer struct {
-	mu       sync.Mutex
-	conns    []*fakeConn
-	writes   []string
-	loginErr error
-	catalog  oneRow             // the answer to a search for the table
-	newConn  connBehavior       // the behavior of new connections
-	onWrite  func(string) error // called with mu held
-	noMatch  bool               // writes change no row
-	listed   oneRow             // the process list
+	mu             sync.Mutex
+	conns          []*fakeConn
+	writes         []string
+	loginErr       error
+	catalog        oneRow             // the answer to a search for the table
+	newConn        connBehavior       // the behavior of new connections
+	onWrite        func(string) error // called with mu held
+	noMatch        bool               // writes change no row
+	processListRow oneRow             // the process list
 }
 
 type connBehavior struct {
@@ -132,7 +132,7 @@ func (c *fakeConn) QueryContext(ctx context.Context, text string, _ []driver.Nam
 	case text == "SHOW PROCESSLIST":
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return &processList{c.listed}, err
+		return &processList{c.processListRow}, err
 	case strings.Contains(text, "pg_settings"):
 		return new(c.catalog), err
 	case strings.Contains(text, "pg_db_role_setting"):
@@ -355,7 +355,7 @@ func TestWritableServerDoesNotHideAFailedWrite(t *testing.T) {
 
 func TestServerIsWritableOnlyIfReadOnlyIsOff(t *testing.T) {
 	for value, want := range map[string]bool{"0": true, "OFF": true, "1": false, "ON": false, "NO_LOCK": false} {
-		if new(primaryCheck).observe(value) != want {
+		if new(primaryCheck).observeWritability(value) != want {
 			t.Errorf("read_only=%s: want writable to be %v", value, want)
 		}
 	}
@@ -543,19 +543,19 @@ func TestStatementsStayWithTheFirstSchema(t *testing.T) {
 // fakeListener is a store with a ListenFunc, which hears every notification while hears is set.
 type fakeListener struct {
 	*listeningStore
-	hears           bool
-	notify          func(string)
-	fail            chan error
-	starts, running int
+	getsNotifications bool
+	notify            func(string)
+	fail              chan error
+	starts, running   int
 }
 
 func (r *storeFixture) newListener(hears bool) *fakeListener {
-	l := &fakeListener{hears: hears, fail: make(chan error)}
+	l := &fakeListener{getsNotifications: hears, fail: make(chan error)}
 	r.server.onWrite = func(text string) error {
 		_, after, _ := strings.Cut(text, "decode('")
 		digits, _, _ := strings.Cut(after, "'")
 		payload, err := hex.DecodeString(digits)
-		if l.hears && l.notify != nil {
+		if l.getsNotifications && l.notify != nil {
 			l.notify(string(payload))
 		}
 		return err
@@ -615,7 +615,7 @@ func TestListenerIsReplaced(t *testing.T) {
 		r.wantErrorIs(l.watch("w"), errNotListening)
 		time.Sleep(testNotificationTimeout + listenRetryPause)
 		r.wantErrorIs(l.watch("w"), errNotListening)
-		l.hears = true
+		l.getsNotifications = true
 		l.wantStartAfter(r, noNotificationsRetryPause)
 
 		time.AfterFunc(time.Millisecond, func() { l.fail <- io.EOF })

@@ -71,10 +71,10 @@ type execResult struct {
 
 // exec sends a statement that writes. text and args are as for render.
 func (s *store) exec(ctx context.Context, text string, args ...any) (execResult, error) {
-	return withTableName(ctx, s, func(table string) (execResult, error) { return s.execOn(ctx, table, text, args) })
+	return withTableName(ctx, s, func(table string) (execResult, error) { return s.execOnTable(ctx, table, text, args) })
 }
 
-func (s *store) execOn(ctx context.Context, table, text string, args []any) (execResult, error) {
+func (s *store) execOnTable(ctx context.Context, table, text string, args []any) (execResult, error) {
 	broken := false
 	return runStatement(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route, t statementTag) (execResult, error) {
 		text, args := r.render(t.apply(text), table, args)
@@ -93,10 +93,10 @@ func (s *store) execOn(ctx context.Context, table, text string, args []any) (exe
 // query sends a statement that reads, and returns what read makes of each row. text and args are
 // as for render. read may still be running when query returns an error.
 func query[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), text string, args ...any) ([]T, error) {
-	return withTableName(ctx, s, func(table string) ([]T, error) { return queryOn(ctx, s, read, table, text, args) })
+	return withTableName(ctx, s, func(table string) ([]T, error) { return queryTable(ctx, s, read, table, text, args) })
 }
 
-func queryOn[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), table, text string, args []any) ([]T, error) {
+func queryTable[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), table, text string, args []any) ([]T, error) {
 	return runStatement(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route, t statementTag) (all []T, _ error) {
 		text, args := r.render(t.apply(text), table, args)
 		rows, err := conn.QueryContext(ctx, text, args...)

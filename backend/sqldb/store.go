@@ -82,14 +82,14 @@ func (s *store) read(ctx context.Context, key string) (readResult, error) {
 		case lazy:
 			s.sawAsyncCommit.Store(true)
 		}
-		return readResult{s.entry(now, version.String, record), s.primary.observe(readOnly)}, nil
+		return readResult{s.entry(now, version.String, record), s.primary.observeWritability(readOnly)}, nil
 	}
 	db := dialects[s.dialect]
 	server := "SELECT " + db.clockSQL + ", " + db.autocommitSQL + ", " + db.asyncCommitSQL + ", " + db.readOnlySQL
 	// The join returns the clock even if there is no row.
 	all, err := query(ctx, s, scan, server+", l.version, "+recordColumn+" FROM (SELECT 1 AS one) one LEFT JOIN {table} l ON l.name = ?", []byte(key))
 	if s.notCreatedYet(err) {
-		all, err = queryOn(ctx, s, scan, "", server+", NULL, NULL", nil)
+		all, err = queryTable(ctx, s, scan, "", server+", NULL, NULL", nil)
 	}
 	if err != nil {
 		return readResult{}, err

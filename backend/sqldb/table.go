@@ -76,7 +76,7 @@ func (s *store) createTable(ctx context.Context) error {
 	t := s.table
 	create := dialects[s.dialect].createTableSQL()
 	if !t.needsSchemaLookup {
-		_, err := s.execOn(ctx, t.quoted, create, nil)
+		_, err := s.execOnTable(ctx, t.quoted, create, nil)
 		return err
 	}
 	schema, exists, err := s.locateTable(ctx)
@@ -86,7 +86,7 @@ func (s *store) createTable(ctx context.Context) error {
 	case schema == "":
 		return fmt.Errorf("%w: it names no schema that this user may use, as after a file of pg_dump behind a pooler; set Options.Table to schema.name", ErrSearchPath)
 	}
-	if _, err = s.execOn(ctx, t.inSchema(schema), create, nil); err == nil {
+	if _, err = s.execOnTable(ctx, t.inSchema(schema), create, nil); err == nil {
 		t.schema.CompareAndSwap(nil, &schema)
 	}
 	return err
@@ -96,8 +96,8 @@ func (s *store) createTable(ctx context.Context) error {
 // returns the schema in which to create it.
 func (s *store) locateTable(ctx context.Context) (schema string, exists bool, _ error) {
 	// Use a single statement, since a second statement might get a connection with another path.
-	rows, err := queryOn(ctx, s, func(rows *sql.Rows) (r catalogRow, err error) {
-		err = rows.Scan(&r.current, &r.login, &r.role, &r.defaultPath, &r.path, &r.schema, &r.visible, &r.tables)
+	rows, err := queryTable(ctx, s, func(rows *sql.Rows) (r catalogRow, err error) {
+		err = rows.Scan(&r.currentSchema, &r.login, &r.role, &r.defaultPath, &r.path, &r.schema, &r.visible, &r.tables)
 		return r, err
 	}, "", `SELECT coalesce(current_schema(), ''), session_user, current_user, s.reset_val, s.setting,`+
 		` coalesce(n.nspname, ''), coalesce(pg_catalog.pg_table_is_visible(c.oid), false),`+
@@ -131,7 +131,7 @@ func (s *store) locateTable(ctx context.Context) (schema string, exists bool, _ 
 // login. It is empty if there is none, or if the catalog is closed to the user. pg_settings does
 // not list the role.
 func (s *store) defaultRole(ctx context.Context) (string, error) {
-	roles, err := queryOn(ctx, s, func(rows *sql.Rows) (role string, err error) {
+	roles, err := queryTable(ctx, s, func(rows *sql.Rows) (role string, err error) {
 		err = rows.Scan(&role)
 		return role, err
 	}, "", `SELECT substr(setting, 6) FROM pg_catalog.pg_db_role_setting, unnest(setconfig) setting WHERE substr(setting, 1, 5) = 'role='`+
@@ -150,15 +150,15 @@ func (s *store) defaultRole(ctx context.Context) (string, error) {
 
 // catalogRow describes a connection, and one schema that has a table of the right name.
 type catalogRow struct {
-	current     string // the first schema of the present path; empty if it has none
-	login       string
-	role        string // the current role
-	defaultRole string // empty if the default role is the login
-	defaultPath string // search_path without any SET
-	path        string // the present search_path
-	schema      string // empty if no schema has such a table
-	visible     bool   // the present path leads to this table
-	tables      int    // how many tables in the database have that name, even unreachable ones
+	currentSchema string // the first schema of the present path; empty if it has none
+	login         string
+	role          string // the current role
+	defaultRole   string // empty if the default role is the login
+	defaultPath   string // search_path without any SET
+	path          string // the present search_path
+	schema        string // empty if no schema has such a table
+	visible       bool   // the present path leads to this table
+	tables        int    // how many tables in the database have that name, even unreachable ones
 }
 
 // pathIsEmpty reports whether the present path names no schema at all, as after running a pg_dump
@@ -195,7 +195,7 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 		present = rows[i].schema
 	}
 	if len(rows) > 0 {
-		current = rows[0].current
+		current = rows[0].currentSchema
 		path := rows[0].defaultPathAs(cmp.Or(rows[0].defaultRole, rows[0].login))
 		byDefault = findIn(path)
 		byOtherRole = cmp.Or(findIn(rows[0].defaultPathAs(rows[0].login)), findIn(rows[0].defaultPathAs(rows[0].role)))

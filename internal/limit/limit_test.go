@@ -218,7 +218,7 @@ func TestRequestsThatHangStopCounting(t *testing.T) {
 		want    time.Duration
 	}{
 		"when a later one is answered": {answers: true, want: 0},
-		"when the store is silent":     {answers: false, want: (latePeriods + 1) * testPeriod},
+		"when the store is silent":     {answers: false, want: (periodsUntilLate + 1) * testPeriod},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)

@@ -20,13 +20,13 @@ const openRenewalSlots = 2 * minOpenWindow
 
 // The times of an adaptive window, in periods.
 const (
-	// latePeriods is the number of periods without an answer after which a renewal counts as late,
+	// periodsUntilLate is the number of periods without an answer after which a renewal counts as late,
 	// or the store as unresponsive. A store that is known to be slow gets extra time.
-	latePeriods = 2
+	periodsUntilLate = 2
 
-	// maxStoreDelay caps window.storeDelay, and with it the extra time that a slow store gets, so
+	// maxStoreDelayPeriods caps window.storeDelayPeriods, and with it the extra time that a slow store gets, so
 	// that a late renewal can still be retried.
-	maxStoreDelay = 3
+	maxStoreDelayPeriods = 3
 
 	// calmPeriodsToReopen is the number of periods without a queued request after which a closed
 	// (narrowed) window opens again.
@@ -52,9 +52,9 @@ type cohort struct {
 	period   int
 	requests classCounts
 
-	// crowded is set if the requests were sent under load, with more requests in flight than a
+	// sentUnderLoad is set if the requests were sent under load, with more requests in flight than a
 	// closed (narrowed) window allows.
-	crowded bool
+	sentUnderLoad bool
 
 	// isProbe is set if the requests measure the store's latency without a backlog. They were sent
 	// in stateOnTrial, after the earlier requests had ended or stopped counting.
@@ -86,9 +86,9 @@ const (
 // has had to wait for a while. It remembers that the store is slow, so that the same delay does not
 // close it again.
 type window struct {
-	period  int         // the number of the current period
-	cohorts []*cohort   // the cohorts that count against the window, oldest first
-	counted classCounts // the sum of the requests in cohorts
+	period          int         // the number of the current period
+	cohorts         []*cohort   // the cohorts that count against the window, oldest first
+	countedRequests classCounts // the sum of the requests in cohorts
 
 	// recentAnswers counts the answers. It is halved after each period, or less often on a slow
 	// store.
@@ -100,9 +100,9 @@ type window struct {
 	// clears it.
 	silent bool
 
-	state          windowState
-	lastBusyPeriod int // the last period with a late renewal, or a request that was held back
-	storeDelay     int // the whole periods that the store takes without a backlog; usually zero
+	state             windowState
+	lastBusyPeriod    int // the last period with a late renewal, or a request that was held back
+	storeDelayPeriods int // the whole periods that the store takes without a backlog; usually zero
 }
 
 // size returns the usual size of the window. Answers widen it, however long they took, so that it
@@ -133,8 +133,8 @@ func (w *window) sizeFor(c Class) int {
 // lock then takes half as long as with a full window. A few polls are always allowed, so that other
 // requests can't starve them.
 func (w *window) hasEnoughPolls() bool {
-	isHalfFull := w.counted.total() >= max(w.size(), minOpenWindow)/2
-	return w.state == stateClosed && isHalfFull && w.counted[Poll] >= minClosedWindow
+	isHalfFull := w.countedRequests.total() >= max(w.size(), minOpenWindow)/2
+	return w.state == stateClosed && isHalfFull && w.countedRequests[Poll] >= minClosedWindow
 }
 
 // add counts a request that is sent now. inFlight is the number of requests in flight, including
@@ -143,7 +143,7 @@ func (w *window) add(c Class, inFlight int) *cohort {
 	crowded := inFlight > 2*minClosedWindow // renewals have a window of their own
 	newest := w.cohortWithRoom(crowded)
 	newest.requests[c]++
-	w.counted[c]++
+	w.countedRequests[c]++
 	return newest
 }
 
@@ -151,12 +151,12 @@ func (w *window) add(c Class, inFlight int) *cohort {
 func (w *window) cohortWithRoom(crowded bool) *cohort {
 	if n := len(w.cohorts); n > 0 {
 		newest := w.cohorts[n-1]
-		if newest.period == w.period && newest.crowded == crowded && newest.requests.total() < maxCohortSize {
+		if newest.period == w.period && newest.sentUnderLoad == crowded && newest.requests.total() < maxCohortSize {
 			return newest
 		}
 	}
-	begun := &cohort{period: w.period, crowded: crowded}
-	begun.isProbe = w.state == stateOnTrial && w.counted.total() < 2*minClosedWindow
+	begun := &cohort{period: w.period, sentUnderLoad: crowded}
+	begun.isProbe = w.state == stateOnTrial && w.countedRequests.total() < 2*minClosedWindow
 	w.cohorts = append(w.cohorts, begun)
 	return begun
 }
@@ -165,7 +165,7 @@ func (w *window) cohortWithRoom(crowded bool) *cohort {
 func (w *window) remove(c Class, from *cohort) {
 	from.requests[c]--
 	if !from.dropped {
-		w.counted[c]--
+		w.countedRequests[c]--
 	}
 }
 
@@ -177,7 +177,7 @@ func (w *window) noteAnswer(c Class, of *cohort) {
 	if c == Renewal {
 		// Lower the estimate of the store's latency to this renewal's duration. The duration is
 		// rounded up, so that one lucky answer does not reset the estimate.
-		w.storeDelay = min(w.storeDelay, w.period-of.period)
+		w.storeDelayPeriods = min(w.storeDelayPeriods, w.period-of.period)
 		// Count the time in which the store answered nothing as the store's own latency, since it
 		// was not working off a backlog then.
 		w.noteStoreDelay(min(took, w.wholePeriodsSince(w.lastAnswerPeriod)))
@@ -204,24 +204,24 @@ func (w *window) noteAnswer(c Class, of *cohort) {
 // noteStoreDelay records that a request took the given number of whole periods, although it did not
 // wait behind other requests.
 func (w *window) noteStoreDelay(periods int) {
-	w.storeDelay = min(max(w.storeDelay, periods), maxStoreDelay)
+	w.storeDelayPeriods = min(max(w.storeDelayPeriods, periods), maxStoreDelayPeriods)
 }
 
 // slowStoreExtraPeriods returns how many periods are added to the time limits of an open window
-// because the store is known to be slow. The result is generous, since storeDelay is rounded down
+// because the store is known to be slow. The result is generous, since storeDelayPeriods is rounded down
 // and latencies vary.
 func (w *window) slowStoreExtraPeriods() int {
 	if w.state != stateOpen {
 		return 0
 	}
-	return 2 * w.storeDelay
+	return 2 * w.storeDelayPeriods
 }
 
 // noteFailedRenewal records that a renewal of the cohort has ended without an answer. If it timed
 // out, as at a quorum's NodeTimeout, the window stops allowing extra time for a slow store.
 func (w *window) noteFailedRenewal(of *cohort) {
-	if w.wholePeriodsSince(of.period) >= latePeriods {
-		w.storeDelay = 0
+	if w.wholePeriodsSince(of.period) >= periodsUntilLate {
+		w.storeDelayPeriods = 0
 	}
 }
 
@@ -230,7 +230,7 @@ func (w *window) dropOldest() {
 	oldest := w.cohorts[0]
 	oldest.dropped = true
 	for c, n := range oldest.requests {
-		w.counted[c] -= n
+		w.countedRequests[c] -= n
 	}
 	w.cohorts = w.cohorts[1:]
 }
@@ -280,19 +280,19 @@ func (w *window) keepsAnswering() bool { return w.wholePeriodsSince(w.lastAnswer
 
 // isLate reports whether a request that has waited since the given period is overdue.
 func (w *window) isLate(since int) bool {
-	return w.wholePeriodsSince(since) >= latePeriods+w.slowStoreExtraPeriods()
+	return w.wholePeriodsSince(since) >= periodsUntilLate+w.slowStoreExtraPeriods()
 }
 
 // hasLateRenewal reports whether a renewal of the cohort is late, and our other requests may be the
 // cause.
 func (w *window) hasLateRenewal(c *cohort) bool {
-	return c.crowded && c.requests[Renewal] > 0 && w.isLate(c.period)
+	return c.sentUnderLoad && c.requests[Renewal] > 0 && w.isLate(c.period)
 }
 
 // isSlowUnderLightLoad reports whether a request of the cohort has taken a whole period, with few
 // others in its way.
 func (w *window) isSlowUnderLightLoad(c *cohort) bool {
-	return !c.crowded && c.requests.total() > 0 && w.wholePeriodsSince(c.period) > 0
+	return !c.sentUnderLoad && c.requests.total() > 0 && w.wholePeriodsSince(c.period) > 0
 }
 
 // isSlowProbe reports whether the cohort's requests show that the store is slow even without a
@@ -301,5 +301,5 @@ func (w *window) isSlowProbe(c *cohort) bool { return c.isProbe && w.isSlowUnder
 
 // isIdle reports whether the end of a period would change nothing.
 func (w *window) isIdle() bool {
-	return w.state == stateOpen && w.recentAnswers == 0 && w.counted.total() == 0
+	return w.state == stateOpen && w.recentAnswers == 0 && w.countedRequests.total() == 0
 }

@@ -6,7 +6,7 @@ import "testing"
 // each.
 func sendRequests(w *window, c Class, n int) (cohorts []*cohort) {
 	for range n {
-		cohorts = append(cohorts, w.add(c, w.counted.total()+1))
+		cohorts = append(cohorts, w.add(c, w.countedRequests.total()+1))
 	}
 	return cohorts
 }
@@ -51,8 +51,8 @@ func renewBehindBacklog(w *window) (periods int) {
 func newWindowOnTrial(t *testing.T) *window {
 	t.Helper()
 	w := new(window)
-	if got := renewBehindBacklog(w); got != latePeriods+1 {
-		t.Errorf("got a trial after %d periods, want %d", got, latePeriods+1)
+	if got := renewBehindBacklog(w); got != periodsUntilLate+1 {
+		t.Errorf("got a trial after %d periods, want %d", got, periodsUntilLate+1)
 	}
 	wantSize(t, "when a renewal is late", w, trialWindowSize)
 	return w
@@ -85,7 +85,7 @@ func TestWindowStaysOpenUnlessBacklogDelaysRenewal(t *testing.T) {
 		},
 	} {
 		w := new(window)
-		slow := sendRequests(w, Poll, latePeriods+1)
+		slow := sendRequests(w, Poll, periodsUntilLate+1)
 		load(w)
 		for _, c := range slow {
 			answerRequest(w, Poll, c)
@@ -100,7 +100,7 @@ func TestWindowStaysOpenWhileTheStorePauses(t *testing.T) {
 	requests := sendRequests(w, Renewal, minOpenWindow)
 	endPeriods(w, 1, true)
 	answerRequest(w, Renewal, requests[0])
-	endPeriods(w, latePeriods+1, true)
+	endPeriods(w, periodsUntilLate+1, true)
 	wantSize(t, "in the pause", w, minOpenWindow)
 }
 
@@ -115,7 +115,7 @@ func TestWindowOpensIfClosingHasNotHelped(t *testing.T) {
 }
 
 func TestWindowRemembersThatTheStoreIsSlow(t *testing.T) {
-	const usual, extended = latePeriods + 1, latePeriods + 3
+	const usual, extended = periodsUntilLate + 1, periodsUntilLate + 3
 	for name, c := range map[string]struct {
 		then func(*window)
 		want int
@@ -124,7 +124,7 @@ func TestWindowRemembersThatTheStoreIsSlow(t *testing.T) {
 		"a quick renewal": {func(w *window) { answerRequest(w, Renewal, sendRequests(w, Renewal, 1)[0]) }, usual},
 		"a renewal that times out": {func(w *window) {
 			renewal := sendRequests(w, Renewal, 1)[0]
-			endPeriods(w, latePeriods+1, false)
+			endPeriods(w, periodsUntilLate+1, false)
 			w.noteFailedRenewal(renewal)
 			w.remove(Renewal, renewal)
 		}, usual},

@@ -28,17 +28,17 @@ const (
 // Budget counts the spans of one call. Each Take method uses up one unit of its kind, and reports
 // whether a unit was left. The methods may be called concurrently.
 type Budget struct {
-	empty                        bool
+	allowsNoSpans                bool
 	keys, calls, waits, failures atomic.Int64
 }
 
 // Empty is the Budget of work that gets no spans.
-var Empty = &Budget{empty: true}
+var Empty = &Budget{allowsNoSpans: true}
 
-func (b *Budget) TakeKey() bool     { return !b.empty && b.keys.Add(1) <= MaxKeys }
-func (b *Budget) TakeCall() bool    { return !b.empty && b.calls.Add(1) <= MaxCalls }
-func (b *Budget) TakeWait() bool    { return !b.empty && b.waits.Add(1) <= MaxWaits }
-func (b *Budget) TakeFailure() bool { return !b.empty && b.failures.Add(1) <= MaxFailures }
+func (b *Budget) TakeKey() bool     { return !b.allowsNoSpans && b.keys.Add(1) <= MaxKeys }
+func (b *Budget) TakeCall() bool    { return !b.allowsNoSpans && b.calls.Add(1) <= MaxCalls }
+func (b *Budget) TakeWait() bool    { return !b.allowsNoSpans && b.waits.Add(1) <= MaxWaits }
+func (b *Budget) TakeFailure() bool { return !b.allowsNoSpans && b.failures.Add(1) <= MaxFailures }
 
 type contextKey struct{}
 

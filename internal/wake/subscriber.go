@@ -167,7 +167,7 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 			if s.hasChannels() {
 				unusedBeats = 0
 			}
-			worthKeeping := !stale && !broken.Load() && unusedBeats <= s.spareBeats()
+			worthKeeping := !stale && !broken.Load() && unusedBeats <= s.maxIdleHeartbeats()
 			if !worthKeeping && s.stopIfUnused() {
 				return end, false
 			}
@@ -310,7 +310,7 @@ func (s *Subscriber) dropIdle() (idle []string) {
 	return idle
 }
 
-func (s *Subscriber) spareBeats() int {
+func (s *Subscriber) maxIdleHeartbeats() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.starts < 2 {

@@ -66,28 +66,28 @@ func (w *releaseWatch) listen(ctx context.Context, server int, client goredis.Un
 type majorityCounter struct {
 	servers int
 
-	mu    sync.Mutex
-	noted map[int]bool
+	mu         sync.Mutex
+	reportedBy map[int]bool
 }
 
 func newMajorityCounter(servers int) *majorityCounter {
-	return &majorityCounter{servers: servers, noted: make(map[int]bool)}
+	return &majorityCounter{servers: servers, reportedBy: make(map[int]bool)}
 }
 
 // note counts server, and reports whether that completes a majority. If so, it resets the count.
 func (m *majorityCounter) note(server int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.noted[server] = true
-	if len(m.noted) <= m.servers/2 {
+	m.reportedBy[server] = true
+	if len(m.reportedBy) <= m.servers/2 {
 		return false
 	}
-	clear(m.noted)
+	clear(m.reportedBy)
 	return true
 }
 
 func (m *majorityCounter) reset() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	clear(m.noted)
+	clear(m.reportedBy)
 }

@@ -24,7 +24,7 @@ type History struct {
 	calls      []*Call     // in the order in which they began
 	eventTimes []time.Time // never decreasing
 
-	settled int // the last result of Settled
+	settledCalls int // the last result of Settled
 }
 
 // Call is one call of a backend's method. If its verb is "fault", it is an action of the harness.
@@ -106,10 +106,10 @@ func (h *History) Of(key string) *History {
 func (h *History) Settled() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for h.settled < len(h.calls) && h.calls[h.settled].ended > 0 {
-		h.settled++
+	for h.settledCalls < len(h.calls) && h.calls[h.settledCalls].ended > 0 {
+		h.settledCalls++
 	}
-	return h.settled
+	return h.settledCalls
 }
 
 // PendingVerb returns the verb of the latest call that has not returned, or "".

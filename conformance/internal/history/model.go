@@ -14,10 +14,10 @@ import (
 
 // keyState is the state of one key in the model of the contract.
 type keyState struct {
-	holder   string        // empty if the key is free
-	token    backend.Token // the holder's token, or zero if no caller has seen it
-	maxToken backend.Token // the largest token that a caller has seen
-	done     uint64        // a bit for each finished call with an unknown outcome
+	holder           string        // empty if the key is free
+	token            backend.Token // the holder's token, or zero if no caller has seen it
+	maxToken         backend.Token // the largest token that a caller has seen
+	doneUnknownCalls uint64        // a bit for each finished call with an unknown outcome
 }
 
 // modelStep is one input of the model: a call, or the expiry of a lease.
@@ -51,7 +51,7 @@ func (h *History) Explain(unfenced bool) (*Violation, bool) {
 	if gaveUp || result == porcupine.Ok {
 		return nil, !gaveUp
 	}
-	c := firstUnexplained(ops, info.PartialLinearizations())
+	c := firstUnexplainedCall(ops, info.PartialLinearizations())
 	return &Violation{
 		Text:   fmt.Sprintf("no order of the calls explains all answers; this one is left over: %s, %s", c.verb, c.answerText()),
 		owners: []string{c.asked.Owner},
@@ -59,8 +59,8 @@ func (h *History) Explain(unfenced bool) (*Violation, bool) {
 	}, true
 }
 
-// firstUnexplained returns the earliest-ending call that the longest valid order leaves out.
-func firstUnexplained(ops []porcupine.Operation, orders [][][]int) *Call {
+// firstUnexplainedCall returns the earliest-ending call that the longest valid order leaves out.
+func firstUnexplainedCall(ops []porcupine.Operation, orders [][][]int) *Call {
 	var longest []int
 	for _, o := range orders[0] {
 		if len(o) > len(longest) {
@@ -109,12 +109,12 @@ func (h *History) operations() (ops []porcupine.Operation) {
 		op.Input = s
 		ops = append(ops, op)
 	}
-	return append(ops, h.expiries(told)...)
+	return append(ops, h.expiryOperations(told)...)
 }
 
-// expiries returns an operation for each possible expiry. Every lease may expire after its last
+// expiryOperations returns an operation for each possible expiry. Every lease may expire after its last
 // term. A lease whose grant arrived after its validity may also expire before its next term begins.
-func (h *History) expiries(told map[string]bool) (ops []porcupine.Operation) {
+func (h *History) expiryOperations(told map[string]bool) (ops []porcupine.Operation) {
 	released := make(map[string]int)
 	from := make(map[string]int) // the first event at which each owner's lease may expire
 	sample := make(map[string]*Call)
@@ -173,12 +173,12 @@ func (h *History) firstEventFrom(end time.Time) int {
 // nextStates returns the states that the step may lead to, or none if its answer is wrong.
 func (s modelStep) nextStates(now keyState, unfenced bool) []any {
 	owner := s.asked.Owner
-	if now.done&s.after != s.after {
+	if now.doneUnknownCalls&s.after != s.after {
 		return nil
 	}
-	now.done |= s.bit
+	now.doneUnknownCalls |= s.bit
 	mine, free := now.holder == owner, now.holder == ""
-	without := keyState{maxToken: now.maxToken, done: now.done}
+	without := keyState{maxToken: now.maxToken, doneUnknownCalls: now.doneUnknownCalls}
 	switch {
 	case s.isExpiry && mine && s.optional:
 		return []any{now, without}
@@ -225,7 +225,7 @@ func (s modelStep) statesAfterAcquire(now keyState, mine, free, unfenced bool) [
 		return []any{now}
 	case !s.granted():
 		// A quorum may reject a repeated Acquire. The owner is then never used again.
-		return []any{keyState{maxToken: now.maxToken, done: now.done}}
+		return []any{keyState{maxToken: now.maxToken, doneUnknownCalls: now.doneUnknownCalls}}
 	case !mine && !free:
 		return nil
 	case unfenced:

@@ -149,21 +149,21 @@ func withLargerToken(a, b *hold) *hold {
 // findTokenViolation looks for two holds that share a token, or a hold whose token is not above the
 // tokens of the holds that had ended, or were granted, before it was asked for.
 func findTokenViolation(all []*hold) *Violation {
-	var told, gave *hold            // the granted and the released hold with the top token so far
-	before := make(map[*hold]*hold) // the value of told when each hold was asked for
+	var topGranted, topReleased *hold // the granted and the released hold with the top token so far
+	before := make(map[*hold]*hold)   // the value of told when each hold was asked for
 	of := make(map[backend.Token]*hold)
 	for _, e := range eventsOf(all) {
 		b := e.hold
 		switch e.kind {
 		case 'a':
-			before[b] = told
+			before[b] = topGranted
 		case 'g':
-			gave = withLargerToken(gave, b)
+			topReleased = withLargerToken(topReleased, b)
 		default:
 			if a := of[b.firstToken]; a != nil {
 				return &Violation{Law: 5, Text: fmt.Sprintf("two holds share the token %d", b.firstToken), owners: []string{a.owner, b.owner}}
 			}
-			for _, a := range []*hold{before[b], gave} {
+			for _, a := range []*hold{before[b], topReleased} {
 				if a != nil && a.lastToken >= b.firstToken {
 					return &Violation{
 						Law:    5,
@@ -172,7 +172,7 @@ func findTokenViolation(all []*hold) *Violation {
 					}
 				}
 			}
-			told, of[b.firstToken] = withLargerToken(told, b), b
+			topGranted, of[b.firstToken] = withLargerToken(topGranted, b), b
 		}
 	}
 	return nil

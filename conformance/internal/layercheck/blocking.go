@@ -36,8 +36,8 @@ func catchDeadlock(link *Link, check func() error) error {
 	}
 }
 
-// crowdIndexes yields the numbers below CrowdSize. It stops early if the layer throttles calls.
-func crowdIndexes(yield func(int) bool) {
+// upToCrowdSize yields the numbers below CrowdSize. It stops early if the layer throttles calls.
+func upToCrowdSize(yield func(int) bool) {
 	began := time.Now()
 	for n := range CrowdSize {
 		if time.Since(began) >= stall.PromptCallLimit || !yield(n) {
@@ -48,7 +48,7 @@ func crowdIndexes(yield func(int) bool) {
 
 // checkRefusalsDontBlock checks that a layer does not leak a concurrency slot with each ErrHeld.
 func checkRefusalsDontBlock(t *trial) error {
-	for range crowdIndexes {
+	for range upToCrowdSize {
 		_, _ = t.b.Acquire(t.ctx, newLease(heldKey)) // checkRefusal judges the answer
 	}
 	if t.ctx.Err() != nil {
@@ -99,7 +99,7 @@ func checkWaitsDontBlock(t *trial) error {
 		return c.Next(own)
 	})()
 	var waits []<-chan error
-	for n := range crowdIndexes {
+	for n := range upToCrowdSize {
 		want := newLease(heldKey)
 		if n > 0 {
 			want.Key += fmt.Sprint(n)

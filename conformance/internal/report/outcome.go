@@ -9,12 +9,12 @@ import (
 type Result string
 
 const (
-	Held          Result = "held"
-	Broken        Result = "broken"
-	NotChecked    Result = "not checked"
-	NotApplicable Result = "not applicable" // the feature is missing, or the fault can't happen
-	heldInPart    Result = "held in part"   // laws only: no case failed, but some were not checked
-	keptElsewhere Result = "elsewhere"      // laws only: no case of a backend can check it
+	Held              Result = "held"
+	Broken            Result = "broken"
+	NotChecked        Result = "not checked"
+	NotApplicable     Result = "not applicable" // the feature is missing, or the fault can't happen
+	heldInPart        Result = "held in part"   // laws only: no case failed, but some were not checked
+	enforcedElsewhere Result = "elsewhere"      // laws only: no case of a backend can check it
 )
 
 // Finding is the result of a case, with the reason if it was not judged. Zero means no finding.

@@ -64,7 +64,7 @@ func (r *Report) String() string {
 	}
 	r.printLimits(p)
 	fmt.Fprintf(p, "  %d cases kept, %d broken, %d not checked, %d not applicable; %.1f s, seed %d",
-		r.Held, r.Broken, r.missed(), r.NotApplied, r.Seconds, r.Seed)
+		r.Held, r.Broken, r.uncheckedCases(), r.NotApplied, r.Seconds, r.Seed)
 	return p.String()
 }
 
@@ -90,7 +90,7 @@ func (r *Report) printLaws(p *page) {
 			text += ", with only one client"
 		case len(distinctTexts(v.Cases, blindSpotOf)) > 0:
 			text += `; see "would pass"`
-		case v.missed() == 0:
+		case v.uncheckedCases() == 0:
 			says, text = v.Says, v.Text
 		}
 		p.writeRow(fmt.Sprintf("  %-11s  %2d %-13s  ", strings.ToUpper(says), v.Law, v.Name), text)
@@ -179,7 +179,7 @@ func (r *Report) headline() string {
 func (r *Report) verdictText() string {
 	switch {
 	case r.Verdict == verdictKept:
-		return "the contract is " + r.keptText()
+		return "the contract is " + r.passedVerdictText()
 	case r.Verdict == verdictBroken && r.Incomplete == "":
 		return "the contract is BROKEN"
 	case r.Verdict == verdictBroken:
@@ -190,16 +190,16 @@ func (r *Report) verdictText() string {
 	return fmt.Sprintf("INCOMPLETE, %s: %s", r.coverage(), r.Incomplete)
 }
 
-// keptText is the verdict of a run that passed, with the limits that a user of the backend has to
+// passedVerdictText is the verdict of a run that passed, with the limits that a user of the backend has to
 // know.
-func (r *Report) keptText() string {
+func (r *Report) passedVerdictText() string {
 	text := verdictKept
 	for _, feature := range []string{TokensFeature, ExpiryFeature} {
 		if slices.Contains(r.Lacks, feature) {
 			text += ", without " + feature
 		}
 	}
-	if r.missed() > 0 {
+	if r.uncheckedCases() > 0 {
 		text += ", " + r.coverage()
 	}
 	return text
@@ -207,7 +207,7 @@ func (r *Report) keptText() string {
 
 // badge returns the Markdown for a README badge that links to the report.
 func (r *Report) badge() string {
-	says := r.keptText()
+	says := r.passedVerdictText()
 	color := "brightgreen"
 	switch {
 	case r.Verdict == verdictBroken, r.Held == 0:
@@ -215,7 +215,7 @@ func (r *Report) badge() string {
 	case r.Verdict == verdictIncomplete:
 		says = verdictIncomplete + ", " + r.coverage()
 		color = "orange"
-	case r.missed() > 0:
+	case r.uncheckedCases() > 0:
 		color = "green"
 	}
 	label := "distmutex contract"

@@ -44,14 +44,14 @@ func (n *tally) count(o *Outcome) {
 	}
 }
 
-func (n tally) missed() int { return n.NotChecked + n.NotRun }
+func (n tally) uncheckedCases() int { return n.NotChecked + n.NotRun }
 
-func (n tally) mostlyUnchecked() bool { return n.missed() > n.Held }
+func (n tally) mostlyUnchecked() bool { return n.uncheckedCases() > n.Held }
 
 // coverage says how many of the applicable cases were checked.
 func (n tally) coverage() string {
 	checked := n.Held + n.Broken
-	return fmt.Sprintf("%d of %d cases checked", checked, checked+n.missed())
+	return fmt.Sprintf("%d of %d cases checked", checked, checked+n.uncheckedCases())
 }
 
 // lawVerdict is the result of all cases of one law.
@@ -78,7 +78,7 @@ func (v *lawVerdict) judge(l law) {
 	switch {
 	case v.Result == Broken:
 		v.Says = verdictBroken
-	case v.Result == keptElsewhere:
+	case v.Result == enforcedElsewhere:
 		v.Says = verdictElsewhere
 	case lacksFeature:
 		v.Says = verdictNotOffered
@@ -114,12 +114,12 @@ func (v *lawVerdict) result(l law) Result {
 	case v.Broken > 0:
 		return Broken
 	case l.whyNoCases != "":
-		return keptElsewhere
-	case v.Held == 0 && v.missed() == 0:
+		return enforcedElsewhere
+	case v.Held == 0 && v.uncheckedCases() == 0:
 		return NotApplicable
 	case v.Held == 0:
 		return NotChecked
-	case v.missed() > 0:
+	case v.uncheckedCases() > 0:
 		return heldInPart
 	}
 	return Held
@@ -128,7 +128,7 @@ func (v *lawVerdict) result(l law) Result {
 // reasons says why cases were not checked or, if none was missed, why cases did not apply.
 func (v *lawVerdict) reasons() string {
 	explained := NotChecked
-	if v.missed() == 0 {
+	if v.uncheckedCases() == 0 {
 		explained = NotApplicable
 	}
 	all := distinctTexts(v.Cases, func(o *Outcome) string {

@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// idleUnderLoad runs a load on the named harness, and returns the lock's idle fraction of the time.
-func idleUnderLoad(t *testing.T, name string) float64 {
+// measureIdleFraction runs a load on the named harness, and returns the lock's idle fraction of the time.
+func measureIdleFraction(t *testing.T, name string) float64 {
 	t.Helper()
 	dir := t.TempDir()
 	out, passed := runCasesInChild(t, "/^progress$/^no-deadlines$", name, "DISTMUTEX_CONFORMANCE_DIR="+dir)
@@ -34,10 +34,10 @@ func idleUnderLoad(t *testing.T, name string) float64 {
 
 func TestProgressShowsAnIdleLock(t *testing.T) {
 	effort.Full(t, "the suite's figures of progress")
-	if idle := idleUnderLoad(t, "busy"); idle > 0.2 {
+	if idle := measureIdleFraction(t, "busy"); idle > 0.2 {
 		t.Errorf("a lock that wakes its waiters is idle for %.2f of the time", idle)
 	}
-	if idle := idleUnderLoad(t, "idle"); idle < 0.5 {
+	if idle := measureIdleFraction(t, "idle"); idle < 0.5 {
 		t.Errorf("a lock whose hand-overs take a second is idle for only %.2f of the time", idle)
 	}
 }

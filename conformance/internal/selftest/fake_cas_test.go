@@ -44,11 +44,11 @@ type casStore struct {
 	mistake casMistake
 
 	// casServer.mu guards these.
-	cache       map[string]cas.Entry
-	unreadReply *cas.Entry // the reply to a Get that was abandoned
-	held        bool
-	down        bool
-	slow        time.Duration
+	cache        map[string]cas.Entry
+	unreadReply  *cas.Entry // the reply to a Get that was abandoned
+	requestsHeld bool
+	down         bool
+	slow         time.Duration
 }
 
 func (s *casStore) withLock(f func()) {
@@ -83,7 +83,7 @@ func (s *casStore) send(ctx context.Context, method string, do func()) error {
 		if !sleep.For(ctx, way) {
 			return ctx.Err()
 		}
-		if s.withLock(func() { held, down, slow = s.held, s.down, s.slow }); held {
+		if s.withLock(func() { held, down, slow = s.requestsHeld, s.down, s.slow }); held {
 			sleep.For(ctx, 20*time.Millisecond)
 		}
 	}
@@ -518,11 +518,11 @@ func casHarness(m casMistake) suite.Harness {
 		},
 		Peer: func(t testing.TB, b backend.Backend) backend.Backend { return open(t, of(b).casServer) },
 		Faults: suite.Faults{
-			Hold:       during(func(s *casStore, on bool) { s.held = on }),
+			Hold:       during(func(s *casStore, on bool) { s.requestsHeld = on }),
 			Disconnect: during(func(s *casStore, on bool) { s.down = on }),
 			Pause: during(func(s *casStore, on bool) {
 				for _, c := range s.clients {
-					c.held = on
+					c.requestsHeld = on
 				}
 			}),
 			Slow: func(_ testing.TB, b backend.Backend, by time.Duration) func() {

@@ -25,18 +25,18 @@ type faultyBackend struct {
 	park     func(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error
 	list     func(ctx context.Context, prefix string) ([]backend.Listing, error)
 
-	batch         batchFunc
-	probe         probeFunc
-	batchesForAll bool // Batches also returns true for a type that embeds this one
+	batch             batchFunc
+	probe             probeFunc
+	batchesIfEmbedded bool // Batches also returns true for a type that embeds this one
 
-	mu     sync.Mutex
-	calls  int
-	grants map[string][]backend.Lease // the results of Acquire and Wait, by key
-	seen   map[string]backend.Token   // state that faults keep between calls
+	mu          sync.Mutex
+	calls       int
+	grants      map[string][]backend.Lease // the results of Acquire and Wait, by key
+	savedTokens map[string]backend.Token   // state that faults keep between calls
 }
 
 func newFaultyBackend(fault func(*faultyBackend)) *faultyBackend {
-	f := &faultyBackend{Backend: memory.New(nil), grants: make(map[string][]backend.Lease), seen: make(map[string]backend.Token)}
+	f := &faultyBackend{Backend: memory.New(nil), grants: make(map[string][]backend.Lease), savedTokens: make(map[string]backend.Token)}
 	f.acquire, f.wait, f.renew, f.release = f.Backend.Acquire, f.Backend.Wait, f.Backend.Renew, f.Backend.Release
 	f.inspect, f.describe, f.revoke, f.transfer = f.Backend.Inspect, f.Backend.Describe, f.Backend.Revoke, f.Backend.Transfer
 	f.park, f.list = f.Backend.Park, f.Backend.List

@@ -19,7 +19,7 @@ type recorder struct {
 	mu              sync.Mutex
 	log             []string
 	firstFailure    string
-	wouldPass       string
+	blindSpot       string
 	failed, skipped bool
 }
 
@@ -37,7 +37,7 @@ func recordCase(t *testing.T, h suite.Harness, id string) *recorder {
 // check runs one case in a new goroutine, because Skip exits the calling goroutine.
 func (r *recorder) check(h suite.Harness, id string) {
 	var wg sync.WaitGroup
-	wg.Go(func() { r.wouldPass = suite.Check(r, h, id) })
+	wg.Go(func() { r.blindSpot = suite.Check(r, h, id) })
 	wg.Wait()
 }
 

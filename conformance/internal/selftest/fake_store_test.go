@@ -34,7 +34,7 @@ type simRow struct {
 // simDefect selects the bugs of a simStore or its clients. The zero value has none.
 type simDefect struct {
 	refusesRepeat      bool // the holder's own Acquire gets ErrHeld
-	freeIsLost         bool // a Release of a free key returns ErrLost
+	failsRepeatRelease bool // a Release of a free key returns ErrLost
 	ignoresOwner       bool // Renew and Release look only at the key
 	expiresOnClockStep bool // a lease ends if the clock steps by more than its term
 	pauseStopsExpiry   bool // leases that should end during a pause go on
@@ -50,16 +50,16 @@ type simDefect struct {
 	waitsForMinority   bool // a failed minority stops the store
 	healRevivesLeases  bool
 
-	rowLife time.Duration // a row expires this long after its grant
-	client  func(*simConn) backend.Backend
+	maxRowAge time.Duration // a row expires this long after its grant
+	client    func(*simConn) backend.Backend
 }
 
 var errDown = errors.New("connection refused")
 
 func (s *simStore) now() time.Time { return time.Now().Add(s.skew) }
 
-// change applies verb to the key's row. It waits during a pause, and fails if the store is down.
-func (s *simStore) change(ctx context.Context, op string, l backend.Lease, verb func(e *simRow, now time.Time) error) error {
+// updateRow applies verb to the key's row. It waits during a pause, and fails if the store is down.
+func (s *simStore) updateRow(ctx context.Context, op string, l backend.Lease, verb func(e *simRow, now time.Time) error) error {
 	if err := l.Validate(); err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func (s *simStore) change(ctx context.Context, op string, l backend.Lease, verb 
 		err = errors.New("permission denied")
 	}
 	e := s.rows[l.Key]
-	if s.defect.rowLife > 0 && now.Sub(e.began) > s.defect.rowLife {
+	if s.defect.maxRowAge > 0 && now.Sub(e.began) > s.defect.maxRowAge {
 		e = simRow{}
 	}
 	if !now.Before(e.ends) || s.defect.expiresOnClockStep && e.began.Sub(now).Abs() > e.ends.Sub(e.began) {
@@ -119,7 +119,7 @@ func (s *simStore) waitIfBlocked(ctx context.Context, key string) bool {
 }
 
 func (s *simStore) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	err := s.change(ctx, "acquire", want, func(e *simRow, now time.Time) error {
+	err := s.updateRow(ctx, "acquire", want, func(e *simRow, now time.Time) error {
 		switch {
 		case s.tombstones[want.Owner] && !(s.defect.lateTombstones && e.token == 0):
 			return backend.ErrHeld
@@ -149,7 +149,7 @@ func (s *simStore) Acquire(ctx context.Context, want backend.Lease) (backend.Lea
 }
 
 func (s *simStore) Renew(ctx context.Context, held backend.Lease) error {
-	return s.change(ctx, "renew", held, func(e *simRow, now time.Time) error {
+	return s.updateRow(ctx, "renew", held, func(e *simRow, now time.Time) error {
 		switch {
 		case s.defect.renewRecreates && e.owner == "":
 			e.owner = held.Owner
@@ -165,14 +165,14 @@ func (s *simStore) Renew(ctx context.Context, held backend.Lease) error {
 }
 
 func (s *simStore) Release(ctx context.Context, held backend.Lease) error {
-	return s.change(ctx, "release", held, func(e *simRow, now time.Time) error {
+	return s.updateRow(ctx, "release", held, func(e *simRow, now time.Time) error {
 		if !s.defect.noTombstones && !(s.defect.fewTombstones && e.owner == held.Owner) {
 			s.tombstones[held.Owner] = true
 		}
 		switch {
 		case e.owner == held.Owner, s.defect.ignoresOwner:
 			e.owner = ""
-		case held.Token != 0 && (e.owner != "" || held.Ended(now.Add(-s.skew)) || s.defect.freeIsLost):
+		case held.Token != 0 && (e.owner != "" || held.Ended(now.Add(-s.skew)) || s.defect.failsRepeatRelease):
 			return backend.ErrLost
 		}
 		return nil
@@ -199,7 +199,7 @@ func (s *simStore) crash() (restart func()) {
 			s.rows[key] = e
 		}
 		if s.defect.crashRevivesLeases {
-			s.reviveLeases()
+			s.relockAllKeys()
 		}
 	}
 }
@@ -214,8 +214,8 @@ func (s *simStore) deny() (allow func()) {
 	return func() { set(false) }
 }
 
-// reviveLeases simulates released leases coming back: it locks every key that was ever granted.
-func (s *simStore) reviveLeases() {
+// relockAllKeys simulates released leases coming back: it locks every key that was ever granted.
+func (s *simStore) relockAllKeys() {
 	for key, e := range s.rows {
 		e.owner, e.ends = "a ghost", s.now().Add(backend.MaxTTL)
 		s.rows[key] = e

@@ -17,13 +17,13 @@ import (
 type twoStepFlaw struct {
 	releaseSkipsWrite   bool // a Release that finds nothing of its owner does not write
 	blindRenew          bool // Renew writes whatever the version is
-	lostWriteIsHeld     bool // an unanswered write is reported as ErrHeld
+	errHeldOnLostWrite  bool // an unanswered write is reported as ErrHeld
 	recomputesTimeLeft  bool // the time left is computed after the reply, and written back
 	dropsErrUnavailable bool // errors lose ErrUnavailable
 
 	// The contract allows these variations.
-	clockless bool          // a term counts from when the client first saw it
-	poll      time.Duration // if not zero, Wait polls at this interval
+	observedExpiry bool          // a term counts from when the client first saw it
+	poll           time.Duration // if not zero, Wait polls at this interval
 }
 
 // versionedStore is a store with a conditional write.
@@ -81,9 +81,9 @@ func (b *twoStepBackend) store() *versionedStore { return b.records }
 
 var errConflict = errors.New("the version has changed")
 
-// change reads the record, applies step, and writes the result, retrying after a conflict. step
+// updateRecord reads the record, applies step, and writes the result, retrying after a conflict. step
 // gets the store's time of the read, and reports whether to write.
-func (b *twoStepBackend) change(ctx context.Context, op string, l backend.Lease, step func(r *versionedRow, read time.Time) (write bool, answer error)) error {
+func (b *twoStepBackend) updateRecord(ctx context.Context, op string, l backend.Lease, step func(r *versionedRow, read time.Time) (write bool, answer error)) error {
 	for {
 		got, read := new(versionedRow), new(time.Time)
 		err := b.Send(ctx, op, l, func() error {
@@ -93,7 +93,7 @@ func (b *twoStepBackend) change(ctx context.Context, op string, l backend.Lease,
 			return nil
 		})
 		if err != nil {
-			return b.maybeUnmark(err)
+			return b.maybeDropErrUnavailable(err)
 		}
 		r := *got
 		if b.isExpired(l.Key, r, *read) {
@@ -107,10 +107,10 @@ func (b *twoStepBackend) change(ctx context.Context, op string, l backend.Lease,
 		case err == nil:
 			b.isExpired(l.Key, r, *read) // records when this client first saw the new term
 			return backend.WrapError(ctx, op, l.Key, "", answer)
-		case b.flaw.lostWriteIsHeld && op == "acquire":
+		case b.flaw.errHeldOnLostWrite && op == "acquire":
 			return backend.ErrHeld
 		case err != errConflict:
-			return b.maybeUnmark(err)
+			return b.maybeDropErrUnavailable(err)
 		}
 	}
 }
@@ -127,7 +127,7 @@ func (s *versionedStore) swap(key string, r versionedRow, blind bool) error {
 	return nil
 }
 
-func (b *twoStepBackend) maybeUnmark(err error) error {
+func (b *twoStepBackend) maybeDropErrUnavailable(err error) error {
 	if b.flaw.dropsErrUnavailable && errors.Is(err, backend.ErrUnavailable) {
 		return errors.New("connection refused")
 	}
@@ -136,7 +136,7 @@ func (b *twoStepBackend) maybeUnmark(err error) error {
 
 // isExpired reports whether the term of a record has ended.
 func (b *twoStepBackend) isExpired(key string, r versionedRow, read time.Time) bool {
-	if !b.flaw.clockless {
+	if !b.flaw.observedExpiry {
 		return !read.Before(r.ends)
 	}
 	b.mu.Lock()
@@ -159,7 +159,7 @@ func (b *twoStepBackend) extend(r *versionedRow, read time.Time, d time.Duration
 
 func (b *twoStepBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	got := want
-	err := b.change(ctx, "acquire", want, func(r *versionedRow, read time.Time) (bool, error) {
+	err := b.updateRecord(ctx, "acquire", want, func(r *versionedRow, read time.Time) (bool, error) {
 		switch r.owner {
 		case "":
 			r.owner = want.Owner
@@ -187,7 +187,7 @@ func (b *twoStepBackend) Renew(ctx context.Context, held backend.Lease) error {
 }
 
 func (b *twoStepBackend) extendIfOwner(ctx context.Context, op string, held backend.Lease, d time.Duration) error {
-	return b.change(ctx, op, held, func(r *versionedRow, read time.Time) (bool, error) {
+	return b.updateRecord(ctx, op, held, func(r *versionedRow, read time.Time) (bool, error) {
 		if r.owner != held.Owner {
 			return false, backend.ErrLost
 		}
@@ -206,7 +206,7 @@ func (b *twoStepBackend) Park(ctx context.Context, held backend.Lease, d time.Du
 
 // Release always writes: the new version makes a late write of the owner fail.
 func (b *twoStepBackend) Release(ctx context.Context, held backend.Lease) error {
-	return b.change(ctx, "release", held, func(r *versionedRow, _ time.Time) (bool, error) {
+	return b.updateRecord(ctx, "release", held, func(r *versionedRow, _ time.Time) (bool, error) {
 		if r.owner != held.Owner {
 			return !b.flaw.releaseSkipsWrite, backend.ReleaseAnswer(held, r.owner != "")
 		}
@@ -231,7 +231,7 @@ func (p pollingTwoStep) Wait(ctx context.Context, want backend.Lease) (backend.L
 var twoStepFaults = []plantedFault{
 	{fault: "no protection against a late write", id: "late/every-request", flaw: &twoStepFlaw{releaseSkipsWrite: true}},
 	{fault: "a Renew whose write has no condition", id: "late/every-request", flaw: &twoStepFlaw{blindRenew: true}},
-	{fault: "a write without an answer taken for contention", id: "lost/every-request", flaw: &twoStepFlaw{lostWriteIsHeld: true}},
+	{fault: "a write without an answer taken for contention", id: "lost/every-request", flaw: &twoStepFlaw{errHeldOnLostWrite: true}},
 	{fault: "a rest of the term that lacks the time of the reply", id: "slow/repeat", flaw: &twoStepFlaw{recomputesTimeLeft: true}},
 	{fault: "a rest of the park that lacks the time of the reply", id: "slow/park", flaw: &twoStepFlaw{recomputesTimeLeft: true}},
 	{fault: "errors without ErrUnavailable", id: "lost/unavailable", flaw: &twoStepFlaw{dropsErrUnavailable: true}},
@@ -269,7 +269,7 @@ func TestHarnessWithBasicFaultsFailsOnlyForABreach(t *testing.T) {
 }
 
 func TestObservedExpiryPassesOnlyIfTheHarnessSaysSo(t *testing.T) {
-	h := twoStepHarness(twoStepFlaw{clockless: true, poll: 20 * time.Millisecond})
+	h := twoStepHarness(twoStepFlaw{observedExpiry: true, poll: 20 * time.Millisecond})
 	if r := recordCase(t, h, "renew/after-another"); !r.failed {
 		t.Errorf("without ObservedExpiry the case passes\n%s", r)
 	}

@@ -259,8 +259,8 @@ var roundsTermsDown = faultyLayer(func(ctx context.Context, l backend.Lease, nex
 	return next(ctx, l)
 }, backendtest.Renew)
 
-// guestLayers are the layers that TestGuest can check in a child process, by name.
-var guestLayers = map[string]backend.Middleware{
+// childProcessLayers are the layers that TestGuest can check in a child process, by name.
+var childProcessLayers = map[string]backend.Middleware{
 	"rounding layer": roundsTermsDown,
 	"wrong layer":    layerMistakes[0].layer,
 	"retry layer":    retry.Middleware(retry.FullJitter(time.Millisecond, 10*time.Millisecond)),

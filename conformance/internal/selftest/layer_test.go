@@ -83,9 +83,9 @@ func faultyLayer(way func(context.Context, backend.Lease, backendtest.Grant) (ba
 	}
 }
 
-type halfParkLayer struct{ *backend.Stack }
+type parkHalvingLayer struct{ *backend.Stack }
 
-func (h halfParkLayer) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
+func (h parkHalvingLayer) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 	return h.Stack.Park(ctx, held, d/2, by)
 }
 
@@ -167,7 +167,7 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 			layer: faultyLayer(func(c ctx, l lease, n next) (lease, error) { got, err := n(c, l); got.Token = 1; return got, err }, acquire), want: "Acquire",
 		},
 		"shortens a park": {
-			layer: func(b backend.Backend) backend.Backend { return halfParkLayer{backend.Resolve(b)} }, want: "-Wait -AcquireBatch -Probe Park",
+			layer: func(b backend.Backend) backend.Backend { return parkHalvingLayer{backend.Resolve(b)} }, want: "-Wait -AcquireBatch -Probe Park",
 		},
 		"shortens a grant":          {layer: faultyLayer(shortens, acquire), want: "Acquire"},
 		"shortens a renewal":        {layer: faultyLayer(shortens, renew), want: "Renew"},

@@ -48,7 +48,7 @@ var batchFaults = []plantedFault{
 			return batch(ctx, wants[:min(len(wants), backend.MaxBatch)])
 		}
 	}},
-	{fault: "batches for any outer type", id: "batch/embedded", plant: func(f *faultyBackend) { f.batchesForAll = true }},
+	{fault: "batches for any outer type", id: "batch/embedded", plant: func(f *faultyBackend) { f.batchesIfEmbedded = true }},
 	{fault: "a context's error in place of results", id: "batch/cancel", plant: failsWholeBatchOn(func(err error) bool { return errors.Is(err, context.Canceled) })},
 	{fault: "a batch that ignores its context", id: "batch/cancel", plant: func(f *faultyBackend) {
 		f.batch = batchOf(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
@@ -151,7 +151,7 @@ func rewritesStamps(spoil func(f *faultyBackend, key string, s backend.Stamp) ba
 	}
 }
 
-func (f *faultyBackend) Batches(self backend.Backend) bool { return self == f || f.batchesForAll }
+func (f *faultyBackend) Batches(self backend.Backend) bool { return self == f || f.batchesIfEmbedded }
 
 func (f *faultyBackend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	return f.batch(ctx, wants)

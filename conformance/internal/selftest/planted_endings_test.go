@@ -20,7 +20,7 @@ func (f *faultyBackend) onCancelledWait(then func()) {
 	}
 }
 
-var endingFaults = []plantedFault{
+var cleanupFaults = []plantedFault{
 	{fault: "a goroutine that stays for each cancelled Wait", id: "endings/nothing-stays", plant: func(f *faultyBackend) {
 		f.onCancelledWait(func() { go time.Sleep(time.Hour) })
 	}},

@@ -40,9 +40,9 @@ func (f *faultyBackend) addLatency() {
 	f.renew, f.release = over(renew), over(release)
 }
 
-// holderAfterRead simulates a check-then-act race. If l holds its key, it waits a round trip and
+// holderAfterRace simulates a check-then-act race. If l holds its key, it waits a round trip and
 // returns the lease of any owner that has taken the key meanwhile. Otherwise it returns l.
-func (f *faultyBackend) holderAfterRead(ctx context.Context, l backend.Lease) backend.Lease {
+func (f *faultyBackend) holderAfterRace(ctx context.Context, l backend.Lease) backend.Lease {
 	seen, err := f.Backend.Inspect(ctx, l.Key)
 	if err != nil || !seen.Held || f.latestGrant(l.Key).Owner != l.Owner {
 		return l
@@ -65,15 +65,15 @@ func withLatency(fault func(*faultyBackend)) func(*faultyBackend) {
 
 func releasesInTwoSteps(f *faultyBackend) {
 	f.release = func(ctx context.Context, l backend.Lease) error {
-		return f.Backend.Release(ctx, f.holderAfterRead(ctx, l))
+		return f.Backend.Release(ctx, f.holderAfterRace(ctx, l))
 	}
 }
 
-// readersInTwoSteps makes call non-atomic for shared leases: it checks the holder, then writes.
-func (f *faultyBackend) readersInTwoSteps(call func(context.Context, backend.Lease) error) func(context.Context, backend.Lease) error {
+// racyForReaders makes call non-atomic for shared leases: it checks the holder, then writes.
+func (f *faultyBackend) racyForReaders(call func(context.Context, backend.Lease) error) func(context.Context, backend.Lease) error {
 	return func(ctx context.Context, l backend.Lease) error {
 		if l.Reader {
-			l = f.holderAfterRead(ctx, l)
+			l = f.holderAfterRace(ctx, l)
 		}
 		return call(ctx, l)
 	}
@@ -82,19 +82,19 @@ func (f *faultyBackend) readersInTwoSteps(call func(context.Context, backend.Lea
 var expiryFaults = []plantedFault{
 	{fault: "a Release that reads the owner and then deletes", id: "expiry/calls", plant: withLatency(releasesInTwoSteps)},
 	{fault: "a Release that finds the last reader and then deletes", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
-		f.release = f.readersInTwoSteps(f.release)
+		f.release = f.racyForReaders(f.release)
 	})},
 	{fault: "a Renew that finds the reader and then sets the expiry", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
-		f.renew = f.readersInTwoSteps(f.renew)
+		f.renew = f.racyForReaders(f.renew)
 	})},
 	{fault: "a Renew that reads the owner and then sets the expiry", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.renew = func(ctx context.Context, l backend.Lease) error {
-			return f.Backend.Renew(ctx, f.holderAfterRead(ctx, l))
+			return f.Backend.Renew(ctx, f.holderAfterRace(ctx, l))
 		}
 	})},
 	{fault: "a repeated Acquire that reads the owner and then sets the expiry", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-			if f.holderAfterRead(ctx, l).Owner != l.Owner {
+			if f.holderAfterRace(ctx, l).Owner != l.Owner {
 				return l, nil
 			}
 			return f.Backend.Acquire(ctx, l)
@@ -103,7 +103,7 @@ var expiryFaults = []plantedFault{
 	{fault: "a batch that reads the owner and then sets the expiry", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.batch = batchOf(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			networkDelay()
-			if f.holderAfterRead(ctx, l).Owner != l.Owner {
+			if f.holderAfterRace(ctx, l).Owner != l.Owner {
 				return l, nil
 			}
 			return f.Backend.Acquire(ctx, l)
@@ -112,20 +112,20 @@ var expiryFaults = []plantedFault{
 	{fault: "a Transfer that reads the owner and then writes", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.transfer = func(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 			networkDelay()
-			return f.Backend.Transfer(ctx, f.holderAfterRead(ctx, from), to)
+			return f.Backend.Transfer(ctx, f.holderAfterRace(ctx, from), to)
 		}
 	})},
 	{fault: "a Park that reads the owner and then writes", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.park = func(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
 			networkDelay()
-			return f.Backend.Park(ctx, f.holderAfterRead(ctx, l), d, by)
+			return f.Backend.Park(ctx, f.holderAfterRace(ctx, l), d, by)
 		}
 	})},
 	{fault: "a Revoke that reads the token and then writes", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.revoke = func(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
 			networkDelay()
 			if l := f.latestGrant(key); l.Token == token {
-				token = f.holderAfterRead(ctx, l).Token
+				token = f.holderAfterRace(ctx, l).Token
 			}
 			return f.Backend.Revoke(ctx, key, token)
 		}
@@ -133,7 +133,7 @@ var expiryFaults = []plantedFault{
 	{fault: "a Describe that reads the owner and then writes", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.describe = func(ctx context.Context, l backend.Lease, by backend.Holder) error {
 			networkDelay()
-			return f.Backend.Describe(ctx, f.holderAfterRead(ctx, l), by)
+			return f.Backend.Describe(ctx, f.holderAfterRace(ctx, l), by)
 		}
 	})},
 	{fault: "a cleaner that does not look again", id: "expiry/retaken", plant: withLatency(cleansEvery(10*time.Second, 1))},
@@ -314,7 +314,7 @@ func TestNonAtomicReleaseIsFoundOrNamedAsUnchecked(t *testing.T) {
 	h.Term, h.Late = time.Second, 2*time.Second
 	var wouldPass string
 	r := recordRun(t, func(t testing.TB) {
-		simulateRealTime()
+		disguiseFakeClock()
 		wouldPass = suite.Check(t, suite.WithStalls(h, func() time.Duration { return 0 }), "expiry/calls")
 	})
 	if r.failed || !strings.Contains(wouldPass, "a write in Release, Renew, ") {
@@ -348,14 +348,14 @@ func newCircuitBreaker() backend.Backend {
 
 func TestCancelledCallsOpenNoCircuitBreaker(t *testing.T) {
 	h := suite.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend { return newCircuitBreaker() }}
-	if r := recordCase(t, h, "churn/cancels"); r.failed || r.skipped || r.wouldPass != "" {
-		t.Errorf("this would pass: %q\n%s", r.wouldPass, r)
+	if r := recordCase(t, h, "churn/cancels"); r.failed || r.skipped || r.blindSpot != "" {
+		t.Errorf("this would pass: %q\n%s", r.blindSpot, r)
 	}
 }
 
 func TestCallsThatTakeNoTimeAreNotCancelledInFlight(t *testing.T) {
-	if r := recordCase(t, faultyHarness(nil), "churn/cancels"); !strings.Contains(r.wouldPass, "no call was cut off in flight") {
-		t.Errorf("this would pass: %q\n%s", r.wouldPass, r)
+	if r := recordCase(t, faultyHarness(nil), "churn/cancels"); !strings.Contains(r.blindSpot, "no call was cut off in flight") {
+		t.Errorf("this would pass: %q\n%s", r.blindSpot, r)
 	}
 }
 
@@ -370,8 +370,8 @@ func TestClockCaseAcceptsAStoreWithLateExpiry(t *testing.T) {
 		}
 		move(t, b, by)
 	}
-	if r := recordCase(t, h, "clock/back"); r.failed || r.skipped || r.wouldPass != "" {
-		t.Errorf("this would pass: %q\n%s", r.wouldPass, r)
+	if r := recordCase(t, h, "clock/back"); r.failed || r.skipped || r.blindSpot != "" {
+		t.Errorf("this would pass: %q\n%s", r.blindSpot, r)
 	}
 }
 

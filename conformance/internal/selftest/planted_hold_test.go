@@ -240,15 +240,15 @@ var termFaults = []plantedFault{
 	{fault: "a client that thinks it holds for ever", id: "term/again", plant: func(f *faultyBackend) {
 		acquire, release := f.acquire, f.release
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-			if f.seen[want.Key] != 0 {
+			if f.savedTokens[want.Key] != 0 {
 				return backend.Lease{}, &backend.Error{Op: "acquire", Key: want.Key, Err: backend.ErrHeld}
 			}
 			got, err := acquire(ctx, want)
-			f.seen[want.Key] = got.Token
+			f.savedTokens[want.Key] = got.Token
 			return got, err
 		}
 		f.release = func(ctx context.Context, l backend.Lease) error {
-			delete(f.seen, l.Key)
+			delete(f.savedTokens, l.Key)
 			return release(ctx, l)
 		}
 	}},

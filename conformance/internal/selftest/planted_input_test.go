@@ -144,10 +144,10 @@ var cancelFaults = []plantedFault{
 	{fault: "a failed Release that forgets its lease", id: "cancel/release", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
-			if f.seen[l.Owner] > 0 {
+			if f.savedTokens[l.Owner] > 0 {
 				return nil
 			}
-			f.seen[l.Owner]++
+			f.savedTokens[l.Owner]++
 			return release(ctx, l)
 		}
 	}},

@@ -48,7 +48,7 @@ var longTermFaults = []plantedFault{
 		}
 	}},
 	{fault: "leases that end after 23 hours", id: "longest/term", plant: func(f *faultyBackend) { f.acquire = withTTLCap(23*time.Hour, f.acquire) }},
-	{fault: "rows that expire after an hour", id: "longest/term", defect: &simDefect{rowLife: time.Hour}},
+	{fault: "rows that expire after an hour", id: "longest/term", defect: &simDefect{maxRowAge: time.Hour}},
 	{fault: "parks that end after 30 days", id: "longest/park", plant: func(f *faultyBackend) {
 		f.park = func(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 			return f.Backend.Park(ctx, held, min(d, 30*24*time.Hour), by)
@@ -62,7 +62,7 @@ var longTermFaults = []plantedFault{
 			return f.Backend.Renew(ctx, held)
 		}
 	}},
-	{fault: "a counter that expires after a week", id: "longest/idle", defect: &simDefect{rowLife: 7 * 24 * time.Hour, tokensFromOne: true}},
+	{fault: "a counter that expires after a week", id: "longest/idle", defect: &simDefect{maxRowAge: 7 * 24 * time.Hour, tokensFromOne: true}},
 }
 
 func TestLongTTLCasesAdvanceTheStoreClock(t *testing.T) {
@@ -77,7 +77,7 @@ func TestLongTTLCasesAdvanceTheStoreClock(t *testing.T) {
 	} {
 		for _, id := range []string{"longest/term", "longest/park", "longest/hold"} {
 			r := recordRun(t, func(t testing.TB) {
-				simulateRealTime()
+				disguiseFakeClock()
 				suite.Check(t, suite.WithStalls(c.h, func() time.Duration { return 0 }), id)
 			})
 			held := !r.failed && !r.skipped
@@ -89,7 +89,7 @@ func TestLongTTLCasesAdvanceTheStoreClock(t *testing.T) {
 }
 
 func TestARecordMustNotExpireByItsAge(t *testing.T) {
-	for name, begin := range map[string]func(){"virtual time": func() {}, "MoveClock": simulateRealTime} {
+	for name, begin := range map[string]func(){"virtual time": func() {}, "MoveClock": disguiseFakeClock} {
 		r := recordRun(t, func(t testing.TB) {
 			begin()
 			suite.Check(t, suite.WithStalls(casHarness("drops records at 30 days"), func() time.Duration { return 0 }), "longest/hold")
@@ -100,5 +100,5 @@ func TestARecordMustNotExpireByItsAge(t *testing.T) {
 	}
 }
 
-// simulateRealTime advances synctest's clock by over a year, so that the suite treats it as real.
-func simulateRealTime() { time.Sleep(400 * 24 * time.Hour) }
+// disguiseFakeClock advances synctest's clock by over a year, so that the suite treats it as real.
+func disguiseFakeClock() { time.Sleep(400 * 24 * time.Hour) }

@@ -99,7 +99,7 @@ func TestTheModelAllowsWhatTheContractAllows(t *testing.T) {
 		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration { return ttl + ttl/4 + 5*time.Second })
 	})
 	late.Late = 5 * time.Second
-	clockless := twoStepHarness(twoStepFlaw{clockless: true, poll: 20 * time.Millisecond})
+	clockless := twoStepHarness(twoStepFlaw{observedExpiry: true, poll: 20 * time.Millisecond})
 	clockless.ObservedExpiry = true
 	for name, h := range map[string]suite.Harness{
 		"stalls before and after calls": stalls,

@@ -26,7 +26,7 @@ func clientDefect(spoil func(*faultyClient)) *simDefect {
 	}}
 }
 
-var lostFaults = []plantedFault{
+var lostReplyFaults = []plantedFault{
 	{fault: "its own value taken for another's", id: "lost/acquire", defect: &simDefect{refusesRepeat: true}},
 	{fault: "a silent Renew taken for a loss", id: "lost/renew", defect: clientDefect(func(c *faultyClient) {
 		lostBefore := make(map[string]bool)
@@ -38,7 +38,7 @@ var lostFaults = []plantedFault{
 			return err
 		})
 	})},
-	{fault: "a repeated Release taken for a loss", id: "lost/release", defect: &simDefect{freeIsLost: true}},
+	{fault: "a repeated Release taken for a loss", id: "lost/release", defect: &simDefect{failsRepeatRelease: true}},
 	{fault: "no answer counted as a grant", id: "lost/refusal", defect: clientDefect(func(c *faultyClient) {
 		c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := c.Link.Acquire(ctx, l)
@@ -78,8 +78,8 @@ var lostFaults = []plantedFault{
 	})},
 }
 
-// overtakingRelease plants a bug: a Release overtakes its Acquire, which the store then grants.
-func overtakingRelease() *simDefect {
+// releaseOvertakesAcquire plants a bug: a Release overtakes its Acquire, which the store then grants.
+func releaseOvertakesAcquire() *simDefect {
 	d := clientDefect(func(c *faultyClient) {
 		c.OnRelease(func(ctx context.Context, l backend.Lease) error {
 			return c.store.Release(context.WithoutCancel(ctx), l)
@@ -89,7 +89,7 @@ func overtakingRelease() *simDefect {
 	return d
 }
 
-var lateFaults = []plantedFault{
+var lateRequestFaults = []plantedFault{
 	{fault: "no tombstones", id: "late/overtaken", defect: &simDefect{noTombstones: true}},
 	{fault: "a tombstone only where nothing was granted", id: "late/overtaken", defect: &simDefect{fewTombstones: true}},
 	{fault: "a tombstone that the first Acquire of a key does not look at", id: "late/overtaken", defect: &simDefect{lateTombstones: true}},
@@ -101,7 +101,7 @@ var lateFaults = []plantedFault{
 			return c.Link.Renew(context.WithoutCancel(ctx), l)
 		})
 	})},
-	{fault: "a Release that overtakes its Acquire", id: "late/undone", defect: overtakingRelease()},
+	{fault: "a Release that overtakes its Acquire", id: "late/undone", defect: releaseOvertakesAcquire()},
 	{fault: "the owner compared by the client, then a Renew by name", id: "late/renew", defect: &simDefect{ignoresOwner: true}},
 	{fault: "a Release by GET and then DEL", id: "late/release", defect: clientDefect(func(c *faultyClient) {
 		c.OnRelease(func(ctx context.Context, l backend.Lease) error {

@@ -65,7 +65,7 @@ var renewAndReleaseFaults = []plantedFault{
 	{fault: "a Renew that works once", id: "renew/repeat", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error {
-			if f.seen[l.Owner]++; f.seen[l.Owner] > 1 {
+			if f.savedTokens[l.Owner]++; f.savedTokens[l.Owner] > 1 {
 				return lostError("renew", l)
 			}
 			return renew(ctx, l)
@@ -121,7 +121,7 @@ var renewAndReleaseFaults = []plantedFault{
 	{fault: "a Release that says lost when repeated", id: "release/repeat", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
-			if f.seen[l.Owner]++; f.seen[l.Owner] > 1 {
+			if f.savedTokens[l.Owner]++; f.savedTokens[l.Owner] > 1 {
 				return lostError("release", l)
 			}
 			return release(ctx, l)
@@ -139,8 +139,8 @@ var renewAndReleaseFaults = []plantedFault{
 	{fault: "a Renew that adds a term to what is left of the last", id: "renew/ends", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error {
-			f.seen[l.Owner]++
-			l.TTL *= time.Duration(1 + f.seen[l.Owner])
+			f.savedTokens[l.Owner]++
+			l.TTL *= time.Duration(1 + f.savedTokens[l.Owner])
 			return renew(ctx, l)
 		}
 	}},

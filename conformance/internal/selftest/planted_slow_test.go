@@ -55,7 +55,7 @@ func TestRationedCasesTakeAMinuteAtMost(t *testing.T) {
 	} {
 		h := suite.WithStalls(slowStoreHarness(c.measured), func() time.Duration { return 0 })
 		recordRun(t, func(t testing.TB) {
-			simulateRealTime()
+			disguiseFakeClock()
 			h, _ = suite.Forecast(t, h)
 		})
 		h.New = slowStoreHarness(c.latency).New

@@ -42,7 +42,7 @@ func (p plantedFault) harness() suite.Harness {
 
 func allPlantedFaults() []plantedFault {
 	return slices.Concat(holdFaults, termFaults, renewAndReleaseFaults, tokenFaults, inputFaults, cancelFaults, waitFaults,
-		historyFaults, inspectFaults, transferFaults, parkFaults, listFaults, batchFaults, shareFaults, twoStepFaults, lostFaults, lateFaults, endingFaults, outageFaults,
+		historyFaults, inspectFaults, transferFaults, parkFaults, listFaults, batchFaults, shareFaults, twoStepFaults, lostReplyFaults, lateRequestFaults, cleanupFaults, outageFaults,
 		longTermFaults, inFlightFaults, recoveryFaults, receiptFaults, modelFaults, loadFaults, edgeFaults, expiryFaults)
 }
 

@@ -15,8 +15,8 @@ func (f *faultyBackend) useTokenCounter() {
 		}
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.seen[want.Key]++
-		return f.seen[want.Key]
+		f.savedTokens[want.Key]++
+		return f.savedTokens[want.Key]
 	})
 }
 
@@ -43,7 +43,7 @@ var tokenFaults = []plantedFault{
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
 			f.mu.Lock()
-			delete(f.seen, l.Key)
+			delete(f.savedTokens, l.Key)
 			f.mu.Unlock()
 			return release(ctx, l)
 		}
@@ -54,7 +54,7 @@ var tokenFaults = []plantedFault{
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			if f.latestGrant(want.Key).Ended(time.Now()) {
 				f.mu.Lock()
-				delete(f.seen, want.Key)
+				delete(f.savedTokens, want.Key)
 				f.mu.Unlock()
 			}
 			return acquire(ctx, want)
@@ -65,7 +65,7 @@ var tokenFaults = []plantedFault{
 		f.onRefusal(func(_ context.Context, want backend.Lease, err error) (backend.Lease, error) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			f.seen[want.Key] = want.Token
+			f.savedTokens[want.Key] = want.Token
 			return backend.Lease{}, err
 		})
 	}},

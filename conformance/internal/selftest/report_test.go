@@ -129,7 +129,7 @@ func TestGuest(t *testing.T) {
 	if name == "" {
 		t.Skip("not a test of its own: TestReportReadsLikeACertificate runs it")
 	}
-	if layer, ok := guestLayers[name]; ok {
+	if layer, ok := childProcessLayers[name]; ok {
 		conformance.RunLayer(t, layer)
 		return
 	}

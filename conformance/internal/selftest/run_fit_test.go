@@ -29,15 +29,15 @@ var misconfiguredHarnesses = map[string]struct {
 		mend: func(h *suite.Harness) { h.NoExpiry = true },
 	},
 	"ObservedExpiry": {
-		h: twoStepHarness(twoStepFlaw{clockless: true, poll: 20 * time.Millisecond}), says: "set Harness.ObservedExpiry", fails: true,
+		h: twoStepHarness(twoStepFlaw{observedExpiry: true, poll: 20 * time.Millisecond}), says: "set Harness.ObservedExpiry", fails: true,
 		mend: func(h *suite.Harness) { h.ObservedExpiry = true },
 	},
 	"Late": {
-		h: withTerms(func(ttl time.Duration) time.Duration { return ttl + 4500*time.Millisecond }), says: "set Harness.Late to 5s", fails: true,
+		h: harnessWithStoredTTL(func(ttl time.Duration) time.Duration { return ttl + 4500*time.Millisecond }), says: "set Harness.Late to 5s", fails: true,
 		mend: func(h *suite.Harness) { h.Late = 5 * time.Second },
 	},
 	"Term": {
-		h: withTerms(func(ttl time.Duration) time.Duration { return max(ttl, 5*time.Second) }), says: "set Harness.Term to 5s", fails: true,
+		h: harnessWithStoredTTL(func(ttl time.Duration) time.Duration { return max(ttl, 5*time.Second) }), says: "set Harness.Term to 5s", fails: true,
 		mend: func(h *suite.Harness) { h.Term = 5 * time.Second },
 	},
 	"Peer": {
@@ -74,7 +74,7 @@ var misconfiguredHarnesses = map[string]struct {
 	},
 }
 
-func withTerms(of func(time.Duration) time.Duration) suite.Harness {
+func harnessWithStoredTTL(of func(time.Duration) time.Duration) suite.Harness {
 	return faultyHarness(func(f *faultyBackend) { f.rewriteStoredTTL(of) })
 }
 
@@ -108,7 +108,7 @@ func (s emptyStore) peer(t testing.TB, _ backend.Backend) backend.Backend { retu
 
 // withScaledTerms returns a harness whose store multiplies each term by factor.
 func withScaledTerms(factor time.Duration) suite.Harness {
-	return withTerms(func(ttl time.Duration) time.Duration { return min(factor*ttl, backend.MaxTTL) })
+	return harnessWithStoredTTL(func(ttl time.Duration) time.Duration { return min(factor*ttl, backend.MaxTTL) })
 }
 
 // newSlowWakeBackend returns a backend whose Wait returns 2 ms late, as fast polling would.

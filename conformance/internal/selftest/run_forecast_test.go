@@ -52,7 +52,7 @@ func TestForecastMatchesTheActualRunTime(t *testing.T) {
 			h.Around = nil
 			var announced, took time.Duration
 			recordRun(t, func(t testing.TB) {
-				simulateRealTime()
+				disguiseFakeClock()
 				h, announced = suite.Forecast(t, h)
 			})
 			for _, id := range slices.AppendSeq(suite.IDs(), maps.Keys(suite.StoreRules())) {
@@ -70,7 +70,7 @@ func TestForecastAccountsForLateExpiry(t *testing.T) {
 	h := suite.WithStalls(slowBackendHarness(time.Millisecond), func() time.Duration { return 0 })
 	h.Around, h.Late = nil, 500*time.Millisecond
 	recordRun(t, func(t testing.TB) {
-		simulateRealTime()
+		disguiseFakeClock()
 		h, _ = suite.Forecast(t, h)
 	})
 	announced, took := suite.TimeOf(h, "expiry/calls"), timeOfCase(t, h, "expiry/calls")
@@ -87,7 +87,7 @@ func timeOfCase(t *testing.T, h suite.Harness, id string) time.Duration {
 // runAndTimeCase runs a case in simulated real time, and returns its duration. It must not fail.
 func runAndTimeCase(t *testing.T, h suite.Harness, id string) (took time.Duration, r *recorder) {
 	r = recordRun(t, func(t testing.TB) {
-		simulateRealTime()
+		disguiseFakeClock()
 		began := time.Now()
 		defer func() { took = time.Since(began) }()
 		suite.Check(t, h, id)

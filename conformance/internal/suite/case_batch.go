@@ -80,15 +80,15 @@ func batchTerm(t *trial) {
 		if answered.Sub(wants[1].Start) > term/2 {
 			return machineStalled
 		}
-		brief, verdict := t.batches.wantGrant(wants[1], results[1]), scenarioJudged
+		brief, verdict := t.batches.wantGrant(wants[1], results[1]), scenarioConclusive
 		t.batches.withKeyOf(brief, func() {
-			if verdict = t.terms.wantLockedUntil(brief.Until(), term); verdict == scenarioJudged {
+			if verdict = t.terms.wantLockedUntil(brief.Until(), term); verdict == scenarioConclusive {
 				sleepUntil(latestTermEnd(answered, term).Add(t.allowedLate + t.slack))
 				t.wantKeyFree()
 			}
 		})
 		for _, i := range []int{0, 2} {
-			if held := t.batches.wantGrant(wants[i], results[i]); verdict == scenarioJudged {
+			if held := t.batches.wantGrant(wants[i], results[i]); verdict == scenarioConclusive {
 				t.batches.withKeyOf(held, func() { verdict = t.terms.wantRefusedBefore(held.Until()) })
 			}
 		}

@@ -110,7 +110,7 @@ func cancelAbandoned(t *trial) {
 		cancelAcquireAt(t, want, want.Start.Add(grantTime*time.Duration(i+1)/time.Duration(len(abandoned))))
 	}
 	time.Sleep(t.shortTTL + t.allowedLate)
-	isFree := func(l backend.Lease) bool { return peerGets(t, strings.TrimPrefix(l.Key, t.key)) }
+	isFree := func(l backend.Lease) bool { return peerCanAcquire(t, strings.TrimPrefix(l.Key, t.key)) }
 	if !stall.Eventually(wakeUpTimeout+t.shortTTL+t.allowedLate, func() bool {
 		abandoned = slices.DeleteFunc(abandoned, isFree)
 		return len(abandoned) == 0

@@ -82,7 +82,7 @@ func edgeTermBeyond(t *trial) {
 }
 
 func edgeToken(t *trial) {
-	if !t.virtual || !hasPrivateTokens(t) {
+	if !t.virtual || !newMakesSeparateStores(t) {
 		t.end(report.Finding{Result: report.NotApplicable, Why: "the largest token could use up a store that outlives the case"})
 	}
 	want := t.newLease(longTTL)
@@ -104,9 +104,9 @@ func edgeToken(t *trial) {
 	t.seen.Size.MaxToken = true
 }
 
-// hasPrivateTokens reports whether Harness.New makes a new store with tokens of its own each time.
-func hasPrivateTokens(t *trial) bool {
-	other := newShortLived(t)
+// newMakesSeparateStores reports whether Harness.New makes a new store with tokens of its own each time.
+func newMakesSeparateStores(t *trial) bool {
+	other := newShortLivedClient(t)
 	want := t.newLease(longTTL)
 	want.Token = backend.MaxToken / 4 * 3 // higher than any other case or clock reaches
 	held := t.mustAcquire(t.b, want)

@@ -22,7 +22,7 @@ const leakCheckClientCount = 4
 func endingsNothingStays(t *trial) {
 	var all []*shortLivedClient
 	for range leakCheckClientCount {
-		m := newShortLived(t)
+		m := newShortLivedClient(t)
 		all = append(all, m)
 		m.run(func() { exerciseClient(t, m.b) })
 		m.end()
@@ -65,7 +65,7 @@ func endingsCutOff(t *trial) {
 	var all []*shortLivedClient
 	var deliver []func()
 	for range leakCheckClientCount {
-		m := newShortLived(t)
+		m := newShortLivedClient(t)
 		all = append(all, m)
 		m.run(func() {
 			t.mustRelease(m.b, t.mustAcquire(m.b, t.newLease(longTTL)))

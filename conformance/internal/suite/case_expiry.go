@@ -31,7 +31,7 @@ const (
 // racingCall is one kind of call that the case races against the expiry of leases.
 type racingCall struct {
 	leaseCall
-	nearCalls atomic.Int64 // calls seen to arrive just before the expiry, where two steps do harm
+	callsNearExpiry atomic.Int64 // calls seen to arrive just before the expiry, where two steps do harm
 }
 
 // racePlan holds the timing and concurrency with which calls are raced against lease expiry.
@@ -69,7 +69,7 @@ func expiryCalls(t *trial) {
 
 	var missed []string
 	for i := range racers {
-		if s := &racers[i]; s.nearCalls.Load() < minCallsNearExpiry {
+		if s := &racers[i]; s.callsNearExpiry.Load() < minCallsNearExpiry {
 			missed = append(missed, s.String())
 		}
 	}
@@ -85,7 +85,7 @@ func planRaces(t *trial, calls int) *racePlan {
 	if t.virtual { // waiting costs nothing
 		limit = t.h.trialTimeout() * 9 / 10
 	}
-	a.rounds, a.period = roundsOfLane(a.term, t.allowedLate, a.roundTrip, limit)
+	a.rounds, a.period = planRaceRounds(a.term, t.allowedLate, a.roundTrip, limit)
 	a.lanesPerCall = 1
 	if a.roundTrip > 0 {
 		// A round takes about ten calls, so this many lanes keep two calls in flight.
@@ -94,8 +94,8 @@ func planRaces(t *trial, calls int) *racePlan {
 	return a
 }
 
-// roundsOfLane returns how many races one goroutine runs within limit, and the time between them.
-func roundsOfLane(term, late, roundTrip, limit time.Duration) (rounds int, period time.Duration) {
+// planRaceRounds returns how many races one goroutine runs within limit, and the time between them.
+func planRaceRounds(term, late, roundTrip, limit time.Duration) (rounds int, period time.Duration) {
 	// Round the period, so that a store with periodic or whole-second expiry is equally late in
 	// each round.
 	unit := 100 * time.Millisecond
@@ -127,7 +127,7 @@ func (a *racePlan) runLane(l *loadLoop, s *racingCall, first time.Time) {
 			return
 		}
 		if previous != nil && (d.justBefore(previous) || previous.justBefore(d)) {
-			s.nearCalls.Add(1)
+			s.callsNearExpiry.Add(1)
 		}
 		previous = d
 		move := step + randomUpTo(a.roundTrip)
@@ -182,7 +182,7 @@ func (d *expiryRace) play(offset time.Duration) {
 		defer close(returned)
 		sleepUntil(at)
 		d.calledAt = time.Now()
-		d.kept, d.callErr = d.call.make(t, held)
+		d.kept, d.callErr = d.call.send(t, held)
 	}()
 	sleepUntil(at.Add(-d.roundTrip - randomUpTo(d.roundTrip)))
 	d.keepAsking(returned)
@@ -278,28 +278,28 @@ func (d *expiryRace) judge() {
 // These set the size of the case expiry/retaken. With many keys, a store's cleanup job, which needs
 // a round trip per expired key, is still running when one of the keys is acquired again.
 const (
-	retakenKeyCount = 200
-	maxRetakenPause = 6 * time.Second  // the longest gap between two leases of a key
-	retakenTime     = 65 * time.Second // long enough to catch a cleaner that runs once a minute
+	reacquireKeyCount = 200
+	maxReacquirePause = 6 * time.Second  // the longest gap between two leases of a key
+	reacquireRunTime  = 65 * time.Second // long enough to catch a cleaner that runs once a minute
 )
 
 func expiryRetaken(t *trial) {
 	trip := roundTrip(t)
-	keys := retakenKeyCount
+	keys := reacquireKeyCount
 	if trip == 0 { // only a cleaner that pauses between its steps can do harm
 		keys /= 20
 	}
 	var s failedKeyTracker
 	defer s.showFailedKey(t)
-	l := newLoad(t, 0, retakenTime/2)
+	l := newLoad(t, 0, reacquireRunTime/2)
 	began := time.Now()
-	goesOn := func() bool { return time.Since(began) < retakenTime && !l.stopped.Load() && !l.outOfTime() }
+	goesOn := func() bool { return time.Since(began) < reacquireRunTime && !l.stopped.Load() && !l.outOfTime() }
 	var watched atomic.Int64 // the time at which the last lease was seen to hold
 	var lanes []func()
 	for i := range keys {
 		key := newKey(t)
 		pause := func(atLeast time.Duration) {
-			time.Sleep(atLeast + randomUpTo(maxRetakenPause))
+			time.Sleep(atLeast + randomUpTo(maxReacquirePause))
 			if i%3 == 0 {
 				sleepUntilTick(t, trip)
 			}

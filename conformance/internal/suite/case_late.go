@@ -76,7 +76,7 @@ func deliverAfterExpiry(t *trial, verb string, call func(context.Context, backen
 			return machineStalled
 		}
 		t.faults.wantTimedOut(verb+" that nobody answers", t.b, err)
-		if !t.terms.observeBy(t.peer) {
+		if !t.terms.showLeaseTo(t.peer) {
 			return machineStalled
 		}
 		sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate + t.slack))
@@ -92,7 +92,7 @@ func deliverAfterExpiry(t *trial, verb string, call func(context.Context, backen
 		t.mustRelease(t.peer, next)
 		t.wantErrLost("Renew after another held", func() error { return t.b.Renew(t.ctx, held) })
 		t.wantKeyFree()
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -130,14 +130,14 @@ func lateGrant(t *trial) {
 			return clientGaveUp
 		}
 		refusals := 0
-		for t.terms.wantRefusedBefore(got.Until()) == scenarioJudged {
+		for t.terms.wantRefusedBefore(got.Until()) == scenarioConclusive {
 			refusals++
 			time.Sleep(term / 20)
 		}
 		if refusals == 0 {
 			return machineStalled
 		}
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 

@@ -13,19 +13,19 @@ import (
 
 // lateScenario is a call followed by a Release, during which one request is delayed.
 type lateScenario struct {
-	what   string
-	used   bool // another owner has held the key before
-	renew  bool // the verb is a Renew, not an Acquire
-	repeat bool // a verb that fails is repeated
-	taken  bool // another owner holds the key when the request arrives
+	what          string
+	keyWasUsed    bool // another owner has held the key before
+	renew         bool // the verb is a Renew, not an Acquire
+	retryOnError  bool // a verb that fails is repeated
+	rivalHoldsKey bool // another owner holds the key when the request arrives
 }
 
 var lateScenarios = []lateScenario{
 	{what: "an Acquire of a new key"},
-	{what: "a repeated Acquire", used: true, repeat: true},
-	{what: "an Acquire", used: true, taken: true},
+	{what: "a repeated Acquire", keyWasUsed: true, retryOnError: true},
+	{what: "an Acquire", keyWasUsed: true, rivalHoldsKey: true},
 	{what: "a Renew", renew: true},
-	{what: "a Renew", renew: true, taken: true},
+	{what: "a Renew", renew: true, rivalHoldsKey: true},
 }
 
 // lateEveryRequest delays a call's first request, then its second, and so on until none is left.
@@ -58,7 +58,7 @@ func lateEveryRequest(t *trial) {
 // answers. It reports whether there was such a request.
 func runLateScenario(t *trial, scene lateScenario, answers int) (hit bool) {
 	t.Helper()
-	if scene.used {
+	if scene.keyWasUsed {
 		t.mustRelease(t.peer, t.mustAcquire(t.peer, t.newLease(longTTL)))
 	}
 	held := t.newLease(longTTL)
@@ -80,7 +80,7 @@ func runLateScenario(t *trial, scene lateScenario, answers int) (hit bool) {
 		}
 	}
 	deliver := delayDuring(t, verb, held, answers)
-	if scene.repeat && t.isOutcomeUnknown(err) {
+	if scene.retryOnError && t.isOutcomeUnknown(err) {
 		verb()
 	}
 	if !retryReleaseUntilAnswered(t, held) { // Release may wait for the delayed request
@@ -88,7 +88,7 @@ func runLateScenario(t *trial, scene lateScenario, answers int) (hit bool) {
 		t.notChecked(fmt.Sprintf("no Release was answered for %v while a request of its owner was on its way", wakeUpTimeout))
 	}
 	var next backend.Lease
-	if scene.taken {
+	if scene.rivalHoldsKey {
 		next = t.mustAcquireWhenFree(t.peer)
 	}
 	hit = deliver()
@@ -96,7 +96,7 @@ func runLateScenario(t *trial, scene lateScenario, answers int) (hit bool) {
 	time.Sleep(briefWait)
 
 	harm := fmt.Sprintf("request %d of %s and its Release arrived after the Release was answered", answers+1, scene.what)
-	if scene.taken {
+	if scene.rivalHoldsKey {
 		if err := t.retryUnknown(func() error { return t.peer.Renew(t.ctx, next) }); err != nil {
 			t.Fatalf("%s: now the next holder's Renew fails (%v). Each write has to be conditional on what was read", harm, err)
 		}

@@ -65,10 +65,10 @@ func listEnded(t *trial) {
 		if err != nil {
 			t.Fatalf("Describe by the holder: %v, want nil", err)
 		}
-		t.terms.observe()
+		t.terms.showLeaseToClients()
 		sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate))
 		t.operator.wantNoneListed("after the end of the term")
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -80,7 +80,7 @@ func listParked(t *trial) {
 		}
 		t.mustRelease(t.b, held)
 		t.operator.wantNoneListed("after the Release")
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 

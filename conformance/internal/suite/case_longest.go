@@ -28,7 +28,7 @@ func longestPark(t *trial) {
 	if !ok {
 		t.notChecked(machineStalled)
 	}
-	t.seen.Park = wantPromisesKept(t, c, []lockPromise{{"Park", t.key, backend.MaxPark, until}})
+	t.seen.Park = wantPromisesKept(t, c, []promisedExpiry{{"Park", t.key, backend.MaxPark, until}})
 }
 
 // These limit longestHold: by renewals if TTLs are short, and by time if the backend is slow.

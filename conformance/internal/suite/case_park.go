@@ -26,12 +26,12 @@ var parkChecks = []check{
 func parkLasts(t *trial) {
 	t.terms.runTimed(func(term time.Duration) string {
 		held, until, ok := t.parks.acquireAndPark(term, 3*term+t.allowedLate.Truncate(time.Millisecond))
-		if !ok || t.terms.wantLockedUntil(until, term) != scenarioJudged {
+		if !ok || t.terms.wantLockedUntil(until, term) != scenarioConclusive {
 			return machineStalled
 		}
 		t.wantLaterToken(t.terms.wantExpiry(term).Token, held.Token)
 		t.wantErrLost("Renew after the park", func() error { return t.b.Renew(t.ctx, held) })
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -46,7 +46,7 @@ func parkLongest(t *trial) {
 			t.wantErrHeld(t.peer)
 		}
 		t.mustRelease(t.b, held)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -65,7 +65,7 @@ func parkNeverShortens(t *trial) {
 		t.parks.mustPark(held, until, backend.MinTTL)
 		t.parks.wantLockedAfter(term)
 		t.mustRelease(t.b, held)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -103,7 +103,7 @@ func parkRenew(t *trial) {
 			t.parks.wantLockedAfter(term)
 		}
 		t.mustRelease(t.b, held)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -127,7 +127,7 @@ func parkForeign(t *trial) {
 		t.terms.wantExpiry(term)
 		refuses("after the end of the term", t.b, held)
 		t.wantKeyFree()
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -138,7 +138,7 @@ func parkRelease(t *trial) {
 			return machineStalled
 		}
 		t.terms.wantExpiry(term)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -171,7 +171,7 @@ func parkRevoke(t *trial) {
 			t.Errorf("Park after a Revoke: %v, want ErrLost", err)
 		}
 		t.terms.wantExpiry(term)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -212,7 +212,7 @@ func parkInspect(t *trial) {
 			t.Errorf("Inspect of the next holder: %+v, want neither the park nor its holder", seen)
 		}
 		t.mustRelease(t.peer, next)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -236,7 +236,7 @@ func parkWaiter(t *trial) {
 			t.Fatalf("Revoke of a parked key: %v, want nil", err)
 		}
 		t.mustRelease(t.b, t.waiters.wantServed(w, term+t.allowedLate+wakeUpTimeout))
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -249,7 +249,7 @@ func parkInput(t *trial) {
 			}
 		}
 		t.terms.wantExpiry(term)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	for want, ctx := range endedContexts(t) {

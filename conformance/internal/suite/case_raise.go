@@ -68,7 +68,7 @@ func raiseFirst(t *trial) {
 			wantTokenRange(t, again, raised.Token)
 		}
 		t.undo(t.b, held)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 

@@ -28,7 +28,7 @@ func releaseRepeat(t *trial) {
 	for range 3 {
 		// No other owner wants the key, so ErrLost is wrong even if the backend resends the
 		// request.
-		if err := t.settleRelease(t.b, held, t.b.Release(t.ctx, held)); err != nil {
+		if err := t.retryReleaseIfUnknown(t.b, held, t.b.Release(t.ctx, held)); err != nil {
 			t.Fatalf("Release by the holder: %v, want nil", err)
 		}
 	}
@@ -73,7 +73,7 @@ func hidesLosses(t *trial, token backend.Token) bool {
 
 func releaseAfterExpiry(t *trial) {
 	t.terms.withLapsedLease(func(held backend.Lease) string {
-		missed := scenarioJudged
+		missed := scenarioConclusive
 		if !t.unfenced { // without a token nil is right as well
 			missed = t.terms.wantExpired("Release", func() error { return t.b.Release(t.ctx, held) })
 		}
@@ -99,7 +99,7 @@ func releaseAfterRenewal(t *trial) {
 				t.Fatalf("Release %v before the end of validity: %v, want nil", time.Until(held.Until()), err)
 			}
 		}
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -113,7 +113,7 @@ func releaseTaken(t *trial) {
 		t.wantErrHeld(t.b)
 		t.mustRenew(t.peer, next)
 		t.mustRelease(t.peer, next)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 

@@ -50,7 +50,7 @@ func renewLonger(t *trial) {
 		sleepUntil(latestTermEnd(time.Now(), term))
 		t.wantErrHeld(t.peer)
 		t.mustRelease(t.b, longer)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -63,7 +63,7 @@ func renewEnds(t *trial) {
 			}
 		}
 		t.terms.wantExpiry(term)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -121,7 +121,7 @@ func renewAfterExpiry(t *trial) {
 	t.terms.withLapsedLease(func(held backend.Lease) string {
 		held.TTL = t.longTTL
 		missed := t.terms.wantExpired("Renew", func() error { return t.b.Renew(t.ctx, held) })
-		if missed == scenarioJudged {
+		if missed == scenarioConclusive {
 			t.wantKeyFree()
 		}
 		return missed
@@ -140,6 +140,6 @@ func renewAfterAnother(t *trial) {
 		t.mustRelease(t.peer, next)
 		t.wantErrLost("Renew after another held", func() error { return t.b.Renew(t.ctx, held) })
 		t.wantKeyFree()
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }

@@ -33,13 +33,13 @@ func revokeTerm(t *trial) {
 	t.terms.runTimed(func(term time.Duration) string {
 		want := t.newLease(term)
 		held, ok := t.terms.acquireShort(t.b, want)
-		if !ok || t.operator.revokeWithinTerm(held, term) != scenarioJudged {
+		if !ok || t.operator.revokeWithinTerm(held, term) != scenarioConclusive {
 			return machineStalled
 		}
 		if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("Acquire by the holder after the end of the revoked term: %v, want ErrHeld", err)
 		}
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 

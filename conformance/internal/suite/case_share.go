@@ -85,38 +85,38 @@ func shareTokens(t *trial) {
 
 func shareDeadReader(t *trial) {
 	t.terms.runTimed(func(term time.Duration) string {
-		dead, ok := t.readers.readShort(t.b, term)
+		dead, ok := t.readers.acquireShortShared(t.b, term)
 		if !ok {
 			return machineStalled
 		}
 		live := t.readers.mustRead(t.peer, longTTL)
-		t.terms.observe()
+		t.terms.showLeaseToClients()
 		for end := latestTermEnd(time.Now(), term).Add(t.allowedLate + t.slack); time.Now().Before(end); time.Sleep(term / 4) {
 			t.mustRenew(t.peer, live)
 		}
-		if missed := t.terms.wantExpired("Renew by a reader", func() error { return t.b.Renew(t.ctx, dead) }); missed != scenarioJudged {
+		if missed := t.terms.wantExpired("Renew by a reader", func() error { return t.b.Renew(t.ctx, dead) }); missed != scenarioConclusive {
 			return missed
 		}
 		t.wantReleaseFrees(t.peer, live)
 
 		// After the long-lived reader releases, the key must expire with the short lease.
 		live = t.readers.mustRead(t.peer, longTTL)
-		if _, ok := t.readers.readShort(t.b, term); !ok {
+		if _, ok := t.readers.acquireShortShared(t.b, term); !ok {
 			return machineStalled
 		}
 		t.mustRelease(t.peer, live)
 		t.terms.wantExpiry(term)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
 func shareLiveReader(t *trial) {
 	t.terms.runTimed(func(term time.Duration) string {
 		anotherReads := func() bool {
-			_, ok := t.readers.readShort(t.peer, max(term/2, backend.MinTTL).Truncate(time.Millisecond))
+			_, ok := t.readers.acquireShortShared(t.peer, max(term/2, backend.MinTTL).Truncate(time.Millisecond))
 			return ok
 		}
-		live, ok := t.readers.readShort(t.b, term)
+		live, ok := t.readers.acquireShortShared(t.b, term)
 		if !ok {
 			return machineStalled
 		}

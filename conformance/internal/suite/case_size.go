@@ -27,7 +27,7 @@ const fillTimeLimit = 3 * time.Second
 // sampledKeyCount is how many free keys, and how many held keys, have their tokens compared.
 const sampledKeyCount = 3
 
-const noKeyGranted = "the store granted no key of the load"
+const noKeyGrantedReason = "the store granted no key of the load"
 
 func sizeKeys(t *trial) {
 	c := &manyLeases{t: t}
@@ -101,7 +101,7 @@ func (c *manyLeases) fill() {
 		}
 	})
 	if len(c.held) == 0 {
-		t.notChecked(noKeyGranted)
+		t.notChecked(noKeyGrantedReason)
 	}
 }
 

@@ -14,25 +14,25 @@ import (
 // waitingCallers is enough Waits to exhaust a typical connection pool (go-redis: ten per core).
 const waitingCallers = 300
 
-// waitsSetupLimit is the time allowed for locking the keys that the case size/waits waits for.
-const waitsSetupLimit = time.Second
+// keySetupTimeLimit is the time allowed for locking the keys that the case size/waits waits for.
+const keySetupTimeLimit = time.Second
 
-// waitsPause is the time before each renewal, and between two Waits for a key.
-const waitsPause = 200 * time.Millisecond
+// pauseBetweenCalls is the time before each renewal, and between two Waits for a key.
+const pauseBetweenCalls = 200 * time.Millisecond
 
 // sizeWaits renews a lease during many Waits. A blocked Renew is allowed, but earns a warning.
 func sizeWaits(t *trial) {
 	trip := roundTrip(t)
 	mine, err := t.acquireWhenFree(t.b, t.key)
 	if err != nil {
-		t.notChecked(noKeyGranted)
+		t.notChecked(noKeyGrantedReason)
 	}
-	l := newLoad(t, waitingCallers, waitsSetupLimit)
+	l := newLoad(t, waitingCallers, keySetupTimeLimit)
 	theirs := takeMany(l, t.peer)
 	defer releaseMany(t, t.peer, theirs)
 	l.reportOverload()
 	if len(theirs) == 0 {
-		t.notChecked(noKeyGranted)
+		t.notChecked(noKeyGrantedReason)
 	}
 
 	var s failedKeyTracker
@@ -44,7 +44,7 @@ func sizeWaits(t *trial) {
 	all := []func(){func() {
 		defer stopWaiting()
 		for n := 0; n < 3 && answered; n++ {
-			time.Sleep(waitsPause)
+			time.Sleep(pauseBetweenCalls)
 			answered = renewsWithin(t, &mine, patience)
 		}
 	}}
@@ -122,7 +122,7 @@ func waitForHeldKey(ctx context.Context, t *trial, held backend.Lease) {
 		if err == nil && time.Now().Before(held.Until()) {
 			t.Fatalf("one of many waiters got a key that another holds")
 		}
-		if !errors.Is(err, backend.ErrHeld) || !sleep.For(ctx, waitsPause) {
+		if !errors.Is(err, backend.ErrHeld) || !sleep.For(ctx, pauseBetweenCalls) {
 			return
 		}
 		ticket := want.Ticket

@@ -66,7 +66,7 @@ func storeCheck(id string, law int, rule string, n needs, run func(*storeTrial))
 			t.harnessFailed("Harness.New returned a backend of package cas, but Peer did not")
 		}
 		s.token = max(time.Now().UnixMicro(), s.mustGet(s.mine, t.key).Latest.UnixMicro())
-		s.reached = true
+		s.storeHasAnswered = true
 		run(s)
 	}}
 }

@@ -81,7 +81,7 @@ func storeOwnReply(t *storeTrial) {
 		_ = t.faults.wantReturn("Get", func() error { return errorOf(t.mine.Get(ctx, t.key+"a")) }, resume)
 		cancel()
 		resume()
-		for range callsUntilReuse {
+		for range callsUntilConnReuse {
 			if d := diffEntries(t.mustGet(t.mine, t.key), want); d != "" {
 				t.Fatalf("Get, after that of another key had ended by %s: %s; %s", e.name, d, staleReplyAdvice)
 			}

@@ -35,7 +35,7 @@ func termLasts(t *trial) {
 func termEnds(t *trial) {
 	t.terms.withShortLease(func(_ backend.Lease, term time.Duration) string {
 		t.terms.wantExpiry(term)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 
@@ -58,7 +58,7 @@ func termAgain(t *trial) {
 		}
 		t.wantStillHeld(next)
 		t.mustRelease(t.b, next)
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 

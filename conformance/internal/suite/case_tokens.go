@@ -40,7 +40,7 @@ func tokensOverExpiry(t *trial) {
 			last = next.Token
 			t.mustRelease(t.peer, next)
 		}
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 

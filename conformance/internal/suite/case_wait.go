@@ -60,7 +60,7 @@ func waitExpiry(t *trial) {
 	t.terms.withShortLease(func(_ backend.Lease, term time.Duration) string {
 		w := t.waiters.enqueue(t.peer, longTTL, 0)
 		t.mustRelease(t.peer, t.waiters.wantServed(w, term+t.allowedLate+wakeUpTimeout))
-		return scenarioJudged
+		return scenarioConclusive
 	})
 }
 

@@ -119,7 +119,7 @@ func (r *runner) announce(t *testing.T) {
 		all = append(storeChecks(), all...)
 	}
 	if r.h.Around != nil {
-		t.Log(virtualForecast(all))
+		t.Log(virtualTimeForecast(all))
 		return
 	}
 	var o outcome
@@ -134,7 +134,7 @@ func (r *runner) announce(t *testing.T) {
 // checkHarness halts the run if the harness is misconfigured, as cases would blame the backend.
 func (r *runner) checkHarness(t *testing.T) {
 	var o outcome
-	if !t.Run(fitCheck.id, func(t *testing.T) { r.runCase(t, fitCheck, &o) }) {
+	if !t.Run(harnessCheck.id, func(t *testing.T) { r.runCase(t, harnessCheck, &o) }) {
 		r.haltReason = cmp.Or(o.Why, report.CallHangs)
 	}
 	if o.Seen.Advice != "" {

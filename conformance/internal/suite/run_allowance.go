@@ -47,9 +47,9 @@ func (h Harness) allowanceUsedUp() bool {
 	return !h.allowanceEnd.IsZero() && !time.Now().Before(h.allowanceEnd)
 }
 
-// applyAllowance makes the end of the shared time allowance the case's deadline, or skips the case
+// applyTimeAllowance makes the end of the shared time allowance the case's deadline, or skips the case
 // if too little time is left. A case for a missing feature continues, to report that instead.
-func (t *trial) applyAllowance() {
+func (t *trial) applyTimeAllowance() {
 	if t.h.allowanceEnd.IsZero() || t.needs&t.h.pace.lacks != 0 {
 		return
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// fitCheck verifies that the harness's settings match the backend, before the cases run. It fails
+// harnessCheck verifies that the harness's settings match the backend, before the cases run. It fails
 // only for a mismatch that would fail many cases, and names the Harness field to set.
-var fitCheck = check{"harness", 1, "The harness describes its backend.", 0, func(t *trial) {
+var harnessCheck = check{"harness", 1, "The harness describes its backend.", 0, func(t *trial) {
 	checkGrantSettings(t)
 	if !t.h.NoExpiry {
 		checkExpirySettings(t)
@@ -38,7 +38,7 @@ func checkGrantSettings(t *trial) {
 	if got.Token == 0 && !t.unfenced {
 		t.harnessOrBackendFailed("set Harness.Unfenced if the backend is to have no tokens: a grant has none")
 	}
-	if t.h.Peer != nil && peerGets(t, ":held") && time.Now().Before(got.Until()) {
+	if t.h.Peer != nil && peerCanAcquire(t, ":held") && time.Now().Before(got.Until()) {
 		// A backend that excludes only within a process looks the same, so the cases still run.
 		t.seen.Advice = checkPeerAdvice + ": it got a key that was held"
 	}
@@ -53,7 +53,7 @@ func checkExpirySettings(t *trial) {
 	tryKey(t, t.b, ":unseen", t.shortTTL)
 	tryKey(t, t.b, ":unseen-longer", t.shortTTL)
 	over, ended := measureLateness(t, ":watched", t.shortTTL)
-	unseenEnded := peerGets(t, ":unseen")
+	unseenEnded := peerCanAcquire(t, ":unseen")
 	switch {
 	case !ended && unseenEnded: // refusals prolong a lease, which is the backend's mistake
 		return
@@ -67,7 +67,7 @@ func checkExpirySettings(t *trial) {
 	}
 	if !unseenEnded && !t.h.ObservedExpiry {
 		time.Sleep(promptCallLimit + t.allowedLate) // a store need not end leases in their order
-		if !peerGets(t, ":unseen-longer") && peerGets(t, ":unseen") {
+		if !peerCanAcquire(t, ":unseen-longer") && peerCanAcquire(t, ":unseen") {
 			t.harnessFailed("set Harness.ObservedExpiry if the store is to have no clock: a lease ends only for a client that has watched it for a term")
 		}
 	}
@@ -82,11 +82,11 @@ func multipliesTerms(t *trial, watchedOver time.Duration, watchedEnded bool) boo
 	if _, err := t.tryAcquire(t.b, want); err != nil { // the term may end before the answer comes
 		return false
 	}
-	over, ended := awaitEnd(t, ":shortest", want.TTL)
+	over, ended := awaitExpiry(t, ":shortest", want.TTL)
 	if watchedEnded {
 		return over < watchedOver/4
 	}
-	return ended && !peerGets(t, ":watched") // a store that sweeps now and then has ended both
+	return ended && !peerCanAcquire(t, ":watched") // a store that sweeps now and then has ended both
 }
 
 // checkLatenessSettings advises raising Harness.Term or Harness.Late if a lease expired too late.
@@ -110,15 +110,15 @@ func checkLatenessSettings(t *trial, over time.Duration) {
 // stall can only shorten that time.
 func measureLateness(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
 	tryKey(t, t.b, suffix, term)
-	return awaitEnd(t, suffix, term)
+	return awaitExpiry(t, suffix, term)
 }
 
-// awaitEnd polls a newly acquired key until it is free, and returns how long it outlived its TTL.
-func awaitEnd(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
+// awaitExpiry polls a newly acquired key until it is free, and returns how long it outlived its TTL.
+func awaitExpiry(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
 	end := time.Now().Add(term)
 	for over <= maxLateness+t.allowedLate {
 		asked := time.Now()
-		if peerGets(t, suffix) {
+		if peerCanAcquire(t, suffix) {
 			return over, true
 		}
 		over = asked.Sub(end)

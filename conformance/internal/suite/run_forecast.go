@@ -69,9 +69,9 @@ func (h Harness) forecast(all []check) string {
 	return text
 }
 
-// virtualForecast returns the message on how long the cases take under synctest. Firing timers
+// virtualTimeForecast returns the message on how long the cases take under synctest. Firing timers
 // costs real time, so each case that simulates days may take up to wakeUpTimeout.
-func virtualForecast(all []check) string {
+func virtualTimeForecast(all []check) string {
 	limit := time.Duration(len(longestChecks)) * wakeUpTimeout
 	return fmt.Sprintf("%d cases take a few seconds if Harness.Around runs them in virtual time, "+
 		"plus up to %v if the backend has a ticker or polls, since the cases longest/… let weeks pass", len(all), limit)
@@ -106,7 +106,7 @@ func (h Harness) timeOf(c check) time.Duration {
 		return h.pace.setupTime / 2 // a skipped case hardly uses its clients
 	}
 	if c.id == "expiry/calls" {
-		rounds, period := roundsOfLane(termForRoundTrip(h.Term, h.pace.callTime), h.Late, h.pace.callTime, raceTimeLimit)
+		rounds, period := planRaceRounds(termForRoundTrip(h.Term, h.pace.callTime), h.Late, h.pace.callTime, raceTimeLimit)
 		return h.pace.setupTime + time.Duration(rounds)*period
 	}
 	calls := 20
@@ -143,7 +143,7 @@ var timeLimitedLoads = map[string]struct {
 	"churn/holds":       {calls: 3 * largeLoadSize / 2, limit: churnTimeLimit},
 	"churn/renewals":    {calls: largeLoadSize, limit: churnTimeLimit},
 	"churn/cancels":     {calls: 4 * waitingCallers, limit: churnTimeLimit},
-	"size/waits":        {calls: 2 * waitingCallers / loadWorkers, limit: 2 * waitsSetupLimit},
+	"size/waits":        {calls: 2 * waitingCallers / loadWorkers, limit: 2 * keySetupTimeLimit},
 	"longest/hold":      {calls: 500, limit: longestHoldTime},
 	"size/keys":         {calls: 3 * largeLoadSize / loadWorkers, limit: 3 * fillTimeLimit},
 }
@@ -155,7 +155,7 @@ var waitTimeByCase = map[string]time.Duration{
 	"term/default":        defaultTerm,
 	"term/lasts":          2 * time.Second,
 	"model/leases":        6 * time.Second,
-	"size/waits":          3 * waitsPause,
+	"size/waits":          3 * pauseBetweenCalls,
 	"history/lapses":      3 * time.Second,
 	"history/long":        2 * time.Second,
 	"share/writer-waits":  2 * time.Second,

@@ -26,12 +26,12 @@ func newReport(t *testing.T, h Harness) *report.Report {
 	return r
 }
 
-// writeUnfinished writes a placeholder report, so that a panic leaves no stale report behind.
-func writeUnfinished(t *testing.T, h Harness) {
+// writePlaceholderReport writes a placeholder report, so that a panic leaves no stale report behind.
+func writePlaceholderReport(t *testing.T, h Harness) {
 	t.Helper()
 	r := &runner{h: h, report: newReport(t, h), haltReason: report.Unfinished}
 	r.omit(h.cases()...)
-	r.sum()
+	r.computeVerdicts()
 	r.report.Write(t, h.Dir)
 }
 
@@ -39,7 +39,7 @@ func writeUnfinished(t *testing.T, h Harness) {
 // checked.
 func (r *runner) end(t *testing.T) {
 	t.Helper()
-	r.sum()
+	r.computeVerdicts()
 	if r.h.Dir != "" {
 		r.report.Write(t, r.h.Dir)
 	}
@@ -57,8 +57,8 @@ func writesJSON() bool {
 	return f != nil && f.Value.String() == "test2json"
 }
 
-// sum passes the outcomes and the list of all cases to the report, which computes the verdicts.
-func (r *runner) sum() {
+// computeVerdicts passes the outcomes and the list of all cases to the report, which computes the verdicts.
+func (r *runner) computeVerdicts() {
 	var runs []*report.Outcome
 	for _, o := range r.outcomes {
 		runs = append(runs, &o.Outcome)

@@ -38,7 +38,7 @@ func (c check) runTrials(tb testing.TB, h Harness, o *outcome) {
 	}
 	t := newTrial(tb, h, c)
 	o.backend = unrecorded(t.b)
-	t.play()
+	t.runAndCleanUp()
 	for t.excuse == stall.RepeatCase && !h.watchdog.abandoned.Load() && !tb.Failed() {
 		previous := t
 		longest := max(t.stall(), t.earlierStall)
@@ -46,7 +46,7 @@ func (c check) runTrials(tb testing.TB, h Harness, o *outcome) {
 		t.trialNumber = previous.trialNumber + 1
 		t.earlierStall = longest
 		t.seen.LockError = previous.seen.LockError
-		t.play()
+		t.runAndCleanUp()
 	}
 	if h.watchdog.abandoned.Load() {
 		return
@@ -119,16 +119,16 @@ func samePointer(a, b backend.Backend) bool {
 	return reflect.TypeOf(a).Kind() == reflect.Pointer && a == b
 }
 
-// play runs the case and cleans up. It does so in a goroutine of its own, which a failure ends, so
+// runAndCleanUp runs the case and cleans up. It does so in a goroutine of its own, which a failure ends, so
 // that the test can go on with another trial.
-func (t *trial) play() {
+func (t *trial) runAndCleanUp() {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer t.cleanUp()
 		defer t.conclude()
-		t.applyAllowance()
+		t.applyTimeAllowance()
 		if f := t.missing(t); f != (report.Finding{}) {
-			if try := unclaimedProbes[t.id]; try != nil {
+			if try := unclaimedFeatureProbes[t.id]; try != nil {
 				t.seen.Works = try(t)
 			}
 			t.end(f)

@@ -2,9 +2,9 @@ package suite
 
 import "time"
 
-// unclaimedProbes run in place of a skipped case. Each tries a feature that the harness says the
+// unclaimedFeatureProbes run in place of a skipped case. Each tries a feature that the harness says the
 // backend lacks, and returns what it saw working, for the report.
-var unclaimedProbes = map[string]func(*trial) string{
+var unclaimedFeatureProbes = map[string]func(*trial) string{
 	"tokens/over-release": probeTokens,
 	"term/ends":           probeExpiry,
 }

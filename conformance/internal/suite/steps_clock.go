@@ -75,6 +75,6 @@ func (c *movedClock) expiresLeases(sweep time.Duration) bool {
 	defer t.faults.awaitRecovery()
 	defer c.restore()
 	c.advanceTo(c.now().Add(held.TTL + t.allowedLate + promptCallLimit))
-	ended := stall.Eventually(sweep+10*briefWait, func() bool { return peerGets(t, ":clock") })
+	ended := stall.Eventually(sweep+10*briefWait, func() bool { return peerCanAcquire(t, ":clock") })
 	return ended && time.Now().Before(held.Until())
 }

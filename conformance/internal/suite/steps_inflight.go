@@ -116,8 +116,8 @@ func optionalCalls(t *trial) []namedCall {
 
 func errorOf[T any](_ T, err error) error { return err }
 
-// callsUntilReuse is the number of calls by which a pool should have reused a connection.
-const callsUntilReuse = 4
+// callsUntilConnReuse is the number of calls by which a pool should have reused a connection.
+const callsUntilConnReuse = 4
 
 const staleReplyAdvice = "close a connection whose call has ended before its reply"
 
@@ -136,7 +136,7 @@ func wantNoStaleReply(t *trial, begin outageFunc) {
 			t.faults.wantRequestsBlocked(t.b)
 		}
 		end()
-		for range callsUntilReuse {
+		for range callsUntilConnReuse {
 			if _, err := t.tryAcquire(t.b, t.newLease(longTTL)); err == nil && time.Now().Before(held.Until()) {
 				t.provenFatalf("after a call had ended by %s, the client granted a key that is held: %s", e.name, staleReplyAdvice)
 			}

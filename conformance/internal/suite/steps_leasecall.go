@@ -12,8 +12,8 @@ type leaseCall struct {
 	verb   string
 	reader bool // the lease is a reader's
 
-	// make sends the call. kept is the lease that locks the key if the call succeeds, or zero.
-	make func(t *trial, held backend.Lease) (kept backend.Lease, err error)
+	// send sends the call. kept is the lease that locks the key if the call succeeds, or zero.
+	send func(t *trial, held backend.Lease) (kept backend.Lease, err error)
 }
 
 func (c leaseCall) String() string {
@@ -29,14 +29,14 @@ func leaseCalls(t *trial) (offered []leaseCall) {
 		needs
 		leaseCall
 	}{
-		{needs: 0, leaseCall: leaseCall{verb: "Release", make: callRelease}},
-		{needs: 0, leaseCall: leaseCall{verb: "Renew", make: callRenew}},
-		{needs: 0, leaseCall: leaseCall{verb: "Acquire", make: callAcquire}},
-		{needs: needBatcher, leaseCall: leaseCall{verb: "AcquireBatch", make: callAcquireBatch}},
-		{needs: needTransferrer, leaseCall: leaseCall{verb: "Transfer", make: callTransfer}},
-		{needs: needParker, leaseCall: leaseCall{verb: "Park", make: callPark}},
-		{needs: needRevoker | needTokens, leaseCall: leaseCall{verb: "Revoke", make: callRevoke}},
-		{needs: needDescriber, leaseCall: leaseCall{verb: "Describe", make: callDescribe}},
+		{needs: 0, leaseCall: leaseCall{verb: "Release", send: callRelease}},
+		{needs: 0, leaseCall: leaseCall{verb: "Renew", send: callRenew}},
+		{needs: 0, leaseCall: leaseCall{verb: "Acquire", send: callAcquire}},
+		{needs: needBatcher, leaseCall: leaseCall{verb: "AcquireBatch", send: callAcquireBatch}},
+		{needs: needTransferrer, leaseCall: leaseCall{verb: "Transfer", send: callTransfer}},
+		{needs: needParker, leaseCall: leaseCall{verb: "Park", send: callPark}},
+		{needs: needRevoker | needTokens, leaseCall: leaseCall{verb: "Revoke", send: callRevoke}},
+		{needs: needDescriber, leaseCall: leaseCall{verb: "Describe", send: callDescribe}},
 	} {
 		if c.needs.met(t) {
 			offered = append(offered, c.leaseCall)

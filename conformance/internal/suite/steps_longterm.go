@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// lockPromise records how long a call has promised to keep a key locked.
-type lockPromise struct {
+// promisedExpiry records how long a call has promised to keep a key locked.
+type promisedExpiry struct {
 	call   string
 	key    string
 	length time.Duration
@@ -19,7 +19,7 @@ type lockPromise struct {
 }
 
 // beginTerms locks one key with each call that can start a TTL, and returns the promised expiries.
-func beginTerms(t *trial, term time.Duration) (all []lockPromise) {
+func beginTerms(t *trial, term time.Duration) (all []promisedExpiry) {
 	term = min(term, backend.MaxTTLOf(t.b))
 	// A restarted term has to outlast the first term, which would otherwise hide an early end.
 	halfTerm := func() backend.Lease {
@@ -47,7 +47,7 @@ func beginTerms(t *trial, term time.Duration) (all []lockPromise) {
 		t.key = fmt.Sprint(key, ":", i)
 		if way.missing(t) == (report.Finding{}) {
 			held := way.begin()
-			all = append(all, lockPromise{way.call, t.key, min(held.TTL, term), held.Until()})
+			all = append(all, promisedExpiry{way.call, t.key, min(held.TTL, term), held.Until()})
 		}
 	}
 	return all
@@ -99,10 +99,10 @@ func acquireInBatch(t *trial, want backend.Lease) backend.Lease {
 
 // wantPromisesKept checks a few times that the peer is refused each key until its promised end. It
 // asks rarely, since a request may prolong the life of a record. It returns the longest promise.
-func wantPromisesKept(t *trial, c caseClock, all []lockPromise) (longest time.Duration) {
+func wantPromisesKept(t *trial, c caseClock, all []promisedExpiry) (longest time.Duration) {
 	t.Helper()
 	type probe struct {
-		lockPromise
+		promisedExpiry
 		at       time.Time
 		required bool // in real time, the last answers may come too late to be judged
 	}

@@ -21,13 +21,13 @@ func (t readerSteps) newAttempt(ttl time.Duration) backend.Lease {
 // gap that the backend leaves for writers.
 func (t readerSteps) mustRead(b backend.Backend, ttl time.Duration) backend.Lease {
 	t.Helper()
-	got, _ := t.readShort(b, ttl)
+	got, _ := t.acquireShortShared(b, ttl)
 	return got
 }
 
-// readShort acquires a shared lease with a short TTL. It returns false if the call failed after
+// acquireShortShared acquires a shared lease with a short TTL. It returns false if the call failed after
 // using up half of the TTL, since a backend may reject a lease that has nearly expired.
-func (t readerSteps) readShort(b backend.Backend, ttl time.Duration) (backend.Lease, bool) {
+func (t readerSteps) acquireShortShared(b backend.Backend, ttl time.Duration) (backend.Lease, bool) {
 	t.Helper()
 	for deadline := time.Now().Add(wakeUpTimeout); ; time.Sleep(20 * time.Millisecond) {
 		want := t.newAttempt(ttl)

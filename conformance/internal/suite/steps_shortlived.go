@@ -34,8 +34,8 @@ type shortLivedClient struct {
 	cleanups []func()
 }
 
-// newShortLived makes a client, for a key of its own.
-func newShortLived(t *trial) *shortLivedClient {
+// newShortLivedClient makes a client, for a key of its own.
+func newShortLivedClient(t *trial) *shortLivedClient {
 	t.Helper()
 	m := &shortLivedClient{TB: t.TB, trial: t, name: crand.Text()}
 	t.key += "." + m.name

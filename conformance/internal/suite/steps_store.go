@@ -16,9 +16,9 @@ import (
 // storeTrial is a trial of a cas.Store. mine and other are the stores of its two clients.
 type storeTrial struct {
 	*trial
-	mine, other cas.Store
-	token       int64 // the records' token: the current time, so that no sweep removes them
-	reached     bool  // the store has answered
+	mine, other      cas.Store
+	token            int64 // the records' token: the current time, so that no sweep removes them
+	storeHasAnswered bool  // the store has answered
 }
 
 // newRecord returns a new record of a free key, with further fields if any. The records are valid,
@@ -66,7 +66,7 @@ func (t *storeTrial) mustGet(s cas.Store, key string) (e cas.Entry) {
 		e, err = s.Get(t.ctx, key)
 		return err
 	})
-	if !t.reached && t.isOutage(err) {
+	if !t.storeHasAnswered && t.isOutage(err) {
 		t.harnessOrBackendFailed("%s: the first Get fails with %.500q", checkServerAdvice, err)
 	}
 	if err != nil {

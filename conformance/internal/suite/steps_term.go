@@ -11,12 +11,12 @@ import (
 // termSteps are the test helpers that check that leases last for their TTL and then expire.
 type termSteps struct{ *trial }
 
-// A timed scenario returns scenarioJudged, or the reason why it was inconclusive.
+// A timed scenario returns scenarioConclusive, or the reason why it was inconclusive.
 const (
-	scenarioJudged = ""
-	machineStalled = "the machine stalled"
-	keyFreedLate   = "the key is still held after the end of the term"
-	clientGaveUp   = "the client gives up a call that takes half of the term"
+	scenarioConclusive = ""
+	machineStalled     = "the machine stalled"
+	keyFreedLate       = "the key is still held after the end of the term"
+	clientGaveUp       = "the client gives up a call that takes half of the term"
 )
 
 // lateExpiryAdvice is the hint for a server that frees keys late, which the contract allows.
@@ -35,7 +35,7 @@ func (t termSteps) runTimed(scenario func(term time.Duration) string) {
 	var missed string
 	for term := t.shortTTL; term == t.shortTTL || term < t.longTTL; term *= 2 {
 		t.key = key + term.String()
-		if missed = scenario(term); missed == scenarioJudged {
+		if missed = scenario(term); missed == scenarioConclusive {
 			return
 		}
 		judgeHistory(t.trial)
@@ -97,7 +97,7 @@ func (t termSteps) wantExpired(what string, call func() error) string {
 	if !errors.Is(err, backend.ErrLost) {
 		t.Errorf("%s after the end of the term: %v, want ErrLost", what, err)
 	}
-	return scenarioJudged
+	return scenarioConclusive
 }
 
 // acquireShort acquires a lease that is meant to expire during the case. It returns false if the
@@ -118,7 +118,7 @@ func (t termSteps) acquireShort(b backend.Backend, want backend.Lease) (backend.
 func (t termSteps) acquireAndLapse(term time.Duration) (backend.Lease, bool) {
 	t.Helper()
 	held, ok := t.acquireShort(t.b, t.newLease(term))
-	if ok = ok && t.observe(); ok {
+	if ok = ok && t.showLeaseToClients(); ok {
 		sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate + t.slack))
 	}
 	return held, ok
@@ -126,15 +126,15 @@ func (t termSteps) acquireAndLapse(term time.Duration) (backend.Lease, bool) {
 
 // sleepPastExpiry sleeps until a current lease with the given TTL has expired for both clients.
 func (t termSteps) sleepPastExpiry(term time.Duration) {
-	t.observe()
+	t.showLeaseToClients()
 	sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate))
 }
 
-// observe lets clients with ObservedExpiry see the lease that holds the key, so that they begin to
+// showLeaseToClients lets clients with ObservedExpiry see the lease that holds the key, so that they begin to
 // count its term. It returns false if the lease had expired already.
-func (t termSteps) observe() bool { return t.observeBy(t.peer) && t.observeBy(t.b) }
+func (t termSteps) showLeaseToClients() bool { return t.showLeaseTo(t.peer) && t.showLeaseTo(t.b) }
 
-func (t termSteps) observeBy(b backend.Backend) bool {
+func (t termSteps) showLeaseTo(b backend.Backend) bool {
 	if !t.h.ObservedExpiry {
 		return true
 	}
@@ -157,14 +157,14 @@ func (t termSteps) takeoverLimit() time.Duration {
 func (t termSteps) wantLockedUntil(end time.Time, term time.Duration) string {
 	t.Helper()
 	refusals := 0
-	for t.wantRefusedBefore(end) == scenarioJudged {
+	for t.wantRefusedBefore(end) == scenarioConclusive {
 		refusals++
 		time.Sleep(term / 20)
 	}
 	if refusals < 3 {
 		return machineStalled
 	}
-	return scenarioJudged
+	return scenarioConclusive
 }
 
 // lateInSecond is a point in a second at which rounding down to whole seconds loses most.
@@ -218,7 +218,7 @@ func (t termSteps) wantRefusedBefore(end time.Time) string {
 	case !errors.Is(err, backend.ErrHeld):
 		t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
 	}
-	return scenarioJudged
+	return scenarioConclusive
 }
 
 // wantExpiry checks that a running term that nobody renews ends by itself, however often others ask

@@ -29,7 +29,7 @@ func Run(t *testing.T, h Harness) {
 	h.deadline = deadlineOf(t)
 	h.terse = !writesJSON()
 	if h.Dir != "" {
-		writeUnfinished(t, h)
+		writePlaceholderReport(t, h)
 	}
 	r := &runner{h: h, report: newReport(t, h)}
 	r.runAll(t)

@@ -84,7 +84,7 @@ func (t *trial) tryRelease(b backend.Backend, held backend.Lease) error {
 	if mayHaveFreed(err) {
 		return nil
 	}
-	return t.settleRelease(b, held, err)
+	return t.retryReleaseIfUnknown(b, held, err)
 }
 
 // mayHaveFreed reports whether err is ErrLost from a Release that the backend retried.
@@ -92,8 +92,8 @@ func mayHaveFreed(err error) bool {
 	return backend.SentAgain(err) && errors.Is(err, backend.ErrLost)
 }
 
-// settleRelease returns err, the error of a Release, or repeats the call if its outcome is unknown.
-func (t *trial) settleRelease(b backend.Backend, held backend.Lease, err error) error {
+// retryReleaseIfUnknown returns err, the error of a Release, or repeats the call if its outcome is unknown.
+func (t *trial) retryReleaseIfUnknown(b backend.Backend, held backend.Lease, err error) error {
 	if !t.isOutcomeUnknown(err) {
 		return err
 	}
@@ -280,8 +280,8 @@ func tryKey(t *trial, b backend.Backend, suffix string, ttl time.Duration) (got 
 	return got, err == nil
 }
 
-// peerGets reports whether the second client can acquire t.key+suffix, and releases it if so.
-func peerGets(t *trial, suffix string) bool {
+// peerCanAcquire reports whether the second client can acquire t.key+suffix, and releases it if so.
+func peerCanAcquire(t *trial, suffix string) bool {
 	got, granted := tryKey(t, t.peer, suffix, longTTL)
 	if granted {
 		_ = t.tryRelease(t.peer, got) // the cases of Release judge that

@@ -77,9 +77,9 @@ var hintByCase = map[string]string{
 // hintFor returns advice on a failure, or "". args are the arguments of the failure's message.
 func hintFor(id string, args []any) string {
 	for _, arg := range args {
-		if err, ok := arg.(error); ok && flattenedSentinel(err) != "" {
+		if err, ok := arg.(error); ok && sentinelOnlyInText(err) != "" {
 			return fmt.Sprintf("the error has the text of %s, but errors.Is does not find that error in it. "+
-				"Wrap errors with %%w instead of %%v, or with backend.WrapError", flattenedSentinel(err))
+				"Wrap errors with %%w instead of %%v, or with backend.WrapError", sentinelOnlyInText(err))
 		}
 	}
 	return hintByCase[id]
@@ -100,10 +100,10 @@ var sentinels = []sentinel{
 	{"context.DeadlineExceeded", context.DeadlineExceeded},
 }
 
-// flattenedSentinel names a sentinel whose text err contains without wrapping it, or returns "". An
+// sentinelOnlyInText names a sentinel whose text err contains without wrapping it, or returns "". An
 // error that wraps one sentinel may hide another on purpose, as backend.WrapError does with a
 // client library's time-out.
-func flattenedSentinel(err error) string {
+func sentinelOnlyInText(err error) string {
 	if slices.ContainsFunc(sentinels, func(s sentinel) bool { return errors.Is(err, s.err) }) {
 		return ""
 	}

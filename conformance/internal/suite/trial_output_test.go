@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// slowHeading lets other goroutines run before it prints a heading.
-type slowHeading struct {
+// slowHeadingTB lets other goroutines run before it prints a heading.
+type slowHeadingTB struct {
 	testing.TB
 	lines chan string
 }
 
-func (s slowHeading) Errorf(format string, args ...any) {
+func (s slowHeadingTB) Errorf(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	if line == "heading" {
 		for range 100 {
@@ -28,7 +28,7 @@ func (s slowHeading) Errorf(format string, args ...any) {
 func TestHeadingIsPrintedBeforeConcurrentFailures(t *testing.T) {
 	const goroutines = 4
 	lines := make(chan string, 2*goroutines)
-	out := newOutput(slowHeading{t, lines})
+	out := newOutput(slowHeadingTB{t, lines})
 	var wg sync.WaitGroup
 	for range goroutines {
 		wg.Go(func() { out.fail("heading", "", "failure") })

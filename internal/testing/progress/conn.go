@@ -24,7 +24,7 @@ func (p *Process) RemoteDialer(dial func() (net.Conn, error)) (remote func() (ne
 		go l.forward(server, wire, l.oneWay)
 		go l.forward(wire, server, func() time.Duration {
 			l.requests.Add(1)
-			return l.oneWay() + l.commit
+			return l.oneWay() + l.extraWriteTime
 		})
 		return client, nil
 	}, l.connections

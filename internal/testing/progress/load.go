@@ -90,9 +90,9 @@ const (
 	// nonStarvingShare only rules out starvation.
 	fairShare, nonStarvingShare = 0.5, 0.1
 
-	// streamShare is the fraction of calls that must succeed for a caller that takes the lock
+	// minStreamSuccessRate is the fraction of calls that must succeed for a caller that takes the lock
 	// briefly at fixed intervals.
-	streamShare = 0.9
+	minStreamSuccessRate = 0.9
 
 	// These limit one caller's requests per second, on a busy lock and while it waits for a long
 	// hold. A caller that spins would send 1,000, and an idle waiter should send about one.
@@ -139,7 +139,7 @@ func Loads() []Load {
 	}, {
 		// A write takes ten times as long as a read, and a hand-over may take five writes.
 		Name:   "slow writes",
-		groups: []processGroup{groupOf(12, impatient).withNetwork(network{commit: 9 * ms})},
+		groups: []processGroup{groupOf(12, impatient).withNetwork(network{extraWriteTime: 9 * ms})},
 		warmUp: time.Second, length: 20 * time.Second,
 		bounds: Figures{Idle: 0.5, Share: nonStarvingShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
@@ -154,12 +154,12 @@ func Loads() []Load {
 		Name:   "writes after a slow hold",
 		groups: []processGroup{groupOf(1, slowHold), groupOf(1, writes), groupOf(2, worker)},
 		warmUp: 4 * time.Second, length: 4 * time.Second,
-		bounds: Figures{Idle: maxContendedIdleFraction, Share: streamShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
+		bounds: Figures{Idle: maxContendedIdleFraction, Share: minStreamSuccessRate, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
 		Name:   "reads after a slow hold",
 		groups: []processGroup{groupOf(1, slowHold), groupOf(1, reads), groupOf(2, worker)},
 		warmUp: 4 * time.Second, length: 4 * time.Second,
-		bounds: Figures{Idle: maxContendedIdleFraction, Share: streamShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
+		bounds: Figures{Idle: maxContendedIdleFraction, Share: minStreamSuccessRate, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
 		Name:   "readers alone",
 		groups: []processGroup{groupOf(1, backup), groupOf(3, overlapped)},

@@ -14,9 +14,9 @@ import (
 
 // network describes the connection between a process and each of its stores.
 type network struct {
-	roundTrip   time.Duration // zero means a millisecond
-	commit      time.Duration // a write takes this much longer than a read
-	connections int           // limits the requests in flight; zero for no limit
+	roundTrip      time.Duration // zero means a millisecond
+	extraWriteTime time.Duration // a write takes this much longer than a read
+	connections    int           // limits the requests in flight; zero for no limit
 }
 
 // Process is a simulated process. Each of its methods makes a link to one store, which delays and
@@ -110,7 +110,7 @@ func (l *link) send(ctx context.Context, kind requestKind, serve func()) error {
 	l.requests.Add(1)
 	delay := l.oneWay()
 	if kind != readRequest {
-		delay += l.commit
+		delay += l.extraWriteTime
 	}
 	if !sleep.For(ctx, delay) {
 		return ctx.Err()

@@ -18,8 +18,8 @@ type sharedServer struct {
 }
 
 var (
-	lendMu         sync.Mutex
-	serverReturned = sync.NewCond(&lendMu)
+	sharedServersMu sync.Mutex
+	serverReturned  = sync.NewCond(&sharedServersMu)
 )
 
 // addRunningServers adds the servers at addrs to the inventory, by the flavour that each reports.
@@ -75,8 +75,8 @@ func infoField(info, name string) string {
 func borrowServers(tb testing.TB, f Flavour, n int) []*Server {
 	tb.Helper()
 	all := foundServers().running[f]
-	lendMu.Lock()
-	defer lendMu.Unlock()
+	sharedServersMu.Lock()
+	defer sharedServersMu.Unlock()
 	for {
 		var free []*sharedServer
 		usable := 0
@@ -107,8 +107,8 @@ func claimServers(tb testing.TB, f Flavour, ls []*sharedServer) []*Server {
 		all = append(all, &Server{Addr: l.addr, Flavour: f, tb: tb})
 	}
 	tb.Cleanup(func() {
-		lendMu.Lock()
-		defer lendMu.Unlock()
+		sharedServersMu.Lock()
+		defer sharedServersMu.Unlock()
 		for _, l := range ls {
 			l.borrower = ""
 		}

@@ -71,9 +71,9 @@ func (a *Attempt) startTerm() {
 // age returns the time since startTerm.
 func (a *Attempt) age() time.Duration { return time.Since(a.want.Lease.Start) }
 
-// prepare sets what the next Acquire asks for. It fails if an earlier lease has to be released
+// prepareAcquire sets what the next Acquire asks for. It fails if an earlier lease has to be released
 // first, and that release gets no answer.
-func (a *Attempt) prepare(ctx context.Context) error {
+func (a *Attempt) prepareAcquire(ctx context.Context) error {
 	if a.state.unanswered() {
 		if a.worthResending() {
 			return nil
@@ -203,10 +203,10 @@ func (a *Attempt) finishAsync(ctx context.Context) *asyncRequest {
 	return req
 }
 
-// settle records the outcome of a request whose caller has given up. If the request is still in
+// settleAbandonedRequest records the outcome of a request whose caller has given up. If the request is still in
 // flight, settle cancels it first. A grant is treated like a lost reply, so that abandon releases
 // it.
-func (a *Attempt) settle() {
+func (a *Attempt) settleAbandonedRequest() {
 	if a.state == stateBatched {
 		answer := a.takeBatchAnswer()
 		a.noteAcquireFailure(answer.Lease, cmp.Or(answer.Err, fail.ErrUnknown))
@@ -261,7 +261,7 @@ func (a *Attempt) takeUnusedLease() *lease.Manager {
 // abandon prepares to undo a request that the store may have granted or queued. It records the
 // request as an unused lease, which the caller must then release.
 func (a *Attempt) abandon() {
-	a.settle()
+	a.settleAbandonedRequest()
 	if a.state.unanswered() || a.state.inQueue() {
 		a.storeUnusedLease(a.want)
 	}

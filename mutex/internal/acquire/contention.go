@@ -48,7 +48,7 @@ func (c *contentionTable) take(key string) (length uint, waitFirst bool) {
 	s := c.streaks[key]
 	delete(c.streaks, key)
 	justReleased := time.Since(s.releasedAt) <= maxTimeSinceRelease
-	return s.length, justReleased && skipsAcquire(s.length)
+	return s.length, justReleased && shouldGoStraightToWait(s.length)
 }
 
 // noteRelease notes that the backend has confirmed the release of key.
@@ -75,10 +75,10 @@ func (c *contentionTable) put(key string, length uint) {
 	c.streaks[key] = waitStreak{length: length}
 }
 
-// skipsAcquire reports whether a call should go straight to Wait after length consecutive calls had
+// shouldGoStraightToWait reports whether a call should go straight to Wait after length consecutive calls had
 // to wait. It reports false for the lengths 0, 1, 2, 4, 8 and so on, so that brief contention costs
 // few needless Waits.
-func skipsAcquire(length uint) bool {
+func shouldGoStraightToWait(length uint) bool {
 	zeroOrPowerOfTwo := bits.OnesCount(length) <= 1
 	return !zeroOrPowerOfTwo && length%callsPerStreakCheck != 0
 }

@@ -57,20 +57,20 @@ var errPatienceOver = errors.New("the lock server did not answer in time")
 // patience is the retry state of one caller. It decides when the caller gives up, and how long it
 // pauses between attempts.
 type patience struct {
-	client    *Client
-	ctx       context.Context // the caller's context
-	key       string
-	waits     WaitFor
-	isJob     bool // see Request
-	keyOutage *Outage
-	onAttempt func(error) // may be nil
+	client         *Client
+	ctx            context.Context // the caller's context
+	key            string
+	waits          WaitFor
+	isScheduledJob bool // see Request
+	keyOutage      *Outage
+	onAttempt      func(error) // may be nil
 
-	calledAt    time.Duration // the beginning of the last call of the backend
-	failures    int           // calls that got neither a grant nor a refusal
-	endsAwaited int           // pauses that lasted until the end that the backend had named for an outage
-	sent        bool          // one of the calls may have reached a server
-	unavailable error         // see Findings
-	giveUpErr   error         // see Findings
+	calledAt          time.Duration // the beginning of the last call of the backend
+	failures          int           // calls that got neither a grant nor a refusal
+	outageEndsAwaited int           // pauses that lasted until the end that the backend had named for an outage
+	sent              bool          // one of the calls may have reached a server
+	unavailable       error         // see Findings
+	giveUpErr         error         // see Findings
 
 	splitVotes int             // split votes that were retried
 	lateGrants int             // grants that came after their term
@@ -248,15 +248,15 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 	longest := pauseLimit(p.failures, took, left)
 	pause := max(jitter.Of(seed, p.failures, longest), time.Millisecond)
 	switch {
-	case lasts > 0 && p.isJob:
+	case lasts > 0 && p.isScheduledJob:
 		// Retry exactly when the outage ends, as all hosts that start this job do. A host that came
 		// later could find the job done and the key free, and would run it again.
 		pause = min(pause, max(lasts, fail.ResendPause))
 	case lasts > 0:
-		spread := jitter.Of(seed, p.failures, spreadBackOff.Limit(p.endsAwaited+1))
+		spread := jitter.Of(seed, p.failures, spreadBackOff.Limit(p.outageEndsAwaited+1))
 		pause = min(lasts, knownOutagePause) + spread
 		if lasts <= knownOutagePause {
-			p.endsAwaited++
+			p.outageEndsAwaited++
 		}
 	}
 	if !p.hasDeadline() {

@@ -39,9 +39,9 @@ func (s keySilence) isForgotten(now time.Duration) bool {
 	return !s.asking && now-s.changedAt > silenceRetention
 }
 
-// at returns s updated to the time now. It adds the time of a request in flight, and resets a stale
+// advancedTo returns s updated to the time now. It adds the time of a request in flight, and resets a stale
 // record.
-func (s keySilence) at(now time.Duration) keySilence {
+func (s keySilence) advancedTo(now time.Duration) keySilence {
 	switch {
 	case s.asking:
 		s.waited += now - s.changedAt
@@ -58,7 +58,7 @@ func (c *Client) beginRequest(key string) {
 	t := &c.silences
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := t.byKey[key].at(now)
+	s := t.byKey[key].advancedTo(now)
 	s.asking = true
 	t.byKey[key] = s
 }
@@ -76,7 +76,7 @@ func (c *Client) endRequest(key string, err error) {
 	}
 
 	now := c.cfg.Clock.Elapsed()
-	s := t.byKey[key].at(now)
+	s := t.byKey[key].advancedTo(now)
 	s.asking = false
 	if unavailable {
 		s.lastErr = err
@@ -95,7 +95,7 @@ func (c *Client) endRequest(key string, err error) {
 // Outage.
 func (c *Client) Silence(key string, outage *Outage) error {
 	c.silences.mu.Lock()
-	s := c.silences.byKey[key].at(c.cfg.Clock.Elapsed())
+	s := c.silences.byKey[key].advancedTo(c.cfg.Clock.Elapsed())
 	c.silences.mu.Unlock()
 	if outage.Backlogged() {
 		s.waited = max(s.waited, c.cfg.Pool.Requests.Silence())

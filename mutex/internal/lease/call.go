@@ -36,7 +36,7 @@ func (m *Manager) awaitCallEnd(ctx context.Context) error {
 // it gets an event for the call.
 func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(context.Context) error) (err error) {
 	var e Event
-	observed := h != nil && h.link != nil
+	observed := h != nil && h.linkCtx != nil
 	if observed {
 		e = h.event(op)
 	}

@@ -39,7 +39,7 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Leas
 
 	h.end(m.elapsed())
 	h.callbacks.Overdue()
-	h.expectUnlock()
+	h.startMissingUnlockTimer()
 	m.enter(stateDone)
 	return m.term.Lease, until, nil
 }

@@ -42,7 +42,7 @@ func (h *Hold) Watch(handle *Handle) {
 func (h *Hold) Mute() {
 	h.manager.mu.Lock()
 	defer h.manager.mu.Unlock()
-	h.muted = true
+	h.reportsMuted = true
 }
 
 // checkHandles looks for dropped handles of a held lease. It polls, since runtime.AddCleanup would
@@ -68,12 +68,12 @@ func (h *Hold) checkHandle() {
 	}
 }
 
-// expectUnlock reports a missing Unlock after missingUnlockDelay. It is called when the hold has
+// startMissingUnlockTimer reports a missing Unlock after missingUnlockDelay. It is called when the hold has
 // ended in another way than by Unlock.
-func (h *Hold) expectUnlock() {
+func (h *Hold) startMissingUnlockTimer() {
 	m := h.manager
 	work := m.pool.cfg.Work
-	if h.watchEnded || h.muted || h.provisional || work.Closed() {
+	if h.watchEnded || h.reportsMuted || h.provisional || work.Closed() {
 		return
 	}
 	h.watch.overdueTimer = time.AfterFunc(missingUnlockDelay, func() {

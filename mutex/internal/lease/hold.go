@@ -30,18 +30,18 @@ type Hold struct {
 	listeners map[*Listener]struct{}
 	watch     unlockWatch
 
-	// link is the context of the hold's Lock, for the observer. It is nil if the observer does not
+	// linkCtx is the context of the hold's Lock, for the observer. It is nil if the observer does not
 	// know the hold.
-	link context.Context
+	linkCtx context.Context
 
 	activeCalls int32 // the observer learns of the hold's end only when this is zero
 	endObserved bool  // the observer has been told of the end
 
-	provisional bool // see Claim.Provisional
-	over        bool // the hold was unlocked, lost or exported
-	unwatched   bool // no caller looks for a loss, so Config.Report is told
-	muted       bool // see Mute
-	watchEnded  bool // Unlock was called, or was reported as missing
+	provisional  bool // see Claim.Provisional
+	over         bool // the hold was unlocked, lost or exported
+	unwatched    bool // no caller looks for a loss, so Config.Report is told
+	reportsMuted bool // see Mute
+	watchEnded   bool // Unlock was called, or was reported as missing
 }
 
 // Key returns the key that is locked.
@@ -154,8 +154,8 @@ func (h *Hold) end(at time.Duration) {
 
 // backgroundContext returns the parent context of calls that nobody waits for.
 func (h *Hold) backgroundContext() context.Context {
-	if h.link != nil {
-		return h.link
+	if h.linkCtx != nil {
+		return h.linkCtx
 	}
 	return h.manager.backgroundContext()
 }

@@ -23,9 +23,9 @@ type clockJumpWatcher struct {
 	interval time.Duration
 	onJump   func()
 
-	liveHolds atomic.Int64
-	timerSet  atomic.Bool
-	ahead     atomic.Int64 // Clock.WallAhead at the last check
+	liveHolds     atomic.Int64
+	timerSet      atomic.Bool
+	lastWallAhead atomic.Int64 // Clock.WallAhead at the last check
 }
 
 func (w *clockJumpWatcher) holdBegins() {
@@ -48,7 +48,7 @@ func (w *clockJumpWatcher) startTimer() {
 // check calls onJump if the wall clock has jumped ahead since the last check.
 func (w *clockJumpWatcher) check() {
 	ahead := w.clock.WallAhead(time.Now())
-	before := time.Duration(w.ahead.Swap(int64(ahead)))
+	before := time.Duration(w.lastWallAhead.Swap(int64(ahead)))
 
 	w.timerSet.Store(false)
 	if w.liveHolds.Load() > 0 {

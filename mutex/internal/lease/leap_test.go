@@ -7,7 +7,7 @@ import (
 )
 
 // stepWallClock makes the pool believe that the wall clock was set ahead by d.
-func (r *rig) stepWallClock(d time.Duration) { r.pool.clockJumps.ahead.Add(int64(-d)) }
+func (r *rig) stepWallClock(d time.Duration) { r.pool.clockJumps.lastWallAhead.Add(int64(-d)) }
 
 // A virtual machine was paused, and one of its two locks has ended meanwhile. When the wall clock
 // jumps, both must be renewed at once, which reveals the loss.

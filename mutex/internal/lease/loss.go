@@ -87,7 +87,7 @@ func (m *Manager) lose(at time.Duration, why Reason, cause error) {
 	h.noteLoss(why, cause)
 	h.end(at)
 	h.callbacks.Overdue()
-	h.expectUnlock()
+	h.startMissingUnlockTimer()
 	if why == reasonTaken {
 		m.enter(stateDone) // there is nothing to release
 		return
@@ -115,7 +115,7 @@ func (h *Hold) noteLoss(why Reason, cause error) {
 // reportsLoss reports whether the hold's loss goes to Config.Report. A loss by MaxHold goes there
 // even if a caller could get the error, since that caller probably hangs.
 func (h *Hold) reportsLoss() bool {
-	reportsMaxHold := h.loss.why == reasonMaxHold && !h.muted
+	reportsMaxHold := h.loss.why == reasonMaxHold && !h.reportsMuted
 	return h.unwatched || reportsMaxHold
 }
 

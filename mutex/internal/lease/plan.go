@@ -44,15 +44,15 @@ type renewal struct {
 
 	unplanned bool // the holder has asked for it, by Renew or Export
 
-	err     error
-	parked  bool          // Park has succeeded
-	renewed bool          // Renew has succeeded; err is still set if a Park failed before it
-	longest time.Duration // the longest term or park among the requests that may have arrived
+	err                  error
+	parked               bool          // Park has succeeded
+	renewed              bool          // Renew has succeeded; err is still set if a Park failed before it
+	longestRequestedTerm time.Duration // the longest term or park among the requests that may have arrived
 
 	// The backend can ask the manager to repeat a park, or to release it on time (see
 	// backend.RepeatPark).
-	repeatAfter   time.Duration // zero if the park need not be repeated
-	releaseOnTime bool          // the park may end late
+	repeatAfter      time.Duration // zero if the park need not be repeated
+	parkNeedsRelease bool          // the park may end late
 }
 
 // lockedDuration returns the time for which a successful attempt keeps the key locked.
@@ -101,7 +101,7 @@ func afterRenewal(s renewalState, n leasePurpose, r renewal, now clock.Moment) (
 	case s.lockedUntil(now) < n.minHoldEnd: // the backend grants only a part at a time
 		every := validityOf(r.lockedDuration()) / 3
 		s.renewAt = r.term.Start.At + every - s.jitter(every/10)
-	case r.parked && !s.outlastsMinHold(n) && !r.releaseOnTime:
+	case r.parked && !s.outlastsMinHold(n) && !r.parkNeedsRelease:
 		return s, forgetLease // the park ends by itself, and on time
 	default:
 		s.renewAt = 0 // only the release at the end of MinHold remains
@@ -143,8 +143,8 @@ func (s *renewalState) recordFailure(err error, took time.Duration) {
 func (s *renewalState) recordSent(r renewal, now time.Duration) {
 	// Assume that the request has arrived as late as now, since the server counts from the arrival.
 	// A delay within the drift of the server's clock makes no difference.
-	ifPrompt := r.term.Start.At + r.longest
-	ifLate := now + validityOf(r.longest)
+	ifPrompt := r.term.Start.At + r.longestRequestedTerm
+	ifLate := now + validityOf(r.longestRequestedTerm)
 	s.latestPossibleEnd = max(s.latestPossibleEnd, ifPrompt, ifLate)
 }
 

@@ -54,7 +54,7 @@ func TestAfterRenewalPlansTheNextStep(t *testing.T) {
 			want: forgetLease, wantLockedUntil: 60 * s},
 		"parked after a longer park": {need: keeping, renewal: renewal{park: rest, parked: true}, lastEnd: time.Hour,
 			want: setTimer, wantLockedUntil: 60 * s},
-		"the park may end late": {need: keeping, renewal: renewal{park: rest, parked: true, releaseOnTime: true},
+		"the park may end late": {need: keeping, renewal: renewal{park: rest, parked: true, parkNeedsRelease: true},
 			want: setTimer, wantLockedUntil: 60 * s},
 		"the park has to be repeated": {need: keeping, renewal: renewal{park: rest, parked: true, repeatAfter: 5 * s},
 			want: setTimer, wantLockedUntil: 60 * s, from: 8 * s, to: 8 * s},

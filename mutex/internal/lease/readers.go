@@ -21,10 +21,10 @@ type ReaderGroup struct {
 	callbacks   ReaderCallbacks
 
 	// The fields below are guarded by manager.mu.
-	readers map[*Hold]*time.Timer // the readers that have not unlocked, each with its MaxHold timer
-	live    int                   // the number of those readers that have not ended
-	last    *Hold                 // the reader that unlocked last; nil until all have
-	pinned  bool                  // the lease stays even without readers
+	readers     map[*Hold]*time.Timer // the readers that have not unlocked, each with its MaxHold timer
+	live        int                   // the number of those readers that have not ended
+	last        *Hold                 // the reader that unlocked last; nil until all have
+	leasePinned bool                  // the lease stays even without readers
 }
 
 // Reader asks to join a ReaderGroup.
@@ -58,12 +58,12 @@ func (g *ReaderGroup) Begin(ctx context.Context, sharedLease *Hold, callbacks Re
 	defer m.mu.Unlock()
 	*g = ReaderGroup{manager: m, sharedLease: sharedLease, callbacks: callbacks, readers: make(map[*Hold]*time.Timer)}
 	m.group = g
-	sharedLease.muted = true        // each reader reports for itself
+	sharedLease.reportsMuted = true // each reader reports for itself
 	sharedLease.provisional = false // make its Unlock return the result of the release
 	if m.pool.cfg.Observe != nil {
 		// The observer sees the renewals and the release of the shared lease, but not its end. It
 		// sees the end of each reader instead.
-		sharedLease.link = newLink(ctx)
+		sharedLease.linkCtx = newLinkContext(ctx)
 		sharedLease.endObserved = true
 	}
 
@@ -101,8 +101,8 @@ func (g *ReaderGroup) Pin() bool {
 	m := g.manager
 	m.mu.Lock()
 	defer m.unlockAndReport(nil)
-	g.pinned = !g.isEmpty() && g.sharedLease.isStillHeld(m.now())
-	return g.pinned
+	g.leasePinned = !g.isEmpty() && g.sharedLease.isStillHeld(m.now())
+	return g.leasePinned
 }
 
 // Unpin releases the lease if it has no readers. When ctx ends, the release goes on in the
@@ -111,7 +111,7 @@ func (g *ReaderGroup) Unpin(ctx context.Context) {
 	m := g.manager
 	m.mu.Lock()
 	defer m.unlockAndReport(nil)
-	g.pinned = false
+	g.leasePinned = false
 	if g.isEmpty() {
 		g.callbacks.Emptied()
 		defer g.callbacks.Gone()
@@ -120,7 +120,7 @@ func (g *ReaderGroup) Unpin(ctx context.Context) {
 	}
 }
 
-func (g *ReaderGroup) isEmpty() bool { return len(g.readers) == 0 && !g.pinned }
+func (g *ReaderGroup) isEmpty() bool { return len(g.readers) == 0 && !g.leasePinned }
 
 // HasReaderSince reports whether a reader that began by the given time has not unlocked.
 func (g *ReaderGroup) HasReaderSince(t time.Duration) bool {
@@ -236,7 +236,7 @@ func (g *ReaderGroup) lose(h *Hold, at time.Duration, why Reason, cause error) {
 	h.noteLoss(why, cause)
 	g.end(h, at)
 	g.callbacks.Overdue(h)
-	h.expectUnlock()
+	h.startMissingUnlockTimer()
 	g.manager.lostReaders = append(g.manager.lostReaders, h)
 }
 

@@ -212,7 +212,7 @@ func (p *Pool) sendRenew(ctx context.Context, r *renewal) error {
 	err := p.cfg.Backend.Renew(ctx, r.term.Lease)
 	r.renewed = err == nil
 	if !backend.Unsent(err) {
-		r.longest = max(r.longest, r.term.Lease.TTL)
+		r.longestRequestedTerm = max(r.longestRequestedTerm, r.term.Lease.TTL)
 	}
 	return err
 }
@@ -229,9 +229,9 @@ func (p *Pool) sendPark(ctx context.Context, r *renewal, by backend.Holder, brid
 	}
 	r.parked = err == nil
 	r.repeatAfter = asked.After()
-	r.releaseOnTime = asked.Release()
+	r.parkNeedsRelease = asked.Release()
 	if !backend.Unsent(err) {
-		r.longest = r.park
+		r.longestRequestedTerm = r.park
 	}
 	if bridge && !isAnswered(err) && ctx.Err() == nil {
 		_ = p.sendRenew(ctx, r) // the attempt has failed either way, so the park is tried again

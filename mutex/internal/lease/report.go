@@ -14,7 +14,7 @@ func (h *Hold) Announce(ctx context.Context) {
 		return
 	}
 	m.mu.Lock()
-	h.link = newLink(ctx)
+	h.linkCtx = newLinkContext(ctx)
 	h.activeCalls++ // hold back the event for the hold's end until this event was delivered
 	defer func() {
 		h.activeCalls--
@@ -24,17 +24,17 @@ func (h *Hold) Announce(ctx context.Context) {
 	m.withoutLock(func() { m.pool.observeMoment(ctx, e, nil) })
 }
 
-// newLink returns the context that links a hold's later events to its Lock. It has the values of
+// newLinkContext returns the context that links a hold's later events to its Lock. It has the values of
 // ctx, but not its cancellation or its limit on tracing spans, since later work is not part of that
 // Lock.
-func newLink(ctx context.Context) context.Context {
+func newLinkContext(ctx context.Context) context.Context {
 	return spanbudget.With(context.WithoutCancel(ctx), nil)
 }
 
 // event returns the observer's event for an operation of the hold.
 func (h *Hold) event(op Op) Event {
 	m := h.manager
-	e := Event{Op: op, Key: m.key, Link: h.link, Reader: m.policy.Reader}
+	e := Event{Op: op, Key: m.key, Link: h.linkCtx, Reader: m.policy.Reader}
 	if !e.Reader {
 		e.Token = h.token
 	}
@@ -73,7 +73,7 @@ func (m *Manager) unlockAndReport(h *Hold) {
 	if h != nil && h.shouldObserveEnd() {
 		h.endObserved = true
 		// The arguments are read now. The call comes last, even if Report panics.
-		defer m.pool.observeMoment(h.link, h.event(opEnded), h.lossError())
+		defer m.pool.observeMoment(h.linkCtx, h.event(opEnded), h.lossError())
 	}
 	m.mu.Unlock()
 
@@ -88,6 +88,6 @@ func (m *Manager) unlockAndReport(h *Hold) {
 
 // shouldObserveEnd reports whether it is time to tell the observer of the hold's end.
 func (h *Hold) shouldObserveEnd() bool {
-	announced := h.link != nil
+	announced := h.linkCtx != nil
 	return announced && h.over && h.activeCalls == 0 && !h.endObserved
 }

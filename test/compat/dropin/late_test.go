@@ -14,9 +14,9 @@ import (
 
 // pollingClient hides its client in an unexported field, so that the adapter only polls and never
 // retries early.
-type pollingClient struct{ hiddenClient }
+type pollingClient struct{ unexportedClient }
 
-type hiddenClient interface{ goredis.UniversalClient }
+type unexportedClient interface{ goredis.UniversalClient }
 
 // lockWithDelayedRequest calls Lock through a proxy that holds back the first request that contains
 // match. Another mutex holds the key during the first try. After that try the key is freed, and

@@ -21,7 +21,7 @@ func TestLateGrantMessageIsFound(t *testing.T) {
 	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
-	for make, want := range map[string]bool{implEager: true, implOurs: false} {
+	for make, want := range map[string]bool{implLateStart: true, implOurs: false} {
 		t.Run(make, func(t *testing.T) {
 			t.Parallel()
 			heard, found := false, false

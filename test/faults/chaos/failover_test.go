@@ -49,7 +49,7 @@ func TestFailover(t *testing.T) {
 					running <- struct{}{}
 					t.Cleanup(func() { <-running })
 					if slices.Contains(in.safe, make) {
-						in.wantLaws(t, f, make)
+						in.wantNoViolations(t, f, make)
 					} else {
 						in.wantTwoHolders(t, f, make)
 					}
@@ -59,7 +59,7 @@ func TestFailover(t *testing.T) {
 	})
 }
 
-func (in incident) wantLaws(t *testing.T, f redistest.Flavour, make string) {
+func (in incident) wantNoViolations(t *testing.T, f redistest.Flavour, make string) {
 	r := in.run(t, f, make, incidentTTL)
 	for _, failure := range r.failures() {
 		t.Error(failure)
@@ -136,9 +136,9 @@ func (w *world) hideDataLoss(lose func()) {
 	heal()
 }
 
-// waitUntilStale lets a copy of the data become stale: it lacks some locks, and has others that
+// waitUntilCopyIsStale lets a copy of the data become stale: it lacks some locks, and has others that
 // have ended.
-func (w *world) waitUntilStale() { time.Sleep(3 * w.TTL / 4) }
+func (w *world) waitUntilCopyIsStale() { time.Sleep(3 * w.TTL / 4) }
 
 // makeReplicasLag disconnects replicas from their primaries, by a login that fails.
 func (w *world) makeReplicasLag(replicas ...*host) {
@@ -146,7 +146,7 @@ func (w *world) makeReplicasLag(replicas ...*host) {
 		w.must(h.do("config", "set", "masteruser", "nobody", "masterauth", "wrong"))
 		w.must(h.do("client", "kill", "type", "master"))
 	}
-	w.waitUntilStale()
+	w.waitUntilCopyIsStale()
 }
 
 func restartEmpty(w *world) {
@@ -161,7 +161,7 @@ func restartEmpty(w *world) {
 func restartFromOlderLog(w *world) {
 	h := w.host(0)
 	w.must(h.copyData())
-	w.waitUntilStale()
+	w.waitUntilCopyIsStale()
 	w.hideDataLoss(func() {
 		h.Kill()
 		w.must(h.restoreData())
@@ -185,7 +185,7 @@ func moveAddress(w *world) {
 func restartFromOlderSnapshot(w *world) {
 	h := w.hostsWithRole(primary)[0]
 	w.await("a snapshot is saved", func() bool { return h.do("save") == nil })
-	w.waitUntilStale()
+	w.waitUntilCopyIsStale()
 	w.hideDataLoss(h.Restart)
 }
 

@@ -43,14 +43,14 @@ const (
 	implQuarantine = "quarantine" // distmutex with Options.Quarantine
 	implReplicas   = "replicas"   // distmutex with Options.Replicas of 1
 	implUnguarded  = "unguarded"  // a quorum of distmutex without its quarantine
-	implEager      = "eager"      // distmutex with the bug that lateStartBackend plants
+	implLateStart  = "eager"      // distmutex with the bug that lateStartBackend plants
 	implRedlock    = "redlock"
 	implRedsync    = "redsync"
 )
 
 // isOurs reports whether an implementation is distmutex, with or without a deliberate bug.
 func isOurs(make string) bool {
-	return isUnmodifiedDistmutex(make) || make == implUnguarded || make == implEager
+	return isUnmodifiedDistmutex(make) || make == implUnguarded || make == implLateStart
 }
 
 // isUnmodifiedDistmutex reports whether an implementation is distmutex without a deliberate bug.
@@ -62,7 +62,7 @@ func isUnmodifiedDistmutex(make string) bool {
 // only TTLs and timeouts, and leaves the other options at their defaults.
 func newLocker(c clientConfig) (locker, error) {
 	switch c.Make {
-	case implOurs, implQuarantine, implReplicas, implUnguarded, implEager:
+	case implOurs, implQuarantine, implReplicas, implUnguarded, implLateStart:
 		return newOurLocker(c)
 	case implRedlock:
 		nodes := clientsOf(c, func(o *goredis.UniversalOptions) {
@@ -141,7 +141,7 @@ func newOurLocker(c clientConfig) (locker, error) {
 		return nil, err
 	}
 	var b backend.Backend = s
-	if c.Make == implEager {
+	if c.Make == implLateStart {
 		b = backend.Wrap(b, plantLateStart)
 	}
 	if c.Seed%2 == 1 {

@@ -29,7 +29,7 @@ type result struct {
 	faultsEndedAt          int64
 	longestWait            time.Duration // only callers that got the lock count
 	longestWaitAfterFaults time.Duration // like longestWait, for calls that began after the faults
-	windows                int
+	linearizabilityWindows int
 
 	overlaps        []history.Violation
 	allowedOverlaps []history.Violation // two holders where the guarantees allow that
@@ -51,7 +51,7 @@ func (r *result) judge(w *world, injections []*injection, all []history.Hold) {
 		}
 	}
 	var linear []history.Violation
-	linear, r.windows = history.CheckLinearizable(all, r.usesDistmutex())
+	linear, r.linearizabilityWindows = history.CheckLinearizable(all, r.usesDistmutex())
 	if len(r.overlaps)+len(r.allowedOverlaps) == 0 {
 		// After an overlap, these would only report the same violation again.
 		r.otherViolations = append(r.otherViolations, linear...)
@@ -182,7 +182,7 @@ func (r *result) summary() summary {
 		Attempts: r.attempts, Granted: r.granted, Holds: r.accesses.Holds,
 		Writes: r.accesses.Writes, Refused: r.accesses.Stale, Lost: r.accesses.Lost, Mixed: r.accesses.Mixed,
 		TwoIn: len(r.overlaps), TwoInUnpromised: len(r.allowedOverlaps), Problems: r.problems,
-		Faults: r.faults, Unsuccessful: r.refused, Windows: r.windows,
+		Faults: r.faults, Unsuccessful: r.refused, Windows: r.linearizabilityWindows,
 		P50: r.percentile(50), P99: r.percentile(99), LatestLoss: r.maxLossDelay.String(),
 		LongestWait: r.longestWait.String(), LongestCalmWait: r.longestWaitAfterFaults.String(), Jain: r.fairness(),
 	}

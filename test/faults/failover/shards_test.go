@@ -37,9 +37,9 @@ func ownRecordKey(t *testing.T, s *redistest.Server) string {
 	return keys[0]
 }
 
-// recordInOldFormat declares a primary new as version 945bb77c of distmutex does: in the
+// declareNewInOldFormat declares a primary new as version 945bb77c of distmutex does: in the
 // cluster-wide record, without an election count.
-func recordInOldFormat(t *testing.T, common, primary *redistest.Server) {
+func declareNewInOldFormat(t *testing.T, common, primary *redistest.Server) {
 	mustDo(t, common, "set", tenuresKey, infoField(t, primary, "Replication", "master_replid")+"/0 0\n")
 }
 
@@ -79,7 +79,7 @@ func TestShardDeclaredNewWorksWhileAnotherIsDown(t *testing.T) {
 func TestShardAdoptsRecordWrittenByEarlierVersion(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		c, common, key := startTwoShards(t, f)
-		recordInOldFormat(t, common, c.Owner(key))
+		declareNewInOldFormat(t, common, c.Owner(key))
 		must(t, tryWithCommonRecord(t, c.URL()+longQuarantine, key))
 		mustDo(t, common, "del", tenuresKey)
 		must(t, tryAcquire(t, mustOpen(t, c.URL()+longQuarantine), "{"+key+"}later"))
@@ -101,7 +101,7 @@ func TestReshardingBeginsNoQuarantine(t *testing.T) {
 		c, common, key := startTwoShards(t, f)
 		wantQuarantine(t, "Acquire", tryAcquire(t, mustOpen(t, c.URL()+longQuarantine), key))
 		awaitCommonRecord(t, c, c.Owner(key))
-		recordInOldFormat(t, common, c.Owner(key)) // ends the quarantine
+		declareNewInOldFormat(t, common, c.Owner(key)) // ends the quarantine
 		must(t, tryWithCommonRecord(t, c.URL()+longQuarantine, key))
 
 		m := c.Migrate(ownRecordKey(t, c.Owner(key)))

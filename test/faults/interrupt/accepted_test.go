@@ -31,7 +31,7 @@ var acceptedGaps = []acceptedGap{
 	// expires, and a lease that expires leaves none. The late grant then blocks the key as a
 	// crashed holder would.
 	{"an acquire arrives over a term late", func(r *run) bool {
-		late := r.wire.slowestArrival()
+		late := r.wire.mostDelayedArrival()
 		return r.sc.store.onRedis() && strings.HasSuffix(late.duringCall, "Hold") && late.delay > ttl
 	}},
 
@@ -39,7 +39,7 @@ var acceptedGaps = []acceptedGap{
 	// depend on the client's idea of the server's clock, and so could end them early.
 	{"a late park lasts longer by its delay", func(r *run) bool {
 		parks := r.sc.minHold || r.row.usesPark
-		return parks && r.sc.store.onRedis() && r.longestGap <= r.wire.slowestArrival().delay+2*clientTimeout
+		return parks && r.sc.store.onRedis() && r.longestGap <= r.wire.mostDelayedArrival().delay+2*clientTimeout
 	}},
 
 	// These adapters keep the stored format of redsync and redislock, which has no tombstones. Like
@@ -47,7 +47,7 @@ var acceptedGaps = []acceptedGap{
 	{"an adapter talks to Redis itself", func(r *run) bool { return strings.Contains(r.row.name, ".New") }},
 
 	// Without scripts, no command can check a tombstone and set the key in one step.
-	{"a late SET on Plain", func(r *run) bool { return r.sc.store.plain && r.wire.slowestArrival().arrives }},
+	{"a late SET on Plain", func(r *run) bool { return r.sc.store.plain && r.wire.mostDelayedArrival().arrives }},
 
 	// If a retry times out, the session assumes overload and pauses for seconds. Meanwhile it may
 	// have a grant that it does not know of. Its next request returns that grant.

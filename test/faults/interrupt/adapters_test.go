@@ -30,7 +30,7 @@ import (
 // These lists name the stores on which the adapters are tested. An adapter that uses Redis directly
 // competes for the lock with a session on the same store.
 var (
-	sessionStores        = []string{"redis-resending"}
+	sessionAdapterStores = []string{"redis-resending"}
 	plainStores          = []string{"plain", "plain-resending"}
 	plainAndQuorumStores = []string{"plain", "plain-resending", "quorum", "quorum-resending"}
 )
@@ -38,51 +38,51 @@ var (
 // adapterRows are the test programs for the APIs that imitate another library or package sync. Only
 // TestSearch runs them.
 var adapterRows = []row{
-	{name: "Locker", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
+	{name: "Locker", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) {
 		l := mutex.Locker(context.Background(), r.s.Mutex(key))
 		r.workUnderLock(noError(l.Lock), noError(l.Unlock))
 		r.workUnderTryLock(l.TryLock, l.Unlock)
 	}},
-	{name: "RWLocker", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
+	{name: "RWLocker", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) {
 		l := mutex.RWLocker(context.Background(), r.s.RWMutex(key))
 		r.workUnderLock(noError(l.Lock), noError(l.Unlock))
 		r.workUnderTryLock(l.TryLock, l.Unlock)
 	}},
-	{name: "RWLocker-reader", lock: readByProgram, onlyStores: sessionStores, program: func(r *run) {
+	{name: "RWLocker-reader", lock: lockReadByProgram, onlyStores: sessionAdapterStores, program: func(r *run) {
 		l := mutex.RWLocker(context.Background(), r.s.RWMutex(key))
 		r.workUnderLock(noError(l.RLock), noError(l.RUnlock))
 		r.workUnderTryLock(l.TryRLock, l.RUnlock)
 	}},
 
-	{name: "certmagic", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
+	{name: "certmagic", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) {
 		l := certmagiclock.New(r.s)
 		unlock := func() error { return errors.Join(l.RenewLockLease(r.ctx, key, ttl), l.Unlock(r.ctx, key)) }
 		r.workUnderLock(func() error { return l.Lock(r.ctx, key) }, unlock)
 		r.workUnderLock(func() error { return errorUnless(l.TryLock(r.ctx, key)) }, unlock)
 	}},
-	{name: "cron", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
+	{name: "cron", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) {
 		wrap := cronlock.Wrapper[cronlock.Job](r.ctx, r.s.Mutex(key), nil)
 		r.call("Run", uncheckedResult, noError(wrap(cronJob(r.workBriefly)).Run))
 	}},
-	{name: "gocron", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
+	{name: "gocron", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) {
 		var held gocronlock.Lock
 		l := gocronlock.NewLocker[gocronlock.Lock](r.s)
 		r.workUnderLock(func() (err error) { held, err = l.Lock(r.ctx, key); return err }, func() error { return held.Unlock(r.ctx) })
 	}},
-	{name: "gocron-elector", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
+	{name: "gocron-elector", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) {
 		e := gocronlock.NewElector(r.s.Mutex(key))
 		r.workUnderLock(func() error { return e.IsLeader(r.ctx) }, func() error { return r.s.Close(context.Background()) })
 	}},
-	{name: "goose", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
+	{name: "goose", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) {
 		l := gooselock.New(r.s.Mutex(key))
 		r.workUnderLock(func() error { return l.Lock(r.ctx, nil) }, func() error { return l.Unlock(r.ctx, nil) })
 		r.workUnderLock(func() error { return l.SessionLock(r.ctx, nil) }, func() error { return l.SessionUnlock(r.ctx, nil) })
 	}},
-	{name: "migrate", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
+	{name: "migrate", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) {
 		d := migratelock.New[migrateDriver](nil, r.s.Mutex(key), 0)
 		r.workUnderLock(d.Lock, d.Unlock)
 	}},
-	{name: "tusd", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
+	{name: "tusd", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) {
 		for _, l := range []*tusdlock.Locker[tusdlock.Lock]{
 			//lint:ignore SA1019 released programs still call it
 			tusdlock.New[tusdlock.Lock](r.s, errRefused),
@@ -93,11 +93,11 @@ var adapterRows = []row{
 		}
 	}},
 
-	{name: "redsync.New", lock: singleLock, onlyStores: plainAndQuorumStores, program: func(r *run) { r.playRedsync(r.redsyncOnServers(viaV9)) }},
-	{name: "redsync.New-v8", lock: singleLock, onlyStores: []string{"plain-resending"}, program: func(r *run) { r.playRedsync(r.redsyncOnServers(viaV8)) }},
-	{name: "redsync.New-redigo", lock: singleLock, onlyStores: []string{"plain"}, program: func(r *run) { r.playRedsync(r.redsyncOnServers(viaRedigo)) }},
+	{name: "redsync.New", lock: singleLock, onlyStores: plainAndQuorumStores, program: func(r *run) { r.exerciseRedsync(r.redsyncOnServers(viaV9)) }},
+	{name: "redsync.New-v8", lock: singleLock, onlyStores: []string{"plain-resending"}, program: func(r *run) { r.exerciseRedsync(r.redsyncOnServers(viaV8)) }},
+	{name: "redsync.New-redigo", lock: singleLock, onlyStores: []string{"plain"}, program: func(r *run) { r.exerciseRedsync(r.redsyncOnServers(viaRedigo)) }},
 	{name: "redsync.New-own-values", lock: singleLock, onlyStores: plainStores, program: func(r *run) {
-		r.playRedsync(r.redsyncOnServers(viaV9), redsync.WithGenValueFunc(func() (string, error) { return rand.Text(), nil }))
+		r.exerciseRedsync(r.redsyncOnServers(viaV9), redsync.WithGenValueFunc(func() (string, error) { return rand.Text(), nil }))
 	}},
 	{name: "redsync.New-try", lock: singleLock, onlyStores: plainStores, program: func(r *run) {
 		m := r.redsyncOnServers(viaV9).NewMutex(key, redsync.WithExpiry(ttl))
@@ -106,11 +106,11 @@ var adapterRows = []row{
 		r.workUnderLock(func() error { return m.TryLockContext(r.ctx) }, unlock)
 		r.workUnderLock(m.Lock, func() error { return errors.Join(errorUnless(m.Valid()), errorUnless(m.Extend()), unlock()) })
 	}},
-	{name: "redsync.On", lock: singleLock, onlyStores: sessionStores, program: func(r *run) { r.playRedsync(redsync.On(r.s)) }},
-	{name: "redsync.Renewing", lock: singleLock, onlyStores: sessionStores, program: func(r *run) { r.playRedsync(redsync.Renewing(r.s)) }},
+	{name: "redsync.On", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) { r.exerciseRedsync(redsync.On(r.s)) }},
+	{name: "redsync.Renewing", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) { r.exerciseRedsync(redsync.Renewing(r.s)) }},
 
-	{name: "redislock.New", lock: singleLock, onlyStores: plainStores, program: func(r *run) { r.playRedislock(redislock.New(r.wire.hostUnderTest().redis(0))) }},
-	{name: "redislock.New-multi", lock: groupLock, onlyStores: plainStores, program: func(r *run) { r.playRedislock(redislock.New(r.wire.hostUnderTest().redis(0))) }},
+	{name: "redislock.New", lock: singleLock, onlyStores: plainStores, program: func(r *run) { r.exerciseRedislock(redislock.New(r.wire.hostUnderTest().redis(0))) }},
+	{name: "redislock.New-multi", lock: groupLock, onlyStores: plainStores, program: func(r *run) { r.exerciseRedislock(redislock.New(r.wire.hostUnderTest().redis(0))) }},
 	{name: "redislock.New-functions", lock: singleLock, onlyStores: plainStores, program: func(r *run) {
 		client := r.wire.hostUnderTest().redis(0)
 		var l *redislock.Lock
@@ -118,9 +118,9 @@ var adapterRows = []row{
 		r.workUnderLock(func() (err error) { l, err = redislock.Obtain(r.ctx, client, key, ttl, nil); return err }, release)
 		r.workUnderLock(func() (err error) { l, err = redislock.ObtainMulti(r.ctx, client, []string{key}, ttl, nil); return err }, release)
 	}},
-	{name: "redislock.On", lock: singleLock, onlyStores: sessionStores, program: func(r *run) { r.playRedislock(redislock.On(r.s)) }},
-	{name: "redislock.On-multi", lock: groupLock, onlyStores: sessionStores, program: func(r *run) { r.playRedislock(redislock.On(r.s)) }},
-	{name: "redislock.Renewing", lock: singleLock, onlyStores: sessionStores, program: func(r *run) { r.playRedislock(redislock.Renewing(r.s)) }},
+	{name: "redislock.On", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) { r.exerciseRedislock(redislock.On(r.s)) }},
+	{name: "redislock.On-multi", lock: groupLock, onlyStores: sessionAdapterStores, program: func(r *run) { r.exerciseRedislock(redislock.On(r.s)) }},
+	{name: "redislock.Renewing", lock: singleLock, onlyStores: sessionAdapterStores, program: func(r *run) { r.exerciseRedislock(redislock.Renewing(r.s)) }},
 }
 
 var errRefused = errors.New("the call has returned false")
@@ -199,15 +199,15 @@ func viaRedigo(h *host, server int) redsyncredis.Pool {
 	return poolredigo.NewPool(p)
 }
 
-// playRedsync locks, works, extends the lock, works again and unlocks.
-func (r *run) playRedsync(rs *redsync.Redsync, options ...redsync.Option) {
+// exerciseRedsync locks, works, extends the lock, works again and unlocks.
+func (r *run) exerciseRedsync(rs *redsync.Redsync, options ...redsync.Option) {
 	options = append(options, redsync.WithExpiry(ttl), redsync.WithRetryDelay(3*shortWork), redsync.WithTries(10))
 	m := rs.NewMutex(key, options...)
 	if r.call("Lock", uncheckedResult, func() error { return m.LockContext(r.ctx) }) != nil {
 		return
 	}
 	term := newKnownExpiry(m.Until())
-	c := r.enterCriticalSection("the program", claimUntil(term.end, map[string]backend.Token{key: m.FencingToken()}))
+	c := r.enterCriticalSection("the program", claimUntil(term.get, map[string]backend.Token{key: m.FencingToken()}))
 	time.Sleep(shortWork / 2)
 	if r.call("Extend", uncheckedResult, func() error { return errorUnless(m.ExtendContext(r.ctx)) }) == nil {
 		term.set(m.Until())
@@ -217,9 +217,9 @@ func (r *run) playRedsync(rs *redsync.Redsync, options ...redsync.Option) {
 	r.call("Unlock", uncheckedResult, func() error { return errorUnless(m.UnlockContext(r.ctx)) })
 }
 
-// playRedislock obtains the row's keys, works, refreshes them for a longer term, works again and
+// exerciseRedislock obtains the row's keys, works, refreshes them for a longer term, works again and
 // releases them.
-func (r *run) playRedislock(client *redislock.Client) {
+func (r *run) exerciseRedislock(client *redislock.Client) {
 	const first = ttl * 3 / 4
 	keys := r.row.lock.keys
 	o := &redislock.Options{RetryStrategy: redislock.LimitRetry(redislock.LinearBackoff(3*shortWork), 10)}
@@ -240,7 +240,7 @@ func (r *run) playRedislock(client *redislock.Client) {
 	for _, key := range keys {
 		tokens[key] = l.FencingToken(key)
 	}
-	believes := claimUntil(term.end, tokens)
+	believes := claimUntil(term.get, tokens)
 	believes.renewed = tokens[keys[0]] != 0 // only a session gives tokens
 	c := r.enterCriticalSection("the program", believes)
 	time.Sleep(shortWork / 2)
@@ -268,7 +268,7 @@ func (t *knownExpiry) set(until time.Time) {
 	t.until = until
 }
 
-func (t *knownExpiry) end() time.Time {
+func (t *knownExpiry) get() time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.until

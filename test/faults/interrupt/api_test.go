@@ -57,7 +57,7 @@ func TestEachEntryPointHasATestProgram(t *testing.T) {
 		if used(f) {
 			continue
 		}
-		if pattern := patternFor(nameOf(f)); pattern != "" {
+		if pattern := exemptionFor(nameOf(f)); pattern != "" {
 			needed[pattern] = true
 		} else {
 			t.Errorf("%s has no row: call it in one of %v, or give a reason in withoutRow", nameOf(f), rowFiles)
@@ -72,8 +72,8 @@ func TestEachEntryPointHasATestProgram(t *testing.T) {
 	}
 }
 
-// patternFor returns the pattern of withoutRow that matches a name, or "".
-func patternFor(name string) string {
+// exemptionFor returns the pattern of withoutRow that matches a name, or "".
+func exemptionFor(name string) string {
 	for _, patterns := range withoutRow {
 		for _, pattern := range patterns {
 			if must(path.Match(pattern, name)) {

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// probedSemaphoreSize is a number of slots that is large enough for a semaphore to use Probe.
-const probedSemaphoreSize = 34
+// largeSemaphoreSize is a number of slots that is large enough for a semaphore to use Probe.
+const largeSemaphoreSize = 34
 
 // batchingTap is a fault-injecting backend wrapper (see tap) that also supports Park and batches.
 type batchingTap struct {

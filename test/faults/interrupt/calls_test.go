@@ -85,9 +85,9 @@ var rows = []row{
 	{name: "Semaphore.TryAcquire", lock: semaphoreLock(2, 3), program: func(r *run) {
 		r.hold("TryAcquire", failsIfHeld, func() (handle, error) { return r.s.Semaphore(semaphoreKey, 3).TryAcquire(r.ctx, 2) })
 	}},
-	acquireRow("Semaphore.Acquire-probed", 1, probedSemaphoreSize),
-	{name: "Semaphore.TryAcquire-probed", lock: semaphoreLock(3, probedSemaphoreSize), usesBatches: true, program: func(r *run) {
-		r.hold("TryAcquire", failsIfHeld, func() (handle, error) { return r.s.Semaphore(semaphoreKey, probedSemaphoreSize).TryAcquire(r.ctx, 3) })
+	acquireRow("Semaphore.Acquire-probed", 1, largeSemaphoreSize),
+	{name: "Semaphore.TryAcquire-probed", lock: semaphoreLock(3, largeSemaphoreSize), usesBatches: true, program: func(r *run) {
+		r.hold("TryAcquire", failsIfHeld, func() (handle, error) { return r.s.Semaphore(semaphoreKey, largeSemaphoreSize).TryAcquire(r.ctx, 3) })
 	}},
 	{name: "Semaphore.Do", lock: semaphoreLock(2, 2), program: func(r *run) {
 		r.do("Do", waitsForBackend, shortWork, func(f func(context.Context) error) error { return r.s.Semaphore(semaphoreKey, 2).Do(r.ctx, 2, f) })
@@ -99,8 +99,8 @@ var rows = []row{
 	{name: "Export-during-renewal", lock: singleLock, usesPark: true, prepare: prepareHold(awaitRenewalInFlight, exportAndImport)},
 	{name: "Import", lock: singleLock, usesPark: true, imports: true, prepare: prepareImport},
 	{name: "Revoke", lock: singleLock, noHold: true, prepare: prepareRevoke},
-	{name: "Close", lock: singleLock, prepare: prepareHold(nil, closeSession)},
-	{name: "Close-during-renewal", lock: singleLock, prepare: prepareHold(awaitRenewalInFlight, closeSession)},
+	{name: "Close", lock: singleLock, prepare: prepareHold(nil, leaveAndCloseSession)},
+	{name: "Close-during-renewal", lock: singleLock, prepare: prepareHold(awaitRenewalInFlight, leaveAndCloseSession)},
 	{name: "Wanted", lock: singleLock, noHold: true, prepare: prepareHold(nil, func(r *run, h *mutex.Hold, c *claim) {
 		r.call("Wanted", 0, func() error { _, err := h.Wanted(r.ctx); return err })
 		leaveAndUnlock(r, h, c)
@@ -170,7 +170,7 @@ func prepareInspection(look func(*run, backend.Token) (bool, error)) func(*run) 
 func prepareFollow(r *run) func(*run) {
 	leader := must(r.otherProcess().Mutex(key).Hold(r.ctx))
 	return func(r *run) {
-		r.others.Go(func() {
+		r.backgroundTasks.Go(func() {
 			time.Sleep(ttl / 15)
 			_ = leader.Unlock(context.Background())
 		})
@@ -209,12 +209,12 @@ func lockAndUnlock(r *run, name string, m callKind, lock func(*mutex.Leased, con
 		r.failf("%s returned nil, but Current has no hold", name)
 		return
 	}
-	r.work(r.ctx, r.enterAsProgram(h), shortWork)
+	r.work(r.ctx, r.enterProgramCriticalSection(h), shortWork)
 	r.call("Unlock", 0, func() error { return l.Unlock(r.ctx) })
 }
 
 func acquireRow(name string, weight, n int) row {
-	return row{name: name, lock: semaphoreLock(weight, n), waitsWhileHolding: true, usesBatches: n == probedSemaphoreSize, program: func(r *run) {
+	return row{name: name, lock: semaphoreLock(weight, n), waitsWhileHolding: true, usesBatches: n == largeSemaphoreSize, program: func(r *run) {
 		r.hold("Acquire", waitsForBackend, func() (handle, error) { return r.s.Semaphore(semaphoreKey, n).Acquire(r.ctx, weight) })
 	}}
 }
@@ -224,7 +224,7 @@ func acquireRow(name string, weight, n int) row {
 func prepareHold(wait func(*run), end func(*run, *mutex.Hold, *claim)) func(*run) func(*run) {
 	return func(r *run) func(*run) {
 		h := must(r.s.Mutex(key).Hold(r.ctx))
-		c := r.enterAsProgram(h)
+		c := r.enterProgramCriticalSection(h)
 		return func(r *run) {
 			if wait != nil {
 				wait(r)
@@ -252,7 +252,7 @@ func leaveAndUnlock(r *run, h *mutex.Hold, c *claim) {
 	r.unlock(h)
 }
 
-func closeSession(r *run, h *mutex.Hold, c *claim) {
+func leaveAndCloseSession(r *run, h *mutex.Hold, c *claim) {
 	r.leaveCriticalSection(c)
 	r.noteEvent(&r.closedAt, "the program closes the session")
 	if r.call("Close", 0, func() error { return r.s.Close(r.ctx) }) == nil && h.Err() == nil {
@@ -275,13 +275,13 @@ func exportAndImport(r *run, h *mutex.Hold, c *claim) {
 	asked := time.Now()
 	err := r.call("Export", 0, func() (err error) { credential, until, err = h.Export(r.ctx, exportTime); return err })
 	if err != nil {
-		if h.Err() != nil && !r.happened(&r.closedAt, &r.outageAt) {
+		if h.Err() != nil && !r.anyHappened(&r.closedAt, &r.outageAt) {
 			r.failf("the hold did not go on after a failed Export: %v", h.Err())
 		}
 		r.leaveCriticalSection(c)
 		// The failed Export may still have parked the key (left it locked for exportTime). Only a
 		// successful release frees it sooner, and with MinHold, Unlock sends no release.
-		if r.unlock(h) != nil && r.happened(&r.messageFaultAt, &r.outageAt, &r.panickedAt, &r.goexitAt) || r.sc.minHold {
+		if r.unlock(h) != nil && r.anyHappened(&r.messageFaultAt, &r.outageAt, &r.panickedAt, &r.goexitAt) || r.sc.minHold {
 			r.allowLockedUntil(time.Now().Add(exportTime))
 		}
 		return

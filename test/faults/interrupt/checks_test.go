@@ -15,15 +15,15 @@ const timingSlack = 500 * time.Millisecond
 
 // checkState is what the checks remember. run.mu guards it.
 type checkState struct {
-	callByOwner      map[string]string      // the name of each owner's call in progress
-	claims           []*claim               // the critical sections in progress
-	lastGrantAt      time.Time              // when the program last got a grant
-	mayKeepUntil     time.Time              // until when MinHold or Export was asked to keep the lock
-	mustKeep         map[string]func() bool // reports whether MinHold still has to keep each key
-	entered          bool                   // the program has had the lock
-	maxTokenByKey    map[string]backend.Token
-	inUseUntil       time.Time // until when somebody had a reason to keep the lock
-	unconfirmedCalls []string  // the public calls whose error has left the outcome unknown
+	callByOwner        map[string]string      // the name of each owner's call in progress
+	claims             []*claim               // the critical sections in progress
+	lastGrantAt        time.Time              // when the program last got a grant
+	mayStayLockedUntil time.Time              // until when MinHold or Export was asked to keep the lock
+	mustStayLocked     map[string]func() bool // reports whether MinHold still has to keep each key
+	entered            bool                   // the program has had the lock
+	maxTokenByKey      map[string]backend.Token
+	inUseUntil         time.Time // until when somebody had a reason to keep the lock
+	unconfirmedCalls   []string  // the public calls whose error has left the outcome unknown
 
 	// longestGap is the longest time for which a key stayed locked although nobody used it. Only
 	// gaps over maxUnusedLockTime count.
@@ -33,7 +33,7 @@ type checkState struct {
 }
 
 func newCheckState() checkState {
-	return checkState{callByOwner: map[string]string{}, mustKeep: map[string]func() bool{}, maxTokenByKey: map[string]backend.Token{}}
+	return checkState{callByOwner: map[string]string{}, mustStayLocked: map[string]func() bool{}, maxTokenByKey: map[string]backend.Token{}}
 }
 
 // beginOwnerCall records a backend call for l.Owner as in flight until done is called. It fails the
@@ -68,10 +68,10 @@ const (
 // call makes a public call, and checks that its error names the right cause and comes in time.
 // It returns errPanic if the call panicked.
 func (r *run) call(name string, m callKind, f func() error) (err error) {
-	began, panicked := time.Now(), r.happened(&r.panickedAt)
+	began, panicked := time.Now(), r.anyHappened(&r.panickedAt)
 	r.logf("%s is called", name)
-	r.setCalling(name)
-	defer r.setCalling("")
+	r.setCurrentCall(name)
+	defer r.setCurrentCall("")
 	returned := false
 	defer func() {
 		p := recover()
@@ -84,7 +84,7 @@ func (r *run) call(name string, m callKind, f func() error) (err error) {
 		case p != nil && p != error(errPanic):
 			r.failf("%s panics: %v", name, p)
 		case !returned: // the call has passed the panic or the Goexit on
-		case !panicked && r.happened(&r.panickedAt):
+		case !panicked && r.anyHappened(&r.panickedAt):
 			r.failf("%s swallowed a panic, and returned %v", name, err)
 		case m&uncheckedResult == 0:
 			if wrong := r.describeWrongError(m, err); wrong != "" && !r.importLostTwoNodes(name, err) {
@@ -98,7 +98,7 @@ func (r *run) call(name string, m callKind, f func() error) (err error) {
 	return err
 }
 
-func (r *run) setCalling(name string) {
+func (r *run) setCurrentCall(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.currentCall = name
@@ -161,7 +161,7 @@ func (r *run) describeWrongError(m callKind, err error) string {
 // TestSearch, where a release may wait that long for a reply.
 func (r *run) checkReturnedPromptly(name string, m callKind, began time.Time) {
 	limit := timingSlack
-	if r.happened(&r.outageAt) || r.wire != nil {
+	if r.anyHappened(&r.outageAt) || r.wire != nil {
 		limit += time.Second
 	}
 	r.mu.Lock()
@@ -184,8 +184,8 @@ type claim struct {
 	err        func() error             // not nil once the caller has been told of a loss
 	until      func() time.Time         // the end of its validity
 
-	shared   bool // the caller is a reader
-	oneSided bool // in a move, the caller may hold the keys in only one of the stores
+	shared           bool // the caller is a reader
+	oneStoreSuffices bool // in a move, the caller may hold the keys in only one of the stores
 
 	// renewed means that a session renews the lease unknown to the caller, so the stored lease may
 	// be shorter than the caller's validity.
@@ -219,7 +219,7 @@ func (r *run) enterCriticalSection(who string, c claim) *claim {
 	r.claims = append(r.claims, &c)
 	var kept []func() bool
 	for key := range c.tokens {
-		kept = append(kept, r.mustKeep[key])
+		kept = append(kept, r.mustStayLocked[key])
 	}
 	r.mu.Unlock()
 	if valid && slices.ContainsFunc(kept, func(promised func() bool) bool { return promised != nil && promised() }) {
@@ -292,7 +292,7 @@ func (r *run) checkClaim(c *claim) {
 			hasToken := i.Token >= token || r.wire != nil // TestSearch also has stores without tokens
 			return i.Held && hasToken && (i.Left >= validity || c.renewed)
 		}
-		if n := r.countStoresWhere(key, keeps); n == 0 || n < len(r.views) && !c.oneSided {
+		if n := r.countStoresWhere(key, keeps); n == 0 || n < len(r.views) && !c.oneStoreSuffices {
 			r.failf("%s relies on %s with token %d for another %v, but the backend does not keep it that long", c.who, key, token, validity)
 		}
 	}
@@ -308,7 +308,7 @@ func (r *run) expectMinHold(c claim, since time.Time) {
 		}
 		r.expectLockedUntil(key, since.Add(minHold-timingSlack), func() bool {
 			// A closed session renews nothing, so without Park it can keep a key for one term only.
-			return r.happened(&r.outageAt, &r.panickedAt, &r.goexitAt, &r.exportedAt) || !r.sc.park && r.happened(&r.closedAt) && !time.Now().Before(withoutRenewal)
+			return r.anyHappened(&r.outageAt, &r.panickedAt, &r.goexitAt, &r.exportedAt) || !r.sc.park && r.anyHappened(&r.closedAt) && !time.Now().Before(withoutRenewal)
 		})
 	}
 }
@@ -327,7 +327,7 @@ func (r *run) noteGrant() {
 func (r *run) allowLockedUntil(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mayKeepUntil = latest(r.mayKeepUntil, until)
+	r.mayStayLockedUntil = latest(r.mayStayLockedUntil, until)
 }
 
 // expectLockedUntil checks that key stays locked, and that nobody gets it, until the given time or
@@ -335,9 +335,9 @@ func (r *run) allowLockedUntil(until time.Time) {
 func (r *run) expectLockedUntil(key string, until time.Time, excused func() bool) {
 	promised := func() bool { return !time.Now().After(until) && !excused() }
 	r.mu.Lock()
-	r.mustKeep[key] = promised
+	r.mustStayLocked[key] = promised
 	r.mu.Unlock()
-	r.others.Go(func() {
+	r.backgroundTasks.Go(func() {
 		for _, at := range []time.Time{until.Add(-minHold / 2), until} {
 			time.Sleep(time.Until(at))
 			if promised() && len(r.lockedKeys([]string{key})) == 0 {
@@ -381,7 +381,7 @@ func (r *run) markInUseUntil(until time.Time) {
 // excuse that gap.
 func (r *run) recordLongGap(who string) {
 	r.mu.Lock()
-	gap := time.Since(latest(r.runStart, latest(r.inUseUntil, r.mayKeepUntil)))
+	gap := time.Since(latest(r.runStart, latest(r.inUseUntil, r.mayStayLockedUntil)))
 	unused := len(r.claims) == 0
 	r.mu.Unlock()
 	if !unused || gap <= maxUnusedLockTime {
@@ -398,11 +398,11 @@ func (r *run) recordLongGap(who string) {
 // checkNextCallerCanLock checks that a new process can get the whole lock, with larger tokens. It
 // first waits for background work to end, and delivers the remaining delayed requests.
 func (r *run) checkNextCallerCanLock() {
-	if !r.returnsInTime("a contender", r.others.Wait) {
+	if !r.returnsInTime("a contender", r.backgroundTasks.Wait) {
 		return
 	}
 	r.mu.Lock()
-	kept := r.mayKeepUntil
+	kept := r.mayStayLockedUntil
 	r.mu.Unlock()
 	time.Sleep(max(time.Until(kept), 0) + 3*clientTimeout) // time for retries in the background
 	r.stopFaults()
@@ -412,7 +412,7 @@ func (r *run) checkNextCallerCanLock() {
 	}
 
 	// A late park counts from its arrival.
-	limit := ttl + r.wire.slowestArrival().delay + timingSlack
+	limit := ttl + r.wire.mostDelayedArrival().delay + timingSlack
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	h, err := r.row.lock.takeAll(ctx, r.otherProcess(), mutex.LockOptions{})
@@ -428,7 +428,7 @@ func (r *run) checkNextCallerCanLock() {
 // kept a release from the backend, they do so at once, and otherwise within a term.
 func (r *run) checkNothingLeft() {
 	for { // a fault may strike a background step meanwhile, and move the deadline
-		if !r.returnsInTime("a contender", r.others.Wait) {
+		if !r.returnsInTime("a contender", r.backgroundTasks.Wait) {
 			return
 		}
 		before := r.wasInjected()
@@ -441,7 +441,7 @@ func (r *run) checkNothingLeft() {
 		r.failf("%v are still locked", locked)
 	}
 	r.stopFaults()
-	time.Sleep(markerLife)
+	time.Sleep(markerKeyLifetime)
 	if locked := r.lockedKeys(r.row.lock.markers); len(locked) > 0 {
 		r.failf("%v are still locked", locked)
 	}
@@ -458,13 +458,13 @@ func (r *run) wasInjected() bool {
 func (r *run) keysFreeBy() time.Time {
 	deadline := time.Now()
 	// After Close, nobody releases the contender's lease when its short MinHold ends.
-	abandoned := r.sc.minHold && r.sc.contention == otherGoroutineContends && r.happened(&r.closedAt)
-	if abandoned || r.happened(&r.messageFaultAt, &r.outageAt, &r.panickedAt, &r.goexitAt) {
+	abandoned := r.sc.minHold && r.sc.contention == otherGoroutineContends && r.anyHappened(&r.closedAt)
+	if abandoned || r.anyHappened(&r.messageFaultAt, &r.outageAt, &r.panickedAt, &r.goexitAt) {
 		deadline = deadline.Add(ttl)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	kept := r.mayKeepUntil
+	kept := r.mayStayLockedUntil
 	if r.fault.fate == requestLate { // a delayed request keeps the key that much longer
 		kept = kept.Add(outageLength)
 	}

@@ -80,8 +80,8 @@ func isRequest(s step) bool { return s.verb != pauseStep && s.verb != functionSt
 func isOnCallerGoroutine(s step) bool { return s.onCaller }
 func isBackgroundRequest(s step) bool { return isRequest(s) && !s.onCaller }
 
-// isCaller reports whether this goroutine is inside a public call of the program.
-func isCaller() bool {
+// isInPublicCall reports whether this goroutine is inside a public call of the program.
+func isInPublicCall() bool {
 	var callers [64]uintptr
 	return slices.ContainsFunc(callers[:runtime.Callers(0, callers[:])], func(pc uintptr) bool {
 		return strings.HasSuffix(runtime.FuncForPC(pc-1).Name(), "interrupt.(*run).call")
@@ -101,7 +101,7 @@ func (r *run) endContext() {
 
 func (r *run) closeSession() {
 	r.noteEvent(&r.closedAt, "the session is closed")
-	r.others.Go(func() { _ = r.s.Close(context.Background()) })
+	r.backgroundTasks.Go(func() { _ = r.s.Close(context.Background()) })
 	letOthersRun()
 }
 
@@ -118,7 +118,7 @@ func (r *run) exitNow() {
 func (r *run) startOutage() {
 	r.noteEvent(&r.outageAt, "an outage begins")
 	r.net.cut()
-	r.others.Go(func() {
+	r.backgroundTasks.Go(func() {
 		time.Sleep(outageLength)
 		r.net.restore()
 		r.logf("the outage ends")
@@ -127,7 +127,7 @@ func (r *run) startOutage() {
 
 func (r *run) startOutageAndGiveUp() {
 	r.startOutage()
-	r.others.Go(func() {
+	r.backgroundTasks.Go(func() {
 		time.Sleep(ttl / 4)
 		r.endContext()
 	})
@@ -166,7 +166,7 @@ func (r *run) nextStep(verb string) (step, fault) {
 	s := step{verb: verb, n: r.stepsByVerb[verb], begin: time.Since(r.programStart), background: r.programEnded}
 	isTarget := verb == r.target.verb && s.n == r.target.n
 	if isTarget || r.fault.name == "" {
-		s.onCaller = isCaller()
+		s.onCaller = isInPublicCall()
 	}
 	if !isTarget || !r.fault.applies(s) {
 		return s, fault{}

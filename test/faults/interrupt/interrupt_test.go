@@ -83,7 +83,7 @@ func scenariosFor(row row) (list []scenario) {
 		}
 	}
 	// Keep only a few scenarios. The others would cost a step for each slot, and show nothing new.
-	if len(row.lock.keys) == probedSemaphoreSize {
+	if len(row.lock.keys) == largeSemaphoreSize {
 		list = slices.DeleteFunc(list, func(sc scenario) bool {
 			return !sc.batch || sc.contention != noContender && (sc.contention != otherProcessContends || sc.nodes > 1)
 		})

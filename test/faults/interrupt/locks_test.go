@@ -23,7 +23,7 @@ type handle interface {
 type lockSpec struct {
 	keys         []string // the keys that a caller can hold
 	internalKeys []string // the keys that package mutex locks for itself
-	markers      []string // keys that package mutex keeps for up to markerLife after their last use
+	markers      []string // keys that package mutex keeps for up to markerKeyLifetime after their last use
 	keysWanted   int      // how many of keys the program asks for
 	reader       party    // which party, if any, only reads
 
@@ -41,7 +41,7 @@ const (
 
 type takeFunc func(context.Context, *mutex.Session, mutex.LockOptions) (handle, error)
 
-const markerLife = 2 * time.Second
+const markerKeyLifetime = 2 * time.Second
 
 const (
 	key          = "job"
@@ -111,8 +111,8 @@ func (r *run) claimOf(h handle) claim {
 	return c
 }
 
-// enterAsProgram starts the program's critical section under h.
-func (r *run) enterAsProgram(h handle) *claim {
+// enterProgramCriticalSection starts the program's critical section under h.
+func (r *run) enterProgramCriticalSection(h handle) *claim {
 	c := r.claimOf(h)
 	c.keysWanted = r.row.lock.keysWanted
 	c.shared = r.row.lock.reader == theProgram
@@ -144,7 +144,7 @@ func (r *run) hold(name string, m callKind, get func() (handle, error)) {
 	}
 	ctx, cancel := h.Context(r.ctx)
 	defer cancel()
-	r.work(ctx, r.enterAsProgram(h), shortWork)
+	r.work(ctx, r.enterProgramCriticalSection(h), shortWork)
 	r.unlock(h)
 }
 
@@ -157,7 +157,7 @@ func (r *run) do(name string, m callKind, d time.Duration, call func(f func(cont
 	ran := false
 	f := func(ctx context.Context) error {
 		ran = true
-		c := r.enterAsProgram(handleOf(ctx))
+		c := r.enterProgramCriticalSection(handleOf(ctx))
 		defer r.leaveCriticalSection(c)
 		r.step(functionStep, backend.Lease{}, func() error { sleep.For(ctx, d); return nil })
 		return nil

@@ -31,10 +31,10 @@ const (
 
 // network connects one process to the nodes. Its zero value is healthy.
 type network struct {
-	mu   sync.Mutex
-	down bool
-	rule *fateRule
-	late []func()
+	mu             sync.Mutex
+	down           bool
+	rule           *fateRule
+	lateDeliveries []func()
 }
 
 // fateRule says whether the messages of one backend call are lost or delayed. It matches the owner
@@ -68,8 +68,8 @@ func (n *network) cut() {
 // promises.
 func (n *network) restore() {
 	n.mu.Lock()
-	late := n.late
-	n.late, n.rule = nil, nil
+	late := n.lateDeliveries
+	n.lateDeliveries, n.rule = nil, nil
 	n.mu.Unlock()
 	for _, deliver := range late {
 		deliver()
@@ -86,7 +86,7 @@ func (n *network) route(l backend.Lease, deliver func()) messageFate {
 	defer n.mu.Unlock()
 	if d := n.rule; d != nil && d.key == l.Key && strings.HasPrefix(l.Owner, d.owner) {
 		if d.fate == requestLate {
-			n.late = append(n.late, deliver)
+			n.lateDeliveries = append(n.lateDeliveries, deliver)
 		}
 		return d.fate
 	}

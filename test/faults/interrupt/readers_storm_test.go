@@ -65,12 +65,12 @@ func stormTable(clock bool) func(transport) backend.Backend {
 
 type remoteTable struct {
 	table slowTable
-	carry transport
+	send  transport
 	clock bool
 }
 
 func (f remoteTable) Get(ctx context.Context, key string) (e cas.Entry, err error) {
-	err = f.carry(ctx, func() (err error) { e, err = f.table.Get(ctx, key); return err })
+	err = f.send(ctx, func() (err error) { e, err = f.table.Get(ctx, key); return err })
 	if !f.clock {
 		e.Earliest, e.Latest = time.Time{}, time.Time{}
 	}
@@ -78,15 +78,15 @@ func (f remoteTable) Get(ctx context.Context, key string) (e cas.Entry, err erro
 }
 
 func (f remoteTable) Swap(ctx context.Context, key, version string, data []byte) (next string, err error) {
-	err = f.carry(ctx, func() (err error) { next, err = f.table.Swap(ctx, key, version, data); return err })
+	err = f.send(ctx, func() (err error) { next, err = f.table.Swap(ctx, key, version, data); return err })
 	return next, err
 }
 
 // storm injects the faults of one run, and checks its holds.
 type storm struct {
-	t    *testing.T
-	calm atomic.Bool
-	down atomic.Bool // the store restarts
+	t          *testing.T
+	faultsOver atomic.Bool
+	down       atomic.Bool // the store restarts
 
 	mu          sync.Mutex
 	activeHolds map[*mutex.Hold]bool // true for a writer's hold
@@ -102,7 +102,7 @@ func (s *storm) transport(dead *atomic.Bool) transport {
 	var resumes atomic.Int64
 	return func(ctx context.Context, request func() error) error {
 		roll := rand.IntN(400)
-		if s.calm.Load() {
+		if s.faultsOver.Load() {
 			roll = 400
 		}
 		err := errNoAnswer
@@ -172,7 +172,7 @@ func (s *storm) process(ctx context.Context, connect func(transport) backend.Bac
 		}
 		callers.Go(func() {
 			for turns := 0; turns < 3 && ctx.Err() == nil; sleep.For(ctx, rand.N(stormTTL/2)) {
-				calm := s.calm.Load()
+				calm := s.faultsOver.Load()
 				err := do(ctx, func(ctx context.Context) error {
 					defer s.enter(mutex.FromContext(ctx), writes)()
 					work := rand.N(100 * time.Millisecond)
@@ -232,7 +232,7 @@ func runStorm(t *testing.T, connect func(transport) backend.Backend) {
 		time.Sleep(rand.N(2 * stormTTL))
 		s.down.Store(false)
 	}
-	s.calm.Store(true)
+	s.faultsOver.Store(true)
 	if processes.Wait(); ctx.Err() != nil {
 		t.Errorf("%v were not enough for all callers to get three turns after the storm", hangLimit)
 	}

@@ -87,16 +87,16 @@ type run struct {
 	wire   *wire // the simulated network of TestSearch, or nil
 	bubble string
 
-	nodes    []*memory.Backend
-	views    []storeView     // one for each store in which the program's locks are kept
-	net      network         // the tested session's network; other processes have healthy networks
-	s        *mutex.Session  // the session under test
-	b        backend.Backend // the backend of s; set only in TestSearch
-	ctx      context.Context
-	cancel   context.CancelFunc
-	renewing chan struct{}  // receives when the session starts a renewal
-	others   sync.WaitGroup // contenders, faults and checks that are still to come
-	closers  []func(context.Context) error
+	nodes           []*memory.Backend
+	views           []storeView     // one for each store in which the program's locks are kept
+	net             network         // the tested session's network; other processes have healthy networks
+	s               *mutex.Session  // the session under test
+	b               backend.Backend // the backend of s; set only in TestSearch
+	ctx             context.Context
+	cancel          context.CancelFunc
+	renewing        chan struct{}  // receives when the session starts a renewal
+	backgroundTasks sync.WaitGroup // contenders, faults and checks that are still to come
+	closers         []func(context.Context) error
 
 	mu                          sync.Mutex
 	runStart, programStart      time.Time
@@ -140,7 +140,7 @@ func (r *run) execute() {
 	r.programStart = time.Now()
 	r.mu.Unlock()
 	if isPause(r.target) {
-		r.others.Go(r.injectInPause)
+		r.backgroundTasks.Go(r.injectInPause)
 	}
 	if !r.returnsInTime("the program", func() { program(r) }) {
 		return
@@ -245,10 +245,10 @@ func (r *run) otherProcess() *mutex.Session {
 // singleStoreProcess returns the session of another process, without faults. If the scenario uses
 // package move, that process may use only the old or only the new store.
 func (r *run) singleStoreProcess() *mutex.Session {
-	if r.wire == nil || r.sc.store.oneSide == nil {
+	if r.wire == nil || r.sc.store.openSingleStore == nil {
 		return r.otherProcess()
 	}
-	return r.sessionOn(r.sc.store.oneSide(r.wire.otherHost()), mutex.Options{})
+	return r.sessionOn(r.sc.store.openSingleStore(r.wire.otherHost()), mutex.Options{})
 }
 
 func (r *run) newSession(net *network, o mutex.Options, layer backend.Middleware) *mutex.Session {
@@ -286,7 +286,7 @@ type contenderKey struct{}
 // startContenders returns when the contenders hold the lock or wait for it. In a race it returns at
 // once.
 func (r *run) startContenders() {
-	start := func(s *mutex.Session) { r.others.Go(func() { r.contend(s) }) }
+	start := func(s *mutex.Session) { r.backgroundTasks.Go(func() { r.contend(s) }) }
 	rival := r.singleStoreProcess
 	if r.row.imports { // the exporter is already the single-store process
 		rival = r.otherProcess
@@ -323,7 +323,7 @@ func (r *run) contend(s *mutex.Session) {
 	}
 	believes := r.claimOf(h)
 	believes.shared = r.row.lock.reader == theContender
-	believes.oneSided = s != r.s
+	believes.oneStoreSuffices = s != r.s
 	c := r.enterCriticalSection("the contender", believes)
 	if r.sc.contention == contenderHangs {
 		r.checkOthersCanLock()
@@ -344,8 +344,8 @@ func (r *run) noteEvent(when *time.Time, what string) {
 	}
 }
 
-// happened reports whether noteEvent has recorded any of the given events.
-func (r *run) happened(when ...*time.Time) bool {
+// anyHappened reports whether noteEvent has recorded any of the given events.
+func (r *run) anyHappened(when ...*time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, t := range when {

@@ -47,7 +47,7 @@ func TestSearch(t *testing.T) {
 	t.Cleanup(func() { all.check(t) })
 	for _, s := range stores {
 		for _, row := range searchRows {
-			if !s.plays(row) {
+			if !s.runsRow(row) {
 				continue
 			}
 			for _, sc := range scenariosOnWire(s, row) {
@@ -103,7 +103,7 @@ func searchCell(t *testing.T, row row, sc scenario, all *searchSummary) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := play(t, row, sc, p)
+		r := runPlan(t, row, sc, p)
 		if t.Log(r.report()); len(r.problems) > 0 {
 			t.Fail()
 		}
@@ -166,8 +166,8 @@ func searchInChild(t *testing.T, binary, test string, faults int) (found cellRes
 	return found
 }
 
-// play runs a test program once with the faults of plan p, and returns the finished run.
-func play(t *testing.T, row row, sc scenario, p plan) *run {
+// runPlan runs a test program once with the faults of plan p, and returns the finished run.
+func runPlan(t *testing.T, row row, sc scenario, p plan) *run {
 	r := &run{row: row, sc: sc}
 	r.wire = &wire{r: r, plan: p}
 	inBubble(t, r)
@@ -178,11 +178,11 @@ func play(t *testing.T, row row, sc scenario, p plan) *run {
 // records its choices, the points at which a fault could change it, and later runs branch off
 // there.
 type searcher struct {
-	t          *testing.T
-	row        row
-	sc         scenario
-	failedRuns int // runs that have failed a check
-	gapRuns    int // runs with a gap that acceptedGaps does not cover
+	t               *testing.T
+	row             row
+	sc              scenario
+	failedRuns      int // runs that have failed a check
+	runsWithLongGap int // runs with a gap that acceptedGaps does not cover
 	cellResult
 }
 
@@ -198,7 +198,7 @@ func (s *searcher) visit(p plan, from int) {
 	if s.failedRuns >= maxFailures {
 		return
 	}
-	r := play(s.t, s.row, s.sc, p)
+	r := runPlan(s.t, s.row, s.sc, p)
 	s.Runs[len(p)]++
 	addsFault := s.judge(r) && len(p) < *maxFaults
 	if addsFault && len(p) > 0 {
@@ -257,7 +257,7 @@ func (s *searcher) judge(r *run) (clean bool) {
 		return false
 	default:
 		r.problems = append(r.problems, "a key stayed taken although nobody used it: mend that, or give the reason in accepted_test.go")
-		count = &s.gapRuns
+		count = &s.runsWithLongGap
 	}
 	if *count++; *count <= maxFailures {
 		s.Failures = append(s.Failures, failure{r.wire.plan.String(), r.problems, r.report()})

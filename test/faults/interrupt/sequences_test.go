@@ -18,7 +18,7 @@ var sequenceRows = []row{
 	{name: "Hold-twice-async", lock: singleLock, options: mutex.Options{AsyncUnlock: true}, program: holdTwice},
 	{name: "Hold-to-its-end", lock: singleLock, options: mutex.Options{RenewEvery: -1}, prepare: prepareHold(nil, renewAndUnlockLate)},
 	{name: "All.Renew", lock: groupLock, program: renewGroup},
-	{name: "RLock-twice", lock: readByProgram, program: func(r *run) {
+	{name: "RLock-twice", lock: lockReadByProgram, program: func(r *run) {
 		m := r.s.RWMutex(key)
 		unlock := func() error { return m.RUnlock(r.ctx) }
 		r.workUnderLock(func() error { return m.RLock(r.ctx) }, unlock)
@@ -41,7 +41,7 @@ func holdTwice(r *run) {
 		r.failf("the second Hold: %v", err)
 		return
 	}
-	r.work(ctx, r.enterAsProgram(h), shortWork)
+	r.work(ctx, r.enterProgramCriticalSection(h), shortWork)
 	if err := h.Err(); err != nil {
 		r.failf("the second hold has ended: %v", err)
 	}
@@ -53,7 +53,7 @@ func renewGroup(r *run) {
 	if r.call("Hold", waitsForBackend, func() (err error) { hs, err = r.s.All(groupKeys...).Hold(r.ctx); return err }) != nil {
 		return
 	}
-	c := r.enterAsProgram(hs)
+	c := r.enterProgramCriticalSection(hs)
 	r.call("Renew", 0, func() error { return hs.Renew(r.ctx) })
 	r.work(r.ctx, c, shortWork)
 	r.unlock(hs)

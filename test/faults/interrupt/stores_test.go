@@ -24,9 +24,9 @@ type store struct {
 	name string
 	open opener
 
-	// oneSide is set only for a move. It opens the backend of a process that uses only one of the
+	// openSingleStore is set only for a move. It opens the backend of a process that uses only one of the
 	// two stores.
-	oneSide opener
+	openSingleStore opener
 
 	layout layout
 
@@ -56,13 +56,13 @@ var stores = []*store{
 	{name: "quorum-resending", open: redisQuorum(redis.Options{}), layout: threeRedis, resends: true},
 	{name: "cas", open: casOnTable, layout: layout{table: true}, allRows: true, unsupportedRows: []string{"List"}},
 
-	{name: "move", open: openMove(redisAt(0), redisAt(1)), layout: twoRedis},
-	{name: "move-beside-old", open: openMove(redisAt(0), redisAt(1)), oneSide: redisAt(0), layout: twoRedis, resends: true},
-	{name: "move-beside-new", open: openMove(redisAt(0), redisAt(1)), oneSide: redisAt(1), layout: twoRedis, resends: true},
-	{name: "move-to-cas", open: openMove(redisAt(0), casOnTable), oneSide: casOnTable, layout: layout{redis: [][]int{{0}}, table: true}},
-	{name: "move-from-plain", open: openMove(plainRedis, redisAt(1)), oneSide: redisAt(1), layout: twoRedis, plain: true},
-	{name: "retry-move-from-plain", open: withRetry(openMove(plainRedis, redisAt(1))), oneSide: redisAt(1), layout: twoRedis, plain: true},
-	{name: "move-from-careless", open: withRetry(openMove(openLateReleaseClient, redisAt(1))), oneSide: redisAt(1),
+	{name: "move", open: moveBackendOpener(redisAt(0), redisAt(1)), layout: twoRedis},
+	{name: "move-beside-old", open: moveBackendOpener(redisAt(0), redisAt(1)), openSingleStore: redisAt(0), layout: twoRedis, resends: true},
+	{name: "move-beside-new", open: moveBackendOpener(redisAt(0), redisAt(1)), openSingleStore: redisAt(1), layout: twoRedis, resends: true},
+	{name: "move-to-cas", open: moveBackendOpener(redisAt(0), casOnTable), openSingleStore: casOnTable, layout: layout{redis: [][]int{{0}}, table: true}},
+	{name: "move-from-plain", open: moveBackendOpener(plainRedis, redisAt(1)), openSingleStore: redisAt(1), layout: twoRedis, plain: true},
+	{name: "retry-move-from-plain", open: withRetry(moveBackendOpener(plainRedis, redisAt(1))), openSingleStore: redisAt(1), layout: twoRedis, plain: true},
+	{name: "move-from-careless", open: withRetry(moveBackendOpener(openLateReleaseClient, redisAt(1))), openSingleStore: redisAt(1),
 		layout: layout{redis: [][]int{{1}}, memory: true}, rows: []string{"Hold"}},
 
 	{name: "retry", open: withRetry(redisAt(0)), layout: oneRedis},
@@ -81,15 +81,15 @@ var essentialRows = []string{
 	"Export", "Import", "Revoke",
 }
 
-// plays reports whether TestSearch runs the given test program on this store.
-func (s *store) plays(row row) bool {
+// runsRow reports whether TestSearch runs the given test program on this store.
+func (s *store) runsRow(row row) bool {
 	switch {
 	case row.onlyStores != nil:
 		return slices.Contains(row.onlyStores, s.name)
 	case s.rows != nil:
 		return slices.Contains(s.rows, row.name)
 	// A row of this size sends a request for each slot, but no new kind of request.
-	case len(row.lock.keys) == probedSemaphoreSize:
+	case len(row.lock.keys) == largeSemaphoreSize:
 		return false
 	case slices.Contains(s.unsupportedRows, row.name), s.plain && (row.usesPark || row.name == "Revoke"):
 		return false
@@ -160,7 +160,7 @@ func casOn(s cas.Store) *cas.Backend {
 	return must(cas.New(s, &cas.Options{Check: func(context.Context) error { return nil }}))
 }
 
-func openMove(from, to opener) opener {
+func moveBackendOpener(from, to opener) opener {
 	return func(h *host) backend.Backend { return must(move.New(from(h), to(h))) }
 }
 
@@ -199,7 +199,7 @@ func withTelemetryAndPrefix(open opener) opener {
 // bypasses it.
 type rememberingLayer struct {
 	backend.Backend
-	owners sync.Map
+	seenOwners sync.Map
 }
 
 func withRememberingLayer(open opener) opener {
@@ -209,12 +209,12 @@ func withRememberingLayer(open opener) opener {
 func (l *rememberingLayer) Unwrap() backend.Backend { return l.Backend }
 
 func (l *rememberingLayer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	l.owners.Store(want.Owner, nil)
+	l.seenOwners.Store(want.Owner, nil)
 	return l.Backend.Acquire(ctx, want)
 }
 
 func (l *rememberingLayer) Renew(ctx context.Context, held backend.Lease) error {
-	if _, ok := l.owners.Load(held.Owner); !ok {
+	if _, ok := l.seenOwners.Load(held.Owner); !ok {
 		return backend.ErrLost
 	}
 	return l.Backend.Renew(ctx, held)

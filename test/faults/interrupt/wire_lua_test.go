@@ -57,7 +57,7 @@ func (in *luaInterpreter) knows(hash string) bool {
 	return ok
 }
 
-func (in *luaInterpreter) learn(text string) (hash string) {
+func (in *luaInterpreter) loadScript(text string) (hash string) {
 	if in.hashes[text] == "" {
 		in.hashes[text] = hashOf(text)
 		in.scripts.Store(in.hashes[text], must(in.vm.LoadString(text)))
@@ -69,9 +69,9 @@ func (in *luaInterpreter) learn(text string) (hash string) {
 func (in *luaInterpreter) serve(server *resp.Server, client *resp.Peer, command string, args []string) bool {
 	switch {
 	case command == "SCRIPT" && strings.EqualFold(args[0], "load"):
-		client.WriteBulk(in.learn(args[1]))
+		client.WriteBulk(in.loadScript(args[1]))
 	case command == "EVAL":
-		writeLua(client, in.run(server, in.learn(args[0]), args[1:]))
+		writeLua(client, in.run(server, in.loadScript(args[0]), args[1:]))
 	case command == "EVALSHA" && in.knows(args[0]):
 		writeLua(client, in.run(server, args[0], args[1:]))
 	default:
@@ -112,14 +112,14 @@ func (in *luaInterpreter) pcall(l *lua.LState) int {
 	in.peer.Flush()
 	reply, err := resp.ParseReply(in.replies)
 	if err != nil {
-		l.Push(in.record("err", err.Error()))
+		l.Push(in.tableWithField("err", err.Error()))
 	} else {
 		l.Push(in.toLua(reply))
 	}
 	return 1
 }
 
-func (in *luaInterpreter) record(field, text string) lua.LValue {
+func (in *luaInterpreter) tableWithField(field, text string) lua.LValue {
 	t := in.vm.CreateTable(0, 1)
 	t.RawSetString(field, lua.LString(text))
 	return t
@@ -133,7 +133,7 @@ func (in *luaInterpreter) toLua(reply any) lua.LValue {
 	case string:
 		return lua.LString(reply)
 	case resp.Simple:
-		return in.record("ok", string(reply))
+		return in.tableWithField("ok", string(reply))
 	case []any:
 		list := in.vm.CreateTable(len(reply), 0)
 		for _, element := range reply {

@@ -21,7 +21,7 @@ import (
 // redisServer is a miniredis without a listener. It runs the real scripts.
 type redisServer struct {
 	*miniredis.Miniredis
-	born time.Time
+	startedAt time.Time
 }
 
 func (w *wire) redisServer(i int) redisServer {
@@ -52,7 +52,7 @@ func (s redisServer) snapshot() string {
 	for _, key := range s.Keys() {
 		var ends time.Duration
 		if left := s.TTL(key); left > 0 {
-			ends = time.Since(s.born) + left
+			ends = time.Since(s.startedAt) + left
 		}
 		switch kind := s.Type(key); kind {
 		case "string":
@@ -117,7 +117,7 @@ func (h *host) dialer(i int) func(ctx context.Context, network, address string) 
 	commands := h.redisServer(i).Server()
 	return func(context.Context, string, string) (net.Conn, error) {
 		client, end := net.Pipe()
-		c := &connection{host: h, server: i, commands: commands, end: end, replies: make(chan []byte, 64)}
+		c := &connection{host: h, server: i, commands: commands, conn: end, replies: make(chan []byte, 64)}
 		c.peer = resp.NewPeer(bufio.NewWriterSize(c, 256))
 		requests := make(chan pipeline, 16)
 		served := make(chan struct{})
@@ -139,7 +139,7 @@ type connection struct {
 	server   int
 	commands *resp.Server
 	peer     *resp.Peer
-	end      net.Conn
+	conn     net.Conn
 	replies  chan []byte
 	muted    bool // the peer's lock guards it
 }
@@ -158,7 +158,7 @@ func (c *connection) writeReplies(served <-chan struct{}) {
 	for {
 		select {
 		case b := <-c.replies:
-			_, _ = c.end.Write(b) // the client may have left
+			_, _ = c.conn.Write(b) // the client may have left
 		case <-served:
 			return
 		}
@@ -168,7 +168,7 @@ func (c *connection) writeReplies(served <-chan struct{}) {
 // readRequests reads the client's commands. Commands that arrive together form one request.
 func (c *connection) readRequests(requests chan<- pipeline) {
 	defer close(requests)
-	in := bufio.NewReaderSize(c.end, 2048)
+	in := bufio.NewReaderSize(c.conn, 2048)
 	for {
 		var p pipeline
 		for len(p) == 0 || in.Buffered() > 0 {
@@ -199,10 +199,10 @@ func (c *connection) serve(requests <-chan pipeline) {
 			c.host.mu.Unlock()
 		default:
 			carryOut := func(answer bool) { c.execute(p, answer) }
-			m := c.host.send(c.server, request{name: p.String(), execute: carryOut, once: p.endsWatch()})
+			m := c.host.send(c.server, request{name: p.String(), execute: carryOut, unrepeatable: p.endsWatch()})
 			lost = m.isLate()
 			if m == brokenConnection {
-				_ = c.end.Close()
+				_ = c.conn.Close()
 			}
 		}
 	}

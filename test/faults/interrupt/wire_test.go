@@ -102,8 +102,8 @@ type wire struct {
 // A server is a fake Redis server or cas table on the simulated network, with its delayed requests.
 type server struct {
 	storage
-	sent int // the number of requests from the process under test
-	late []*lateRequest
+	sent         int // the number of requests from the process under test
+	lateRequests []*lateRequest
 }
 
 type storage interface {
@@ -118,16 +118,16 @@ type request struct {
 	// true.
 	execute func(answer bool)
 
-	// once means that the request can be executed only once, because it consumes connection state,
+	// unrepeatable means that the request can be executed only once, because it consumes connection state,
 	// such as a WATCH.
-	once bool
+	unrepeatable bool
 }
 
 type lateRequest struct {
 	request
-	fault   wireFault
-	sent    time.Time
-	chances int // how many chances to arrive the request has had
+	fault           wireFault
+	sent            time.Time
+	chancesToArrive int // how many chances to arrive the request has had
 
 	snapshot    string // the server's snapshot at the last chance
 	polls       int    // how many chances in a row have had that snapshot
@@ -206,7 +206,7 @@ func (h *host) send(i int, req request) mishap {
 	s := h.servers[i]
 	switch {
 	case f.mishap.isLate():
-		s.late = append(s.late, &lateRequest{request: req, fault: f, sent: time.Now()})
+		s.lateRequests = append(s.lateRequests, &lateRequest{request: req, fault: f, sent: time.Now()})
 	case f.mishap == duplicatedRequest:
 		req.execute(false)
 		req.execute(true)
@@ -276,7 +276,7 @@ func (h *host) nextRequestFault(i int) wireFault {
 // pending, so TestSearch only spends runs on arrival times at which the request has an effect. The
 // caller must hold w.mu.
 func (w *wire) deliverLate(s *server) {
-	s.late = slices.DeleteFunc(s.late, func(late *lateRequest) bool {
+	s.lateRequests = slices.DeleteFunc(s.lateRequests, func(late *lateRequest) bool {
 		before := s.snapshot()
 		if !late.isDue(before) {
 			return false
@@ -284,11 +284,11 @@ func (w *wire) deliverLate(s *server) {
 		late.execute(false)
 		if s.snapshot() == before {
 			late.hasNoEffect = true
-			return late.once
+			return late.unrepeatable
 		}
 		w.r.logf("* request %v arrives", late.fault.request)
 		c := w.choices[slices.IndexFunc(w.choices, func(c choice) bool { return c.request == late.fault.request })]
-		c.arrives, c.overtakers, c.delay = true, late.chances-1, time.Since(late.sent)
+		c.arrives, c.overtakers, c.delay = true, late.chancesToArrive-1, time.Since(late.sent)
 		w.choices = append(w.choices, c)
 		return true
 	})
@@ -304,9 +304,9 @@ func (l *lateRequest) isDue(snapshot string) bool {
 	if snapshot != l.snapshot {
 		l.snapshot, l.polls, l.hasNoEffect = snapshot, 0, false
 	}
-	l.chances++
+	l.chancesToArrive++
 	l.polls++
-	return l.chances > l.fault.minOvertakers && l.polls <= maxPolls && !l.hasNoEffect
+	return l.chancesToArrive > l.fault.minOvertakers && l.polls <= maxPolls && !l.hasNoEffect
 }
 
 // flush gives the late requests their last chance, after which they are lost.
@@ -316,14 +316,14 @@ func (w *wire) flush() {
 	for _, s := range w.servers {
 		if s != nil {
 			w.deliverLate(s)
-			s.late = nil
+			s.lateRequests = nil
 		}
 	}
 }
 
-// slowestArrival returns the arrival with the longest delay, or zero if no late request has had an
+// mostDelayedArrival returns the arrival with the longest delay, or zero if no late request has had an
 // effect.
-func (w *wire) slowestArrival() (c choice) {
+func (w *wire) mostDelayedArrival() (c choice) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, other := range w.choices {

@@ -37,7 +37,7 @@ var testedPrograms = []struct {
 	run  func(*fixture)
 }{
 	{"Lock", (*fixture).lockWithDeadline},
-	{"TryDo behind a Lock", (*fixture).tryBehindLock},
+	{"TryDo behind a Lock", (*fixture).tryWhileAnotherCallWaits},
 	{"holder", (*fixture).holdInDo},
 	{"Locker that locks", (*fixture).lockLocker},
 	{"Locker that holds", (*fixture).holdLocker},
@@ -152,7 +152,7 @@ func (s *fixture) lockWithDeadline() {
 	s.noteResult(s.lock.Lock(ctx))
 }
 
-func (s *fixture) tryBehindLock() {
+func (s *fixture) tryWhileAnotherCallWaits() {
 	s.beginFault()
 	go s.lock.Do(s.t.Context(), doNothing)
 	time.Sleep(1500 * time.Millisecond)

@@ -34,7 +34,7 @@ func (d *driver) sendBatch(ctx context.Context, wants []backend.Lease, results [
 	var leases []backend.Lease
 	for i, want := range wants {
 		o := d.owner(want)
-		if d.isSpent(o) {
+		if d.isRetired(o) {
 			results[i].Err = d.wrapError(opAcquire, want, backend.ErrHeld)
 			continue
 		}

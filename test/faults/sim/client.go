@@ -82,7 +82,7 @@ func (c *client) openSession() error {
 		return err
 	}
 	c.replaceClock(s)
-	c.replaceOwners(s)
+	c.useDeterministicOwners(s)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.session = s
@@ -133,7 +133,7 @@ func (p *seededBackOff) NextBackOff() time.Duration {
 // time, so that events don't fall on the same instant.
 func (c *client) sleepAfterResume(moment time.Duration) {
 	for now := c.w.now(); ; now = c.w.now() {
-		wake := c.w.stoppedUntil(c.id, now)
+		wake := c.w.clientStoppedUntil(c.id, now)
 		if wake <= now {
 			break
 		}
@@ -162,7 +162,7 @@ type tokenSource struct{ c *client }
 func (s tokenSource) Next(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
 	w := s.c.w
 	s.c.staggerByKey(key)
-	k, nth := keyOf(key), w.countSourceCall(s.c.id)
+	k, nth := keyOf(key), w.countTokenSourceCall(s.c.id)
 	r := newRandStream(w.plan.Seed, 6, s.c.id, nth)
 	there, back, lost := r.below(w.plan.Latency), r.below(w.plan.Latency), r.percent(s.c.plan.Loss) && w.now() < faultsEnd
 	s.c.sleepAfterResume(there + 1)

@@ -9,10 +9,10 @@ import (
 // clockEstimate is what a driver knows of its node's clock: it is ahead of the client's clock by
 // between low and high.
 type clockEstimate struct {
-	low, high      time.Duration
-	measuredAt     time.Duration
-	known          bool
-	uncountedUntil time.Duration // set when the node's clock has jumped ahead
+	low, high         time.Duration
+	measuredAt        time.Duration
+	known             bool
+	votesIgnoredUntil time.Duration // set when the node's clock has jumped ahead
 }
 
 // observeClock updates the estimate of the node's clock from a reply. It reports whether that clock
@@ -26,10 +26,10 @@ func (d *driver) observeClock(r reply, sent time.Duration) bool {
 	low, high := r.clock-own(got), r.clock-own(sent)
 	allowed := 2*backend.Drift(maxTTL) + (got-d.watch.measuredAt)/100
 	if d.watch.known && low-d.watch.high > allowed {
-		d.watch.uncountedUntil = got + quarantineTime
+		d.watch.votesIgnoredUntil = got + quarantineTime
 	}
 	d.watch.low, d.watch.high, d.watch.measuredAt, d.watch.known = low, high, got, true
-	return d.w.plan.Mode == Jump && got < d.watch.uncountedUntil
+	return d.w.plan.Mode == Jump && got < d.watch.votesIgnoredUntil
 }
 
 // Clock returns the estimate of the node's clock, so that the quorum can compare the nodes' clocks.

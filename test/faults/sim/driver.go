@@ -20,12 +20,12 @@ type driver struct {
 	c *client
 	n *node
 
-	mu       sync.Mutex
-	sent     map[callKey]int
-	inDoubt  map[owner]bool // owners for which an acquire may still arrive at the node
-	released map[owner]bool
-	spent    map[owner]bool // owners that are refused for good
-	watch    clockEstimate
+	mu            sync.Mutex
+	sent          map[callKey]int
+	inDoubt       map[owner]bool // owners for which an acquire may still arrive at the node
+	released      map[owner]bool
+	retiredOwners map[owner]bool // owners that are refused for good
+	watch         clockEstimate
 
 	identityCalls   singleflight.Group // merges the calls of Identity in one instant
 	quarantineCalls singleflight.Group // merges the calls of Quarantined in one instant
@@ -37,7 +37,7 @@ type callKey struct {
 }
 
 func newDriver(c *client, n *node) *driver {
-	return &driver{w: c.w, c: c, n: n, sent: make(map[callKey]int), inDoubt: make(map[owner]bool), released: make(map[owner]bool), spent: make(map[owner]bool)}
+	return &driver{w: c.w, c: c, n: n, sent: make(map[callKey]int), inDoubt: make(map[owner]bool), released: make(map[owner]bool), retiredOwners: make(map[owner]bool)}
 }
 
 // Name returns the node's name, for the quorum's errors.
@@ -89,7 +89,7 @@ func (d *driver) wrapError(op op, l backend.Lease, err error) error {
 
 func (d *driver) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	o := d.owner(want)
-	if d.isSpent(o) {
+	if d.isRetired(o) {
 		return backend.Lease{}, d.wrapError(opAcquire, want, backend.ErrHeld)
 	}
 	sent := d.w.now()
@@ -118,27 +118,27 @@ func (d *driver) acquireResult(o owner, want backend.Lease, sent time.Duration, 
 	}
 	if r.status == statusNo {
 		if d.doubts(o) {
-			d.markSpent(o)
+			d.retireOwner(o)
 			go d.releaseRefusedAttempt(o)
 		}
-		return backend.Lease{Token: r.token, TTL: r.left, Shared: r.shared}, d.wrapError(opAcquire, want, backend.ErrHeld)
+		return backend.Lease{Token: r.token, TTL: r.timeLeft, Shared: r.shared}, d.wrapError(opAcquire, want, backend.ErrHeld)
 	}
 	want.Token, want.First, want.Shared = r.token, r.first, r.shared
 	return want, nil
 }
 
-// markSpent retires an owner on this node: from now on, the driver sends only releases for it.
-func (d *driver) markSpent(o owner) {
+// retireOwner retires an owner on this node: from now on, the driver sends only releases for it.
+func (d *driver) retireOwner(o owner) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.spent[o] = true
+	d.retiredOwners[o] = true
 	d.w.log.recordLostOnNode(d.n.id, o)
 }
 
-func (d *driver) isSpent(o owner) bool {
+func (d *driver) isRetired(o owner) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.spent[o]
+	return d.retiredOwners[o]
 }
 
 // releaseRefusedAttempt releases an owner whose Acquire was refused, in case a delayed copy of that
@@ -151,7 +151,7 @@ func (d *driver) releaseRefusedAttempt(o owner) {
 
 func (d *driver) Renew(ctx context.Context, held backend.Lease) error {
 	o := d.owner(held)
-	if d.isSpent(o) {
+	if d.isRetired(o) {
 		// An Acquire in flight may still get the lock, but releaseRefusedAttempt will free it.
 		return d.wrapError(opRenew, held, backend.ErrLost)
 	}

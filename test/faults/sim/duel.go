@@ -26,26 +26,26 @@ func Duel(seed int64) Plan {
 	// would hide a stale grant.
 	beat := r.between(12*ms, 30*ms).Truncate(ms)
 	for i := range []int{3, 3, 3, 3, 3, 3, 4, 5}[r.intN(8)] {
-		p.Nodes = append(p.Nodes, NodePlan{Offset: r.between(-maxClockOffset, maxClockOffset), Rate: r.around(4000), Shares: true})
+		p.Nodes = append(p.Nodes, NodePlan{Offset: r.between(-maxClockOffset, maxClockOffset), Rate: r.plusOrMinus(4000), Shares: true})
 		p.Faults = append(p.Faults, drawRestart(&r, i, beat))
 	}
 	for i, ttl := range []time.Duration{beat, r.between(beat, maxTTL).Truncate(ms)} {
 		p.Clients = append(p.Clients, p.drawDuelist(&r, ttl, beat))
 		for range len(p.Nodes) - p.majority() { // as many faulty links as a client should survive
-			p.Faults = append(p.Faults, p.wanderingFault(&r, i, beat)...)
+			p.Faults = append(p.Faults, p.drawMovingLinkFaults(&r, i, beat)...)
 		}
 	}
 	return p
 }
 
-// duelBeats is the length of a duel, as a multiple of the shorter of its two terms.
-const duelBeats = 6
+// duelLengthInTTLs is the length of a duel, as a multiple of the shorter of its two terms.
+const duelLengthInTTLs = 6
 
 // drawDuelist draws a client that asks for the lock at the beginning, and keeps it for most of the
 // duel.
 func (p *Plan) drawDuelist(r *randStream, ttl, beat time.Duration) ClientPlan {
 	const writes = 4
-	length := duelBeats * beat
+	length := duelLengthInTTLs * beat
 	s := Step{
 		Verb:    []Verb{Hold, Lock, TryLock, Do}[r.intN(4)],
 		Pause:   r.below(beat / 2),
@@ -60,7 +60,7 @@ func (p *Plan) drawDuelist(r *randStream, ttl, beat time.Duration) ClientPlan {
 	return ClientPlan{
 		TTL:         ttl,
 		NodeTimeout: r.between(ttl/2, 2*ttl),
-		Rate:        r.around(4000),
+		Rate:        r.plusOrMinus(4000),
 		Retry:       r.percent(50),
 		Programs:    [][]Step{{s}},
 	}
@@ -76,17 +76,17 @@ func drawRestart(r *randStream, node int, beat time.Duration) Fault {
 		Lurks: r.percent(90),
 	}
 	if !f.Lurks {
-		f.At = r.below(duelBeats * beat)
+		f.At = r.below(duelLengthInTTLs * beat)
 	}
 	return f
 }
 
-// wanderingFault returns random faults that delay or cut a client's link to one node after another,
+// drawMovingLinkFaults returns random faults that delay or cut a client's link to one node after another,
 // so that the client has to rely on changing majorities.
-func (p *Plan) wanderingFault(r *randStream, client int, beat time.Duration) (all []Fault) {
+func (p *Plan) drawMovingLinkFaults(r *randStream, client int, beat time.Duration) (all []Fault) {
 	c := &p.Clients[client]
 	node := r.intN(len(p.Nodes))
-	for at := time.Duration(0); at < duelBeats*beat; {
+	for at := time.Duration(0); at < duelLengthInTTLs*beat; {
 		f := Fault{
 			Kind: Detour, Client: client, Node: node, At: at,
 			For: r.below(3 * c.TTL),

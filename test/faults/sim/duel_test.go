@@ -7,13 +7,13 @@ import (
 	"github.com/distmutex/distmutex/test/faults/sim"
 )
 
-// duelsInFull is how many two-client plans (see sim.Duel) "make full" runs.
-const duelsInFull = 1000
+// duelsAtFullEffort is how many two-client plans (see sim.Duel) "make full" runs.
+const duelsAtFullEffort = 1000
 
 // faultsForDuels are the deliberate bugs that only the two-client plans of sim.Duel detect, and the
 // plans of sim.Make miss.
 var faultsForDuels = []plantedFault{
-	{"every renewal of a quarantined node counts", sim.Exclusion, duelsInFull, []edit{
+	{"every renewal of a quarantined node counts", sim.Exclusion, duelsAtFullEffort, []edit{
 		{quorumPkg.in("checkRenewal"), "nr.checkQuarantine(ctx)", "error(nil)"},
 	}},
 }
@@ -24,7 +24,7 @@ func TestDuelsKeepAllLaws(t *testing.T) {
 	skipIfSingleSeed(t)
 	effort.Full(t, "duels")
 	var all tally
-	for i := range effort.Rounds[int64](10 * duelsInFull) {
+	for i := range effort.Rounds[int64](10 * duelsAtFullEffort) {
 		p := sim.Duel(*firstSeed + i)
 		all.add(p, sim.Run(t, p, false))
 	}

@@ -9,7 +9,7 @@ var voteFaults = []plantedFault{
 	}},
 	{name: "a majority of the nodes that answer is enough", law: sim.Exclusion, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "func (b *ballot) advance() bool {", `func (b *ballot) advance() bool {
-	few := b.countFunc(func(r *acquireReply) bool { return r.has(isOpen) || r.has(isOK) || r.has(isHeld) })
+	few := b.countFunc(func(r *acquireReply) bool { return r.has(isReplyPending) || r.has(isOK) || r.has(isHeld) })
 	b.need = min(b.q.majority, few/2+1)
 `},
 	}},
@@ -27,7 +27,7 @@ var voteFaults = []plantedFault{
 	}},
 	{name: "one refusal is definite", law: sim.Truth, maxSeeds: 300, edits: []edit{
 		{quorumPkg.in("verdict"), "case tooFewAnswers, mayStillHold:", "case answers == 0, mayStillHold && false:"},
-		{quorumPkg.in("explainSplit"), "if answers", "if b.countFunc(b.isLongRefusal) == 0 || answers"},
+		{quorumPkg.in("explainSplit"), "if answers", "if b.countFunc(b.refusalSuggestsPark) == 0 || answers"},
 	}},
 	{name: "one node's loss is definite", law: sim.Truth, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "case no > spare:", "case no > 0:"},

@@ -14,7 +14,7 @@ import (
 // sharingFaults are faults in how readers and writers are kept apart.
 var sharingFaults = []plantedFault{
 	{name: "a node lets readers pass a waiting writer", law: sim.Progress, maxSeeds: 300, edits: []edit{
-		{simPkg, "return before(q.turn) || slices.ContainsFunc(q.tickets, before)", "return false && slices.ContainsFunc(q.tickets, before)"},
+		{simPkg, "return before(q.reservedFor) || slices.ContainsFunc(q.tickets, before)", "return false && slices.ContainsFunc(q.tickets, before)"},
 	}},
 }
 

@@ -13,7 +13,7 @@ func (u *stepRun) exportHold(ctx context.Context, h *mutex.Hold) error {
 	rec := w.log.begin(c, exportKey, h.Token())
 	c.schedulePoint(int(opApp), u.name[0], u.name[1])
 	w.resources[exportKey].write(rec)
-	text, _, err := h.Export(ctx, w.plan.exportTime())
+	text, _, err := h.Export(ctx, w.plan.exportDuration())
 	if err != nil {
 		// A renewal that was blocked by the failed Export starts at this instant. Pause briefly, so
 		// that it does not race with Unlock.

@@ -23,8 +23,8 @@ func (d *driver) Quarantined(ctx context.Context) error {
 	sent := d.w.now()
 	_, err, _ := d.quarantineCalls.Do(sent.String(), func() (any, error) {
 		r, _, err := d.roundTrip(ctx, opGuard, noOwner, func() reply {
-			r := reply{clock: d.n.clock(), until: d.n.quarantineEnds()}
-			if r.until > 0 {
+			r := reply{clock: d.n.clock(), quarantineEnd: d.n.quarantineEnds()}
+			if r.quarantineEnd > 0 {
 				r.status = statusQuarantined
 			}
 			return r
@@ -41,8 +41,8 @@ func (d *driver) Quarantined(ctx context.Context) error {
 func (d *driver) checkQuarantine(r reply, sent time.Duration) error {
 	ranAhead := d.observeClock(r, sent)
 	switch {
-	case r.until > 0:
-		return &quorum.UncountedError{Reason: quorum.Recovering, Left: max(0, r.until-d.w.now())}
+	case r.quarantineEnd > 0:
+		return &quorum.UncountedError{Reason: quorum.Recovering, Left: max(0, r.quarantineEnd-d.w.now())}
 	case ranAhead:
 		return &quorum.UncountedError{Reason: quorum.ClockAhead}
 	}

@@ -22,7 +22,7 @@ type hold struct {
 	endedAt       time.Duration // when the holder unlocked, was told of the loss, or died
 	lostAt        time.Duration // when the hold's context ended by itself
 	maxHoldEnd    time.Duration
-	keptFor       time.Duration // how long MinHold keeps the key, if the hold was unlocked in time
+	minHold       time.Duration // how long MinHold keeps the key, if the hold was unlocked in time
 	validAtUnlock bool
 
 	reader      bool
@@ -57,7 +57,7 @@ func (l *ledger) begin(c *client, key int, token backend.Token) *hold {
 	a.lastHold = h
 	l.holds = append(l.holds, h)
 	l.record("holds", c.id, -1, opApp, a.owner, int(token), "holds "+a.owner.String())
-	over := h.grantedAt >= min(a.until, h.maxHoldEnd) && !l.w.wasStopped(c.id, a.start, h.grantedAt)
+	over := h.grantedAt >= min(a.validityEnd, h.maxHoldEnd) && !l.w.wasStopped(c.id, a.start, h.grantedAt)
 	l.mu.Unlock()
 	if over {
 		l.recordBreach(Truth, "%v was given when its validity was over", a.owner)
@@ -143,17 +143,17 @@ func (h *hold) checkUnlock(err error, kept time.Duration) {
 		h.w.log.recordBreach(Truth, "%v was unlocked without an error after its end", h.owner)
 	// Skip a client that was stopped, since the stop used up a part of MinHold.
 	case err == nil && !h.w.wasStopped(h.client, h.start, h.grantedAt):
-		h.keep(kept)
+		h.recordMinHold(kept)
 	case errors.Is(err, mutex.ErrNotLocked):
 		h.w.log.recordBreach(Truth, "%v is said not to be locked", h.owner)
 	}
 }
 
-// keep records how long MinHold has to keep the key, counted from the grant.
-func (h *hold) keep(d time.Duration) {
+// recordMinHold records how long MinHold has to keep the key, counted from the grant.
+func (h *hold) recordMinHold(d time.Duration) {
 	h.w.log.mu.Lock()
 	defer h.w.log.mu.Unlock()
-	h.keptFor = d - h.w.clients[h.client].suspendedSince(h.grantedAt)
+	h.minHold = d - h.w.clients[h.client].suspendedSince(h.grantedAt)
 }
 
 // resource is what a lock protects. It refuses tokens below the largest that it has seen, and

@@ -18,7 +18,7 @@ func (c *client) openJobSession() (err error) {
 	c.jobSession, err = mutex.NewSession(c.layers, &mutex.Options{TTL: p.TTL, Wait: c.newBackOff, MinHold: p.Every, MaxHold: c.maxHold(), Report: c.ignoreReport})
 	if err == nil {
 		c.replaceClock(c.jobSession)
-		c.replaceOwners(c.jobSession)
+		c.useDeterministicOwners(c.jobSession)
 	}
 	return err
 }
@@ -26,9 +26,9 @@ func (c *client) openJobSession() (err error) {
 // keptUntil returns the time until which MinHold keeps the key. A job's MinHold can be longer than
 // a term, and then faults may prevent its renewal.
 func (h *hold) keptUntil() time.Duration {
-	end := h.grantedAt + h.keptFor*99/100
+	end := h.grantedAt + h.minHold*99/100
 	if h.key == jobKey && h.grantedAt < faultsEnd {
-		sure := h.until
+		sure := h.validityEnd
 		if h.w.plan.Mode == Rough { // no node loses its data
 			sure = max(sure, h.parkedUntil)
 		}
@@ -80,7 +80,7 @@ func (w *world) checkJobRunsOnce() {
 		})
 	}
 	all.Wait()
-	if n := w.log.jobRuns(begun); n != 1 && w.plan.promisesProgress() && w.plan.Excludes() {
+	if n := w.log.countJobRunsSince(begun); n != 1 && w.plan.promisesProgress() && w.plan.Excludes() {
 		w.log.recordBreach(Progress, "the job ran %d times within %v", n, w.plan.Every)
 	}
 	time.Sleep(w.plan.Every)
@@ -94,10 +94,10 @@ func (w *world) checkJobRunsOnce() {
 	}
 }
 
-// jobRuns returns how often the job has run since the given time. It ignores an extra run by a
+// countJobRunsSince returns how often the job has run since the given time. It ignores an extra run by a
 // client that retried after a split vote, since the retry can take longer than MinHold. The
 // Exclusion check verifies MinHold separately.
-func (l *ledger) jobRuns(then time.Duration) (n int) {
+func (l *ledger) countJobRunsSince(then time.Duration) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, h := range l.holds {

@@ -59,8 +59,8 @@ func (l *ledger) checkPair(a, b *hold) {
 		l.recordBreach(Tokens, "%v and %v share a token", a, b)
 	case a.grantedAt < b.askedAt && a.token > b.token:
 		l.recordBreach(Tokens, "%v, then %v", a, b)
-	case p.Excludes() && a.keptFor > 0 && a.client != b.client && a.grantedAt <= b.grantedAt && b.grantedAt < a.keptUntil() && b.grantedAt < b.endedAt:
-		l.recordBreach(Exclusion, "%v, which was to be kept for %v, and %v", a, a.keptFor, b)
+	case p.Excludes() && a.minHold > 0 && a.client != b.client && a.grantedAt <= b.grantedAt && b.grantedAt < a.keptUntil() && b.grantedAt < b.endedAt:
+		l.recordBreach(Exclusion, "%v, which was to be kept for %v, and %v", a, a.minHold, b)
 	}
 }
 

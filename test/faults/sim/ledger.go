@@ -37,7 +37,7 @@ type attempt struct {
 	calls         [numOps]int
 	askedAt       time.Duration // when the first Acquire was called
 	start         time.Duration // the start of the first term
-	until         time.Duration // the end of its validity
+	validityEnd   time.Duration // the end of its validity
 	parkedUntil   time.Duration // the end of its last confirmed park
 	timerDeadline time.Duration // like until, by the timers' clock, which stops in a suspension
 	firstToken    backend.Token
@@ -122,7 +122,7 @@ func (l *ledger) recordRenewal(o owner, held backend.Lease) {
 func (a *attempt) extend(w *world, start, ttl time.Duration) time.Duration {
 	end := start + validPartOf(ttl)
 	until := end - w.clients[a.client].suspendedSince(start)
-	a.timerDeadline, a.until = max(a.timerDeadline, end), max(a.until, until)
+	a.timerDeadline, a.validityEnd = max(a.timerDeadline, end), max(a.validityEnd, until)
 	return until
 }
 

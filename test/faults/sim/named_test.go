@@ -24,7 +24,7 @@ type namedSchedule struct {
 // that exposes it. One rule has no entry, because the nodes enforce it: only a lock's owner can
 // raise its token.
 var namedSchedules = []namedSchedule{
-	{"tokens without a raise", "backend/quorum", "TestTokenIsRaisedOnAMajority", "tokens 2, then", skipRaise},
+	{"tokens without a raise", "backend/quorum", "TestTokenIsRaisedOnAMajority", "tokens 2, then", skipTokenRaise},
 	{"a late grant counted low", "backend/quorum", "TestLateGrantAboveTheTokenDoesNotCount", "answered after", []edit{
 		{quorumPkg, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) && r.value.Token >= s.token }"},
 		{quorumPkg.in("nextToken"), "r.value.Token <= s.token", "true"},
@@ -44,7 +44,7 @@ var namedSchedules = []namedSchedule{
 	{"a counter that was lost", "backend/quorum", "TestTokensIncreaseAfterNodeLosesData", "token ", []edit{
 		{quorumPkg, "got, err := nr.acquire(b.ctx, l, b.call)", "l.Start = time.Time{}\ngot, err := nr.acquire(b.ctx, l, b.call)"},
 	}},
-	{"a clock jump", "backend/quorum", "TestTokensIncreaseOverAClockJump", "token ", slices.Concat(skipRaise, []edit{
+	{"a clock jump", "backend/quorum", "TestTokensIncreaseOverAClockJump", "token ", slices.Concat(skipTokenRaise, []edit{
 		{quorumPkg, "top = max(top, r.value.Token)", "top = r.value.Token"},
 	})},
 	{"a release overtakes its acquire", "backend/quorum", "TestReleaseDoesNotOvertakeItsAcquire", "hold a key after the release", []edit{
@@ -58,8 +58,8 @@ var namedSchedules = []namedSchedule{
 		{quorumPkg.in("run"), "nr.server.invalidate()", "if timedOut {\nnr.server.invalidate()\n}"},
 	}},
 
-	{"a majority of the nodes that granted", "backend/quorum", "TestTokenNeedsAMajorityOfTheConfiguredNodes", "want 10, then 11", majorityOfGranting},
-	{"the same, where a third node stood there", simDir, "TestPlans/majority_of_the_granting", "tokens:", majorityOfGranting},
+	{"a majority of the nodes that granted", "backend/quorum", "TestTokenNeedsAMajorityOfTheConfiguredNodes", "want 10, then 11", countOnlyGrantingNodes},
+	{"the same, where a third node stood there", simDir, "TestPlans/majority_of_the_granting", "tokens:", countOnlyGrantingNodes},
 	{"a node stores the first token of a range", simDir, "TestPlans/range_of_tokens", "tokens:", []edit{
 		{modelPkg, "l.startTerm(t, token)\nl.Holder = o", `	stored := token
 	if l.Holder == o && l.Counter > 0 {
@@ -75,7 +75,7 @@ var namedSchedules = []namedSchedule{
 		{modelPkg, "now+ahead+keep", "now+0*ahead+keep"},
 	}},
 	{"a counter that ends when the clock reaches it", simDir, "TestPlans/slow_clock_and_a_shortened_counter", "tokens:", []edit{
-		{simPkg, "shortenedCounterLife = maxFloorDistance + ms", "shortenedCounterLife = ms"},
+		{simPkg, "counterLifeAfterRelease = maxFloorDistance + ms", "counterLifeAfterRelease = ms"},
 	}},
 	{"a term from the answer, in a quorum", "backend/quorum", "TestRaisingTheTokenDoesNotExtendTheLease", "want no longer than", []edit{
 		{quorumPkg, "terms = append(", "got.TTL = r.value.TTL + time.Since(want.Start)\nterms = append("},
@@ -97,11 +97,11 @@ var namedSchedules = []namedSchedule{
 
 // Edits that several schedules share.
 var (
-	skipRaise = []edit{
+	skipTokenRaise = []edit{
 		{quorumPkg, "b.raiseTokens()", ""},
 		{quorumPkg, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) }"},
 	}
-	majorityOfGranting = []edit{
+	countOnlyGrantingNodes = []edit{
 		{quorumPkg, "b.raiseTokens()", "if !b.hasMajority() {\nb.raiseTokens()\n}"},
 		{quorumPkg, "s.countFunc(s.grantedChosenToken) >= s.need", "s.countFunc(s.grantedChosenToken) >= s.count(isOK)/2+1"},
 		{quorumPkg, "reachedByMajority(terms, s.need)", "reachedByMajority(terms, len(terms))"},

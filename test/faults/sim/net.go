@@ -66,8 +66,8 @@ func (d *driver) drawFate(op op, o owner, nth int) messageFate {
 		return f
 	}
 	f.requestLost, f.replyLost = lost, mute
-	f.requestDelay += r.below(lag) + d.w.detour(d.c.id, d.n.id, Requests, now)
-	f.replyDelay += r.below(lag) + d.w.detour(d.c.id, d.n.id, Replies, now)
+	f.requestDelay += r.below(lag) + d.w.extraLinkDelay(d.c.id, d.n.id, Requests, now)
+	f.replyDelay += r.below(lag) + d.w.extraLinkDelay(d.c.id, d.n.id, Replies, now)
 	if slow {
 		f.requestDelay += late
 	}
@@ -153,7 +153,7 @@ func (d *driver) deliver(f messageFate, deliver func()) {
 	if w.isCut(d.c.id, d.n.id, Replies, now) {
 		return
 	}
-	if wake := w.stoppedUntil(d.c.id, now); wake > now {
+	if wake := w.clientStoppedUntil(d.c.id, now); wake > now {
 		w.after(wake-now+f.jitter, func() { d.deliver(f, deliver) })
 		return
 	}

@@ -52,12 +52,12 @@ type reply struct {
 	status        status
 	token         backend.Token
 	first         backend.Token // no earlier hold had the tokens from this one on
-	left          time.Duration
+	timeLeft      time.Duration
 	parked        bool
 	shared        bool // readers have the lock
 	queuePosition int
 	clock         time.Duration
-	until         time.Duration // the end of the node's quarantine
+	quarantineEnd time.Duration // the end of the node's quarantine
 	parts         []reply       // for a batch, the reply for each key
 }
 
@@ -92,8 +92,8 @@ func (n *node) term(ttl time.Duration) redismodel.Term {
 // acquire handles one acquire request. The hint is the client's clock in microseconds.
 func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term time.Duration, isRepair bool) reply {
 	now := n.clock()
-	r := reply{status: statusYes, clock: now, until: n.quarantineEnds()}
-	if r.until > 0 && !isRepair {
+	r := reply{status: statusYes, clock: now, quarantineEnd: n.quarantineEnds()}
+	if r.quarantineEnd > 0 && !isRepair {
 		r.status = statusQuarantined
 		return r
 	}
@@ -101,17 +101,17 @@ func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term tim
 		return n.acquireShared(o, want, hint, term, r)
 	}
 	l := n.lock(o.key)
-	if l.Refuses(o, now) || l.IsFree() && (want.Token == 0 || want.Ticket != "") && !n.admit(o.key, want.Ticket) {
+	if l.Refuses(o, now) || l.IsFree() && (want.Token == 0 || want.Ticket != "") && !n.admitTicket(o.key, want.Ticket) {
 		r.status, r.token, r.shared = statusNo, l.Counter, len(l.Readers()) > 0
 		if !l.IsFree() && l.Holder != o {
-			r.left = l.Ends - now
+			r.timeLeft = l.Ends - now
 		}
 		return r
 	}
 	n.checkNotReleased(o)
 	r.token, r.first = l.Grant(o, n.term(term), want.Token, redismodel.Clamp(hint, Stamp(now), maxFloorDistance))
 	n.save()
-	if r.until > 0 {
+	if r.quarantineEnd > 0 {
 		r.status = statusQuarantined
 	}
 	return r
@@ -151,12 +151,12 @@ func (n *node) release(o owner, tombstone, granted bool, ticket string) reply {
 	r := reply{status: statusOf[release(o)], clock: n.clock()}
 	freed := r.status == statusYes && n.lock(o.key).IsFree()
 	if freed && n.w.plan.Shortens {
-		n.lock(o.key).ShortenCounter(r.clock, Stamp(r.clock), shortenedCounterLife)
+		n.lock(o.key).ShortenCounter(r.clock, Stamp(r.clock), counterLifeAfterRelease)
 	}
 	switch {
 	case ticket != "":
 		n.leaveQueue(o.key, ticket, freed)
-	case freed && granted && n.reserveForFirstWaiter(o.key):
+	case freed && granted && n.reserveLockForFirstWaiter(o.key):
 	case freed:
 		n.notifyWaiters(o.key, wakeUp{})
 	}

@@ -11,9 +11,9 @@ import (
 // This file has what a node does for readers, by the rules of doc/dev/parts/quorum.md. n.mu is
 // held.
 
-// revokedReaders is the client number of the placeholder owner that keeps a lock after its readers
+// revokedReadersClientID is the client number of the placeholder owner that keeps a lock after its readers
 // were revoked.
-const revokedReaders = -1
+const revokedReadersClientID = -1
 
 // treatsAsReader reports whether the node treats the owner as a reader.
 func (n *node) treatsAsReader(o owner) bool { return n.supportsReaders && n.w.isReader(o) }
@@ -25,17 +25,17 @@ func (n *node) acquireShared(o owner, want backend.Lease, hint backend.Token, te
 	if l.RefusesReader(o, r.clock) || l.ReadsUntil(o) == 0 && !repair && q.writerAhead(want.Ticket) {
 		r.status, r.token, r.shared = statusNo, l.Counter, len(l.Readers()) > 0
 		if !l.IsFree() {
-			r.left = l.Ends - r.clock
+			r.timeLeft = l.Ends - r.clock
 		}
 		return r
 	}
 	n.checkNotReleased(o)
-	if q.drop(want.Ticket); q.turn == want.Ticket {
-		q.turn = ""
+	if q.drop(want.Ticket); q.reservedFor == want.Ticket {
+		q.reservedFor = ""
 	}
 	r.token, r.shared = l.GrantShared(o, n.term(term), want.Token, redismodel.Clamp(hint, Stamp(r.clock), maxFloorDistance)), true
 	n.save()
-	if r.until > 0 {
+	if r.quarantineEnd > 0 {
 		r.status = statusQuarantined
 	}
 	return r
@@ -45,7 +45,7 @@ func (n *node) acquireShared(o owner, want backend.Lease, hint backend.Token, te
 // reserved.
 func (q *queue) writerAhead(ticket string) bool {
 	before := func(other string) bool { return other != "" && !q.readers[other] && compareTickets(other, ticket) < 0 }
-	return before(q.turn) || slices.ContainsFunc(q.tickets, before)
+	return before(q.reservedFor) || slices.ContainsFunc(q.tickets, before)
 }
 
 // mayRead records that the ticket belongs to a reader, and reports whether that reader can go ahead
@@ -83,13 +83,13 @@ func (n *node) revokeReaders(key int, token backend.Token) reply {
 		n.forgottenOwners[o] = true
 		n.addTombstone(o)
 	}
-	l.ReplaceReaders(owner{revokedReaders, key, -int(token)})
+	l.ReplaceReaders(owner{revokedReadersClientID, key, -int(token)})
 	n.save()
-	return reply{status: statusYes, clock: now, left: l.Ends - now}
+	return reply{status: statusYes, clock: now, timeLeft: l.Ends - now}
 }
 
-// shortenReaders shortens the terms of a client's readers by the given time.
-func shortenReaders(l *redismodel.Lock[owner], client int, by time.Duration) {
+// shortenReaderTerms shortens the terms of a client's readers by the given time.
+func shortenReaderTerms(l *redismodel.Lock[owner], client int, by time.Duration) {
 	for _, o := range l.Readers() {
 		if o.client == client {
 			was := *l

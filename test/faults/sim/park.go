@@ -37,14 +37,14 @@ func (n *node) inspect(key int) reply {
 	if l.IsFree() {
 		return reply{status: statusFree, clock: n.clock()}
 	}
-	return reply{status: statusYes, clock: n.clock(), token: n.tokenOf(key), left: l.Ends - n.clock(), parked: l.IsParked(),
-		shared: l.Holder == noOwner || l.Holder.client == revokedReaders}
+	return reply{status: statusYes, clock: n.clock(), token: n.tokenOf(key), timeLeft: l.Ends - n.clock(), parked: l.IsParked(),
+		shared: l.Holder == noOwner || l.Holder.client == revokedReadersClientID}
 }
 
 // Park implements backend.Parker.
 func (d *driver) Park(ctx context.Context, held backend.Lease, park time.Duration, _ backend.Holder) error {
 	o := d.owner(held)
-	if d.isSpent(o) {
+	if d.isRetired(o) {
 		return d.wrapError(opPark, held, backend.ErrLost)
 	}
 	r, _, err := d.roundTrip(ctx, opPark, o, func() reply {
@@ -73,7 +73,7 @@ func (d *driver) Inspect(ctx context.Context, key string) (backend.Inspection, e
 	if err != nil {
 		return backend.Inspection{}, d.wrapError(opInspect, backend.Lease{Key: key}, err)
 	}
-	seen := backend.Inspection{Held: r.status == statusYes, Token: r.token, Left: r.left, Parked: r.parked, Waiting: -1}
+	seen := backend.Inspection{Held: r.status == statusYes, Token: r.token, Left: r.timeLeft, Parked: r.parked, Waiting: -1}
 	if r.shared {
 		seen.Readers = 1 // nothing here depends on their number
 	}
@@ -134,19 +134,19 @@ func (w *world) checkNightlyJob() {
 	}
 	restarts := len(w.nodes)
 	if r.percent(50) {
-		c.closeNightly(first)
+		c.closeNightlySession(first)
 		restarts -= w.plan.majority()
 	}
 	for i, begin := 0, r.intN(len(w.nodes)); i < restarts; i++ {
 		w.nodes[(begin+i)%len(w.nodes)].applyFault(Fault{Kind: Wipe, For: ms})
 		time.Sleep(quarantineTime + maxTTL)
 	}
-	c.closeNightly(first)
+	c.closeNightlySession(first)
 	c = w.nextLiveClient(c)
 	if _, _, err := c.runNightly(); !errors.Is(err, backend.ErrHeld) {
 		w.log.recordBreach(Exclusion, "after %d restarts, client %d gets %v for the parked job", restarts, c.id, err)
 	}
-	c.revokeNightly(token, restarts == len(w.nodes), w.nodes[r.intN(len(w.nodes))])
+	c.revokeNightlyLock(token, restarts == len(w.nodes), w.nodes[r.intN(len(w.nodes))])
 	w.waitAndCheckNothingLeft()
 }
 
@@ -164,13 +164,13 @@ func (c *client) runNightly() (s *mutex.Session, token backend.Token, err error)
 		return nil
 	})
 	if err != nil {
-		c.closeNightly(s)
+		c.closeNightlySession(s)
 		return nil, 0, err
 	}
 	return s, token, nil
 }
 
-func (c *client) closeNightly(s *mutex.Session) {
+func (c *client) closeNightlySession(s *mutex.Session) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	if err := s.Close(ctx); err != nil {
@@ -179,9 +179,9 @@ func (c *client) closeNightly(s *mutex.Session) {
 	c.schedulePoint(int(opApp), 19)
 }
 
-// checkLeftoverIsNotHeld tries the job while so many nodes are down that a majority needs the node
+// checkStaleLockNotReportedHeld tries the job while so many nodes are down that a majority needs the node
 // with a stale copy of the lock. The error must be ErrUnavailable, not ErrHeld.
-func (c *client) checkLeftoverIsNotHeld(leftover *node) {
+func (c *client) checkStaleLockNotReportedHeld(leftover *node) {
 	w, crash := c.w, Fault{Kind: Crash, For: time.Hour}
 	var down []*node
 	for i := range len(w.nodes) - w.plan.majority() {
@@ -197,10 +197,10 @@ func (c *client) checkLeftoverIsNotHeld(leftover *node) {
 	time.Sleep(3 * w.plan.NodeTimeout) // time for the releases that these nodes missed
 }
 
-// revokeNightly revokes the nightly job's lock. If onAll says that every node has the lock, it
+// revokeNightlyLock revokes the nightly job's lock. If onAll says that every node has the lock, it
 // takes one node down during the revocation, and then checks that a second Revoke removes that
 // node's stale copy.
-func (c *client) revokeNightly(token backend.Token, onAll bool, missed *node) {
+func (c *client) revokeNightlyLock(token backend.Token, onAll bool, missed *node) {
 	w := c.w
 	revoke := func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*w.plan.TTL)
@@ -217,7 +217,7 @@ func (c *client) revokeNightly(token backend.Token, onAll bool, missed *node) {
 	if onAll {
 		time.Sleep(2 * w.plan.NodeTimeout) // wait until no request to that node is in flight
 		missed.restart(crash)
-		c.checkLeftoverIsNotHeld(missed)
+		c.checkStaleLockNotReportedHeld(missed)
 		// Revoke returns ErrLost if that node answers late. If the lock remains there,
 		// checkNothingLeft reports it.
 		if err := revoke(); err != nil && !errors.Is(err, backend.ErrLost) {

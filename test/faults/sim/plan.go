@@ -25,10 +25,10 @@ const quarantineTime = maxTTL + maxTTL/100 + 2*ms + 4*maxClockOffset
 // nodes until a node that lost it is back in use.
 const MinCounterLife = 2*quarantineTime + maxTTL
 
-// shortenedCounterLife is how long a released key's token counter is kept after the clock has
+// counterLifeAfterRelease is how long a released key's token counter is kept after the clock has
 // reached its value. The added millisecond stands for redis.Options.CounterLife, and suffices
 // because no simulated clock is set back.
-const shortenedCounterLife = maxFloorDistance + ms
+const counterLifeAfterRelease = maxFloorDistance + ms
 
 // Mode says which kinds of faults a plan has, and so which laws apply.
 type Mode int
@@ -118,8 +118,8 @@ func (p *Plan) promisesValidity() bool { return p.Wild == Tame && p.Mode != Jump
 // promisesProgress reports whether a majority of the nodes is healthy at the end.
 func (p *Plan) promisesProgress() bool { return !p.Clocks || p.Wild != Racing && p.Wild != Jumping }
 
-// exportTime returns the duration that a client passes to Export.
-func (p *Plan) exportTime() time.Duration {
+// exportDuration returns the duration that a client passes to Export.
+func (p *Plan) exportDuration() time.Duration {
 	if p.Parks {
 		return 2 * maxTTL
 	}
@@ -130,7 +130,7 @@ func (p *Plan) exportTime() time.Duration {
 // without renewals.
 func (p *Plan) longestPark() time.Duration {
 	if p.Parks {
-		return max(p.Every, p.exportTime())
+		return max(p.Every, p.exportDuration())
 	}
 	return 0
 }
@@ -184,9 +184,9 @@ func Make(seed int64) Plan {
 // drawNode draws a node's initial state. Unless the plan is Racing, the rates of its clock and of a
 // client's clock differ by less than the drift allowance of 1 %.
 func (p *Plan) drawNode(r *randStream) NodePlan {
-	n := NodePlan{Offset: r.between(-maxClockOffset, maxClockOffset), Rate: r.around(4000)}
+	n := NodePlan{Offset: r.between(-maxClockOffset, maxClockOffset), Rate: r.plusOrMinus(4000)}
 	if p.Wild == Racing {
-		n.Rate = r.around(60_000)
+		n.Rate = r.plusOrMinus(60_000)
 	}
 	if r.percent(40) {
 		// Start the counter ahead of the clock, so that the nodes' tokens differ and have to be
@@ -204,7 +204,7 @@ func (p *Plan) drawNode(r *randStream) NodePlan {
 }
 
 func (p *Plan) drawClient(r *randStream) ClientPlan {
-	c := ClientPlan{Rate: r.around(4000), Loss: []int{0, 1, 3, 6}[r.intN(4)], Retry: r.percent(50)}
+	c := ClientPlan{Rate: r.plusOrMinus(4000), Loss: []int{0, 1, 3, 6}[r.intN(4)], Retry: r.percent(50)}
 	switch {
 	case p.Wild == Forgetful || p.Mode == Jump:
 		// No offset: in these modes the tokens, or the median of the clocks, depend on the clients'

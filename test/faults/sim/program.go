@@ -149,11 +149,11 @@ func (u *stepRun) checkLockError(ctx context.Context, begun time.Duration, err e
 
 // hold uses the resource while the lock is held, and unlocks.
 func (u *stepRun) hold(h *mutex.Hold, unlock func(context.Context) error) {
-	u.holdAs(u.c.w.log.begin(u.c, u.step.Key, h.Token()), h, unlock)
+	u.useRecordedHold(u.c.w.log.begin(u.c, u.step.Key, h.Token()), h, unlock)
 }
 
-// holdAs is like hold, for a hold that the ledger has already recorded. A reader writes nothing.
-func (u *stepRun) holdAs(rec *hold, h *mutex.Hold, unlock func(context.Context) error) {
+// useRecordedHold is like hold, for a hold that the ledger has already recorded. A reader writes nothing.
+func (u *stepRun) useRecordedHold(rec *hold, h *mutex.Hold, unlock func(context.Context) error) {
 	c := u.c
 	rec.session = u.session
 	ctx, cancel := h.Context(context.Background())

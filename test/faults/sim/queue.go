@@ -12,10 +12,10 @@ const reservationTTL = 100 * ms
 
 // queue holds the tickets of a lock's waiters, and the ticket for which the lock is reserved.
 type queue struct {
-	tickets  []string // the first is next
-	turn     string
-	turnEnds time.Duration   // measured by the node's clock
-	readers  map[string]bool // the tickets that belong to readers
+	tickets       []string // the first is next
+	reservedFor   string
+	reservedUntil time.Duration   // measured by the node's clock
+	readers       map[string]bool // the tickets that belong to readers
 }
 
 // wakeUp is a node's notification to the waiters for a key. Without a ticket, it says that the key
@@ -75,20 +75,20 @@ func (d *driver) Queues() bool { return d.w.plan.Queues }
 
 func (n *node) queue(key int) *queue {
 	q := &n.queues[key]
-	if q.turnEnds <= n.clock() {
-		q.turn = ""
+	if q.reservedUntil <= n.clock() {
+		q.reservedFor = ""
 	}
 	return q
 }
 
-// admit reports whether the ticket may take a free lock. It may unless the lock is reserved for an
+// admitTicket reports whether the ticket may take a free lock. It may unless the lock is reserved for an
 // earlier ticket.
-func (n *node) admit(key int, ticket string) bool {
+func (n *node) admitTicket(key int, ticket string) bool {
 	q := n.queue(key)
-	if q.turn != "" && compareTickets(q.turn, ticket) < 0 {
+	if q.reservedFor != "" && compareTickets(q.reservedFor, ticket) < 0 {
 		return false
 	}
-	q.turn = ""
+	q.reservedFor = ""
 	q.drop(ticket)
 	return true
 }
@@ -97,16 +97,16 @@ func (q *queue) drop(ticket string) {
 	q.tickets = slices.DeleteFunc(q.tickets, func(s string) bool { return s == ticket })
 }
 
-// reserveForFirstWaiter reserves the lock for the first waiter in the queue, and notifies that
+// reserveLockForFirstWaiter reserves the lock for the first waiter in the queue, and notifies that
 // waiter. It returns false if the queue is empty.
-func (n *node) reserveForFirstWaiter(key int) bool {
+func (n *node) reserveLockForFirstWaiter(key int) bool {
 	q := n.queue(key)
 	if len(q.tickets) == 0 {
 		return false
 	}
-	q.turn, q.turnEnds = q.tickets[0], n.clock()+reservationTTL
+	q.reservedFor, q.reservedUntil = q.tickets[0], n.clock()+reservationTTL
 	q.tickets = q.tickets[1:]
-	n.notifyWaiters(key, wakeUp{ticket: q.turn})
+	n.notifyWaiters(key, wakeUp{ticket: q.reservedFor})
 	n.wakeReaders(key)
 	return true
 }
@@ -116,22 +116,22 @@ func (n *node) reserveForFirstWaiter(key int) bool {
 func (n *node) wait(o owner, ticket string) reply {
 	r := reply{status: statusNo, clock: n.clock()}
 	l, q := n.lock(o.key), n.queue(o.key)
-	r.left = l.Ends - r.clock
+	r.timeLeft = l.Ends - r.clock
 	if l.Holder == o || l.ReadsUntil(o) != 0 || l.HasTombstone(o, r.clock) || n.treatsAsReader(o) && n.mayRead(o.key, ticket) {
 		r.status = statusYes
 		return r
 	}
 	if l.IsFree() {
-		if q.turn == "" && len(q.tickets) > 0 && compareTickets(q.tickets[0], ticket) < 0 {
-			n.reserveForFirstWaiter(o.key)
+		if q.reservedFor == "" && len(q.tickets) > 0 && compareTickets(q.tickets[0], ticket) < 0 {
+			n.reserveLockForFirstWaiter(o.key)
 		}
-		if q.turn == "" || compareTickets(q.turn, ticket) >= 0 {
+		if q.reservedFor == "" || compareTickets(q.reservedFor, ticket) >= 0 {
 			q.drop(ticket)
-			q.turn, q.turnEnds = ticket, r.clock+reservationTTL
+			q.reservedFor, q.reservedUntil = ticket, r.clock+reservationTTL
 			r.status = statusYes
 			return r
 		}
-		r.left = q.turnEnds - r.clock
+		r.timeLeft = q.reservedUntil - r.clock
 	}
 	q.drop(ticket)
 	q.tickets = append(q.tickets, ticket)
@@ -145,12 +145,12 @@ func (n *node) leaveQueue(key int, ticket string, released bool) {
 	q := n.queue(key)
 	led := len(q.tickets) > 0 && q.tickets[0] == ticket
 	q.drop(ticket)
-	if n.lock(key).IsFree() && q.turn == ticket {
-		q.turn, released = "", true
+	if n.lock(key).IsFree() && q.reservedFor == ticket {
+		q.reservedFor, released = "", true
 	}
 	switch {
 	case released:
-		if !n.reserveForFirstWaiter(key) {
+		if !n.reserveLockForFirstWaiter(key) {
 			n.notifyWaiters(key, wakeUp{})
 		}
 	case led && len(q.tickets) > 0:

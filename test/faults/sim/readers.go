@@ -54,7 +54,7 @@ func (u *stepRun) read(ctx context.Context, m *mutex.RWMutex) error {
 	}
 	h, err := get(ctx)
 	if err == nil {
-		u.holdAs(u.c.w.log.beginRead(u.c, u.c.maxHold()), h, h.Unlock)
+		u.useRecordedHold(u.c.w.log.beginRead(u.c, u.c.maxHold()), h, h.Unlock)
 	}
 	return err
 }
@@ -127,10 +127,10 @@ func (l *ledger) readLeases(client int) func(func(*attempt) bool) {
 // leaseEnds returns the end of validity and the timerDeadline of the hold's lease. l.mu is held.
 func (h *hold) leaseEnds() (until, alarm time.Duration) {
 	if !h.reader {
-		return h.until, h.timerDeadline
+		return h.validityEnd, h.timerDeadline
 	}
 	for a := range h.w.log.readLeases(h.client) {
-		until, alarm = max(until, a.until), max(alarm, a.timerDeadline)
+		until, alarm = max(until, a.validityEnd), max(alarm, a.timerDeadline)
 	}
 	return until, alarm
 }
@@ -145,7 +145,7 @@ func (l *ledger) checkPairWithReader(a, b *hold) {
 		}
 	case a.session != nil && a.session == b.session && a.grantedAt <= b.grantedAt && b.grantedAt < a.workEndedAt:
 		l.recordBreach(Apart, "%v and %v, of one session", a, b)
-	case l.w.plan.Excludes() && (overlap || a.keptFor > 0 && a.grantedAt <= b.grantedAt && b.grantedAt < a.keptUntil() && b.grantedAt < b.endedAt):
+	case l.w.plan.Excludes() && (overlap || a.minHold > 0 && a.grantedAt <= b.grantedAt && b.grantedAt < a.keptUntil() && b.grantedAt < b.endedAt):
 		l.recordBreach(Apart, "%v and %v", a, b)
 	}
 }

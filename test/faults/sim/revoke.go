@@ -30,7 +30,7 @@ func (n *node) revoke(key int, token backend.Token) reply {
 		l.EndPark()
 		n.save()
 	}
-	r.left = max(l.Ends-now, 0)
+	r.timeLeft = max(l.Ends-now, 0)
 	return r
 }
 
@@ -44,7 +44,7 @@ func (d *driver) Revoke(ctx context.Context, key string, token backend.Token) (t
 	if err != nil {
 		return 0, d.wrapError(opRevoke, backend.Lease{Key: key}, err)
 	}
-	return r.left, nil
+	return r.timeLeft, nil
 }
 
 func (w waitingDriver) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {

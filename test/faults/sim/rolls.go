@@ -42,8 +42,8 @@ func (r *randStream) below(d time.Duration) time.Duration {
 
 func (r *randStream) between(lo, hi time.Duration) time.Duration { return lo + r.below(hi-lo) }
 
-// around returns a number from -most to most.
-func (r *randStream) around(most int) int { return r.intN(2*most+1) - most }
+// plusOrMinus returns a number from -most to most.
+func (r *randStream) plusOrMinus(most int) int { return r.intN(2*most+1) - most }
 
 // subset returns a bit set that contains each number below n with a probability of p per cent.
 func (r *randStream) subset(n, p int) (set uint) {

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// group returns the keys of the group, in an order that depends on the step.
-func (s *Step) group() []string {
+// groupKeys returns the keys of the group, in an order that depends on the step.
+func (s *Step) groupKeys() []string {
 	all := []string{"a", "b", "c"}
 	n := s.Key % len(all)
 	return append(all[n:len(all):len(all)], all[:n]...)
@@ -23,7 +23,7 @@ func (u *stepRun) holdSeveral(ctx context.Context, s *mutex.Session) error {
 	if u.step.Verb == Slots {
 		hs, err = s.Semaphore("pool", semaphoreSlots).Acquire(ctx, u.step.Key)
 	} else {
-		hs, err = s.All(u.step.group()...).Hold(ctx)
+		hs, err = s.All(u.step.groupKeys()...).Hold(ctx)
 	}
 	if err != nil {
 		return err

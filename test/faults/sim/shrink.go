@@ -80,15 +80,15 @@ func (p *Plan) clone() Plan {
 }
 
 var (
-	modeNames = [...]string{"rough", "amnesia under delayed restart", "one clock leaps", "beyond"}
-	wildNames = [numWilds]string{"", ": nodes forget and count", ": clocks race", ": clocks leap", ": locks are stolen"}
+	modeNames      = [...]string{"rough", "amnesia under delayed restart", "one clock leaps", "beyond"}
+	wildFaultNames = [numWilds]string{"", ": nodes forget and count", ": clocks race", ": clocks leap", ": locks are stolen"}
 )
 
 // String returns a readable description of the plan.
 func (p *Plan) String() string {
 	var s strings.Builder
 	fmt.Fprintf(&s, "seed %d, %s%s: %d nodes, term %v, node time-out %v, up to %v one way, %d%% late, %d%% twice, queues %t, parks %t, batches %t, shortened counters %t\n",
-		p.Seed, modeNames[p.Mode], wildNames[p.Wild], len(p.Nodes), p.TTL, roundToMicros(p.NodeTimeout), p.Latency, p.Slow, p.Twice, p.Queues, p.Parks, p.Batches, p.Shortens)
+		p.Seed, modeNames[p.Mode], wildFaultNames[p.Wild], len(p.Nodes), p.TTL, roundToMicros(p.NodeTimeout), p.Latency, p.Slow, p.Twice, p.Queues, p.Parks, p.Batches, p.Shortens)
 	for i, n := range p.Nodes {
 		fmt.Fprintf(&s, "  n%d: clock %v off and %d ppm fast, shares %t\n", i, roundToMicros(n.Offset), n.Rate, n.Shares)
 	}

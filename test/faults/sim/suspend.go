@@ -48,10 +48,10 @@ func (c *client) replaceClock(s *mutex.Session) {
 	(*clock.Clock)(unexportedField(reflect.ValueOf(s), "clock").UnsafePointer()).Simulate(func() time.Duration { return c.suspendedSince(-1) })
 }
 
-// replaceOwners makes the session's lease owners deterministic, with a separate random stream for
+// useDeterministicOwners makes the session's lease owners deterministic, with a separate random stream for
 // each key. With a single stream, Go's scheduler would decide which semaphore slot gets which
 // owner, and with it which jitter.
-func (c *client) replaceOwners(s *mutex.Session) {
+func (c *client) useDeterministicOwners(s *mutex.Session) {
 	acquirer := unexportedField(reflect.ValueOf(s), "acquirer")
 	*(*func(string) string)(unexportedField(acquirer, "ownerFor").Addr().UnsafePointer()) = func(key string) string {
 		c.mu.Lock()
@@ -85,7 +85,7 @@ func (n *node) shortenLocksOf(client int, by time.Duration) {
 	defer n.mu.Unlock()
 	for i := range n.data {
 		l, passed := &n.data[i], time.Duration(float64(by)*n.clockRate)
-		if shortenReaders(l, client, passed); l.Holder != noOwner && l.Holder.client == client {
+		if shortenReaderTerms(l, client, passed); l.Holder != noOwner && l.Holder.client == client {
 			l.Ends -= passed
 			if l.IsParked() {
 				l.Park.Ends -= passed
@@ -101,13 +101,13 @@ func (l *ledger) deductSuspension(client int, by time.Duration) {
 	l.mu.Lock()
 	for _, a := range l.attempts {
 		if a.client == client {
-			a.until -= by
+			a.validityEnd -= by
 			a.parkedUntil -= by
 		}
 	}
 	for _, h := range l.holds {
-		if h.client == client && l.w.now() < h.grantedAt+h.keptFor {
-			h.keptFor -= by
+		if h.client == client && l.w.now() < h.grantedAt+h.minHold {
+			h.minHold -= by
 		}
 	}
 	l.mu.Unlock()

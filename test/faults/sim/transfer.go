@@ -12,7 +12,7 @@ import (
 // that fails, the node rejects later acquires by the old owner.
 func (n *node) transfer(from, to owner, least backend.Token, term time.Duration) reply {
 	now := n.clock()
-	r := reply{status: statusNo, clock: now, until: n.quarantineEnds()}
+	r := reply{status: statusNo, clock: now, quarantineEnd: n.quarantineEnds()}
 	l := n.lock(to.key)
 	switch {
 	case l.Holder == to:
@@ -43,11 +43,11 @@ func (d *driver) Transfer(ctx context.Context, from, to backend.Lease) (backend.
 	switch {
 	case err != nil:
 		return backend.Lease{}, d.wrapError(opTransfer, to, err)
-	case r.until > 0:
-		return backend.Lease{}, d.wrapError(opTransfer, to, &quorum.UncountedError{Reason: quorum.Recovering, Left: max(0, r.until-d.w.now())})
+	case r.quarantineEnd > 0:
+		return backend.Lease{}, d.wrapError(opTransfer, to, &quorum.UncountedError{Reason: quorum.Recovering, Left: max(0, r.quarantineEnd-d.w.now())})
 	case r.status == statusNo:
 		if d.doubts(o) {
-			d.markSpent(o)
+			d.retireOwner(o)
 			go d.releaseRefusedAttempt(o)
 		}
 		return backend.Lease{}, d.wrapError(opTransfer, to, backend.ErrLost)

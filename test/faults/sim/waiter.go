@@ -49,14 +49,14 @@ func (n *node) pollLock(o owner, ticket string) reply {
 	if l.IsFree() || l.Holder == o || l.Holder == noOwner && n.treatsAsReader(o) {
 		return reply{status: statusYes, clock: now}
 	}
-	return reply{status: statusNo, clock: now, left: l.Ends - now}
+	return reply{status: statusNo, clock: now, timeLeft: l.Ends - now}
 }
 
 // await waits for a notification or a timer. It returns true if the caller should try to acquire
 // the lock, and false if it should poll again.
 func (d *driver) await(ctx context.Context, o owner, nth int, r reply, ticket string, woken <-chan wakeUp) (bool, error) {
 	rolls := newRandStream(d.w.plan.Seed, 3, d.c.id, d.n.id, o.key, o.n, nth)
-	poll := time.NewTimer(min(rolls.between(200*ms, 400*ms), r.left+ms+time.Duration(r.queuePosition)*10*ms+rolls.below(10*ms)))
+	poll := time.NewTimer(min(rolls.between(200*ms, 400*ms), r.timeLeft+ms+time.Duration(r.queuePosition)*10*ms+rolls.below(10*ms)))
 	defer poll.Stop()
 	for {
 		select {

@@ -40,15 +40,15 @@ func (w *world) frozenUntil(node int, now time.Duration) time.Duration {
 	return w.faultEnd(now, func(f *Fault) bool { return f.Kind == Freeze && f.Node == node })
 }
 
-// stoppedUntil returns when the client's current stop ends, or zero if it is not stopped now.
-func (w *world) stoppedUntil(client int, now time.Duration) time.Duration {
+// clientStoppedUntil returns when the client's current stop ends, or zero if it is not stopped now.
+func (w *world) clientStoppedUntil(client int, now time.Duration) time.Duration {
 	return w.faultEnd(now, func(f *Fault) bool { return f.stops(client) })
 }
 
 // resumesAt returns when the client runs again, even if several stops follow each other.
 func (w *world) resumesAt(client int, now time.Duration) time.Duration {
 	for {
-		wake := w.stoppedUntil(client, now)
+		wake := w.clientStoppedUntil(client, now)
 		if wake <= now {
 			return now
 		}
@@ -71,8 +71,8 @@ func (w *world) refuses(client, node int, now time.Duration) bool {
 	return w.faultEnd(now, func(f *Fault) bool { return f.Kind == Refuse && f.isOnLink(client, node) }) > now
 }
 
-// detour returns the extra time that a message between the client and the node takes now.
-func (w *world) detour(client, node int, way Way, now time.Duration) (by time.Duration) {
+// extraLinkDelay returns the extra time that a message between the client and the node takes now.
+func (w *world) extraLinkDelay(client, node int, way Way, now time.Duration) (by time.Duration) {
 	for _, f := range w.plan.Faults {
 		if f.Kind == Detour && f.isOnLink(client, node) && f.affects(way) && f.activeAt(now) {
 			by += f.By

@@ -216,8 +216,8 @@ func (w *world) report() Report {
 	}
 }
 
-// countSourceCall counts a client's call of the Source, and returns the new count.
-func (w *world) countSourceCall(client int) int {
+// countTokenSourceCall counts a client's call of the Source, and returns the new count.
+func (w *world) countTokenSourceCall(client int) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.sourceCalls[client]++

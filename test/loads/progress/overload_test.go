@@ -34,14 +34,14 @@ var (
 		batchJobOverload,
 		{
 			name: "batch job with many long locks", requestsPerSecond: 400, processes: 2, newStore: etcdLikeStore,
-			runLoad: (*overloadRun).jobWithLongLocksAndLeader,
+			runLoad: (*overloadRun).longTTLJobAndLeader,
 		},
 		{name: "24 batch jobs", requestsPerSecond: 150, processes: 25, newStore: etcdLikeStore, runLoad: (*overloadRun).smallJobsAndLeader},
-		{name: "peers", requestsPerSecond: 400, processes: 4, newStore: throttledCASStore, runLoad: (*overloadRun).peers},
-		{name: "1 standby", requestsPerSecond: 250, processes: 2, newStore: throttledCASStore, runLoad: standbysFor(1000)},
-		{name: "4 standbys", requestsPerSecond: 250, processes: 5, newStore: throttledCASStore, runLoad: standbysFor(250)},
-		{name: "16 standbys", requestsPerSecond: 250, processes: 17, newStore: throttledCASStore, runLoad: standbysFor(150)},
-		{name: "leader of many and standby", requestsPerSecond: 1200, processes: 2, newStore: throttledCASStore, runLoad: (*overloadRun).leaderOfMany},
+		{name: "peers", requestsPerSecond: 400, processes: 4, newStore: throttledCASStore, runLoad: (*overloadRun).allHoldAndWait},
+		{name: "1 standby", requestsPerSecond: 250, processes: 2, newStore: throttledCASStore, runLoad: leaderAndStandbys(1000)},
+		{name: "4 standbys", requestsPerSecond: 250, processes: 5, newStore: throttledCASStore, runLoad: leaderAndStandbys(250)},
+		{name: "16 standbys", requestsPerSecond: 250, processes: 17, newStore: throttledCASStore, runLoad: leaderAndStandbys(150)},
+		{name: "leader of many and standby", requestsPerSecond: 1200, processes: 2, newStore: throttledCASStore, runLoad: (*overloadRun).leaderWithManyLocks},
 	}
 )
 
@@ -243,9 +243,9 @@ func (f *overloadRun) batchJobAndLeader() []*mutex.Hold {
 	return own
 }
 
-// jobWithLongLocksAndLeader floods the store with a batch job while a leader holds locks. The job
+// longTTLJobAndLeader floods the store with a batch job while a leader holds locks. The job
 // also holds 900 locks with ten times the TTL, which need as many renewals as 90 ordinary locks.
-func (f *overloadRun) jobWithLongLocksAndLeader() []*mutex.Hold {
+func (f *overloadRun) longTTLJobAndLeader() []*mutex.Hold {
 	own := f.mustLockKeys(f.newSession(5), "own/", 5, f.ttl)
 	job := f.newSession(90)
 	long := f.mustLockKeys(job, "long/", 900, 10*f.ttl)
@@ -265,9 +265,9 @@ func (f *overloadRun) smallJobsAndLeader() []*mutex.Hold {
 	return own
 }
 
-// peers runs a load in which each process holds some locks and waits for many others. No single
+// allHoldAndWait runs a load in which each process holds some locks and waits for many others. No single
 // process can end this overload by sending fewer requests.
-func (f *overloadRun) peers() (own []*mutex.Hold) {
+func (f *overloadRun) allHoldAndWait() (own []*mutex.Hold) {
 	taken := f.keysHeldElsewhere(500)
 	var peers []*mutex.Session
 	for i := range f.processes {
@@ -279,9 +279,9 @@ func (f *overloadRun) peers() (own []*mutex.Hold) {
 	return own
 }
 
-// standbysFor returns a load with one leader, and standbys that wait for the given number of keys.
+// leaderAndStandbys returns a load with one leader, and standbys that wait for the given number of keys.
 // The standbys hold nothing, so they have no renewals that could come late.
-func standbysFor(keys int) func(*overloadRun) []*mutex.Hold {
+func leaderAndStandbys(keys int) func(*overloadRun) []*mutex.Hold {
 	return func(f *overloadRun) []*mutex.Hold {
 		taken := f.keysHeldElsewhere(keys)
 		own := f.mustLockKeys(f.newSession(20), "own/", 20, f.ttl)
@@ -294,10 +294,10 @@ func standbysFor(keys int) func(*overloadRun) []*mutex.Hold {
 	}
 }
 
-// leaderOfMany has a leader take so many locks at once that their renewals need half of the store's
+// leaderWithManyLocks has a leader take so many locks at once that their renewals need half of the store's
 // capacity: 1,000 with a TTL of 10 s. The standby holds ten locks, and waits for the leader's
 // locks.
-func (f *overloadRun) leaderOfMany() []*mutex.Hold {
+func (f *overloadRun) leaderWithManyLocks() []*mutex.Hold {
 	many := make([]*mutex.Hold, f.requestsPerSecond*int(f.ttl.Seconds())/12)
 	leader, standby := f.newSession(len(many)), f.newSession(10)
 	own := f.mustLockKeys(standby, "own/", 10, f.ttl)

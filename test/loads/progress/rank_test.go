@@ -20,12 +20,12 @@ func TestRetryingCallerKeepsItsQueuePosition(t *testing.T) {
 			continue
 		}
 		t.Run(s.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { checkRank(t, s) })
+			synctest.Test(t, func(t *testing.T) { checkQueuePositionIsKept(t, s) })
 		})
 	}
 }
 
-func checkRank(t *testing.T, s system) {
+func checkQueuePositionIsKept(t *testing.T, s system) {
 	const step = 200 * time.Millisecond
 	t.Cleanup(func() { time.Sleep(time.Minute) }) // let the backends' last requests end
 	open := s.start(t)

@@ -53,12 +53,12 @@ var degradedQuorums = []system{
 // moveSystems test a migration between two stores with package move. Every second process uses both
 // stores, and the others use only one.
 var moveSystems = []system{
-	{"move beside old", moveBetween(inMemory, inMemory, oldStore), orderedAndSharing, effort.Full},
-	{"move beside new", moveBetween(inMemory, inMemory, newStore), orderedAndSharing, effort.Full},
-	{"move with new down", moveBetween(inMemory, unavailableStore, oldStore), orderedAndSharing, effort.Full},
-	{"move with old down", moveBetween(unavailableStore, inMemory, newStore), orderedAndSharing, effort.Long},
-	{"move quorum to cas beside old", moveBetween(quorumOfThree, casWithNotifications, oldStore), progress.Sharing, effort.Long},
-	{"move quorum to cas beside new", moveBetween(quorumOfThree, casWithNotifications, newStore), orderedAndSharing, effort.Long},
+	{"move beside old", migratingStores(inMemory, inMemory, oldStore), orderedAndSharing, effort.Full},
+	{"move beside new", migratingStores(inMemory, inMemory, newStore), orderedAndSharing, effort.Full},
+	{"move with new down", migratingStores(inMemory, unavailableStore, oldStore), orderedAndSharing, effort.Full},
+	{"move with old down", migratingStores(unavailableStore, inMemory, newStore), orderedAndSharing, effort.Long},
+	{"move quorum to cas beside old", migratingStores(quorumOfThree, casWithNotifications, oldStore), progress.Sharing, effort.Long},
+	{"move quorum to cas beside new", migratingStores(quorumOfThree, casWithNotifications, newStore), orderedAndSharing, effort.Long},
 }
 
 func allSystems() (all []system) {
@@ -162,9 +162,9 @@ const (
 	newStore
 )
 
-// moveBetween simulates a migration between two stores. Processes with an odd index use both
+// migratingStores simulates a migration between two stores. Processes with an odd index use both
 // stores. The others use only one: oldStore or newStore, as the last argument says.
-func moveBetween(from, to storeStarter, alone int) storeStarter {
+func migratingStores(from, to storeStarter, alone int) storeStarter {
 	return func(t *testing.T) progress.Open {
 		open := [2]progress.Open{from(t), to(t)}
 		return func(p *progress.Process) (backend.Backend, error) {

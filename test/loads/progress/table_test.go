@@ -20,8 +20,8 @@ type memoryTable struct {
 
 type tableRow struct {
 	cas.Entry
-	turn     string
-	replaced chan struct{}
+	nextWaiter string
+	replaced   chan struct{}
 }
 
 func newMemoryTable() *memoryTable {
@@ -60,7 +60,7 @@ func (t *memoryTable) Swap(_ context.Context, key, version string, data []byte) 
 func (t *memoryTable) Watch(ctx context.Context, key, version, waiter string) error {
 	for {
 		r := t.row(key)
-		if r.Version != version && r.turn == waiter {
+		if r.Version != version && r.nextWaiter == waiter {
 			return nil
 		}
 		select {

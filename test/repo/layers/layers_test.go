@@ -85,8 +85,8 @@ func componentOf(name string) string {
 	return strings.Join(folders[:min(depth, len(folders))], "/")
 }
 
-// storeBases are the stores from which others are built.
-var storeBases = []string{"backend/cas", "backend/quorum"}
+// baseStorePackages are the stores from which others are built.
+var baseStorePackages = []string{"backend/cas", "backend/quorum"}
 
 // redsyncPools is the package that declares the redsync adapter's connection pool interface. It has
 // a subpackage for each Redis client library.
@@ -113,8 +113,8 @@ func mayImport(name, imported string) bool {
 	// These parts have to stay independent.
 	case isWithin(name, "backend/redis/internal") && isWithin(imported, "backend/redis"):
 		return false
-	case from == storeLayer && isWithin(imported, storeBases...):
-		return !isWithin(name, storeBases...)
+	case from == storeLayer && isWithin(imported, baseStorePackages...):
+		return !isWithin(name, baseStorePackages...)
 	case from == to && componentOf(name) == componentOf(imported):
 		return true
 	}

@@ -11,15 +11,15 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// withAuthority opens a Redis backend that trusts the certificate authorities in pool.
-func withAuthority(ctx context.Context, url string, pool *x509.CertPool) (redis.Closer, error) {
+// openWithRootCAs opens a Redis backend that trusts the certificate authorities in pool.
+func openWithRootCAs(ctx context.Context, url string, pool *x509.CertPool) (redis.Closer, error) {
 	return redis.Open(ctx, &redis.Options{TLS: &tls.Config{RootCAs: pool}}, url)
 }
 
 func TestTLSSnippetTrustsItsOwnAuthority(t *testing.T) {
 	ca := redistest.NewCA(t)
 	_, port := redistest.StartTLS(t, redistest.Flavours()[0], ca)
-	b, err := withAuthority(t.Context(), "rediss://localhost:"+port, ca.Pool)
+	b, err := openWithRootCAs(t.Context(), "rediss://localhost:"+port, ca.Pool)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,19 +30,19 @@ func init() {
 
 func releasedCheckout(t *testing.T) string {
 	t.Helper()
-	dir, err := unpackReleased()
+	dir, err := unpackOldVersion()
 	if err != nil {
 		t.Skipf("not checked: the released version, which needs the whole git history (%v)", err)
 	}
 	return strings.TrimSpace(string(dir))
 }
 
-var unpackReleased = sync.OnceValues(exec.Command("../../../scripts/released.sh", firstCommitWithAllStores).Output)
+var unpackOldVersion = sync.OnceValues(exec.Command("../../../scripts/released.sh", firstCommitWithAllStores).Output)
 
 // buildReleased builds the released dmutex once. It uses the race detector if this test does, so
 // that dependencies are compiled once.
 var buildReleased = sync.OnceValues(func() (string, error) {
-	dir, _ := unpackReleased()
+	dir, _ := unpackOldVersion()
 	path := filepath.Join(buildDir, "released-dmutex")
 	build := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", path)
 	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
@@ -135,17 +135,17 @@ func testInteropWithOldDmutex(t *testing.T, s *deployment) {
 func TestReleasedCasInVirtualTime(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	t.Run(firstCommitWithAllStores, func(t *testing.T) { testReleasedCas(t, releasedCheckout(t)) })
+	t.Run(firstCommitWithAllStores, func(t *testing.T) { testInteropWithOldCas(t, releasedCheckout(t)) })
 	t.Run(firstCommitWithQueueRecord, func(t *testing.T) {
 		dir, err := exec.Command("../../../scripts/released.sh", firstCommitWithQueueRecord).Output()
 		if err != nil {
 			t.Skipf("not checked: the released version, which needs the whole git history (%v)", err)
 		}
-		testReleasedCas(t, strings.TrimSpace(string(dir)))
+		testInteropWithOldCas(t, strings.TrimSpace(string(dir)))
 	})
 }
 
-func testReleasedCas(t *testing.T, checkout string) {
+func testInteropWithOldCas(t *testing.T, checkout string) {
 	sources, err := filepath.Glob(filepath.Join(checkout, "backend/cas/*.go"))
 	must(t, err)
 	root, err := filepath.Abs("../../..")

@@ -33,7 +33,7 @@ var etcdTests = []storeTest{
 	{silentConnections, onEtcd, "and the token expires", testEtcdReloginAfterADeadConnection},
 	{manyWaiters, onEtcd, "logins", testEtcdWaitersShareOneLogin},
 	{behindProxy, onEtcd, "grpc-proxy", testEtcdProxy},
-	{longUse, onEtcd, "deleted keys", testEtcdKeysAreReused},
+	{longUsedKey, onEtcd, "deleted keys", testEtcdKeysAreReused},
 	{leastPrivilege, onEtcd, "a prefix", testEtcdLeastRights},
 	{tokensFollowClock, onEtcd, "the offset rises", testEtcdTokenOffsetFollowsTheClock},
 }

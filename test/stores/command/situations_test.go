@@ -57,7 +57,7 @@ var (
 	manyHolds              = &situation{"1000 holds", 0, testManyHolds}
 	manyWaiters            = &situation{"300 waiters", 0, testManyWaiters}
 	behindProxy            = &situation{"behind a proxy", traitProxy, nil}
-	longUse                = &situation{"a key is used for long", traitNetworked, testCycleCostDoesNotGrow}
+	longUsedKey            = &situation{"a key is used for long", traitNetworked, testCycleCostDoesNotGrow}
 	notificationsForbidden = &situation{"waking is forbidden", traitNotifications, nil}
 	endlessConflicts       = &situation{"conflicts never end", traitConditionalWrites, nil}
 	leastPrivilege         = &situation{"only the rights of the other lock", traitNativeLock, nil}
@@ -68,7 +68,7 @@ var (
 
 var situations = []*situation{
 	secondTable, splitStatements, formerPrimary, inspectionOnly, besideNativeLock, wrongPassword, credentialsChange, certificatesRenewed,
-	silentConnections, failover, manyHolds, manyWaiters, behindProxy, longUse, notificationsForbidden, endlessConflicts, leastPrivilege,
+	silentConnections, failover, manyHolds, manyWaiters, behindProxy, longUsedKey, notificationsForbidden, endlessConflicts, leastPrivilege,
 	nativeToolSettings, tokensFollowClock, moveBetweenStores,
 }
 

@@ -34,11 +34,11 @@ func TestCrowd(t *testing.T) {
 		return
 	}
 	effort.Long(t, "storms")
-	t.Run("a key each", func(t *testing.T) { startCrowd(t, strconv.Itoa) })
-	t.Run("one key", func(t *testing.T) { startCrowd(t, func(int) string { return "k" }) })
+	t.Run("a key each", func(t *testing.T) { runLockingProcesses(t, strconv.Itoa) })
+	t.Run("one key", func(t *testing.T) { runLockingProcesses(t, func(int) string { return "k" }) })
 }
 
-func startCrowd(t *testing.T, key func(int) string) {
+func runLockingProcesses(t *testing.T, key func(int) string) {
 	urls := newServers(t)
 	wait, begin, err := os.Pipe()
 	if err != nil {
@@ -66,14 +66,14 @@ func startCrowd(t *testing.T, key func(int) string) {
 		unknown += strings.Count(fmt.Sprint(cmd.Stdout), unconfirmedMessage)
 	}
 	t.Logf("%s in %d of %d processes", unconfirmedMessage, unknown, *crowdSize)
-	if unknown > maxUnconfirmed() {
+	if unknown > maxUnconfirmedUnlocks() {
 		t.Error("that is more than 2 %")
 	}
 }
 
-// maxUnconfirmed returns how many Unlock calls may end with an unknown outcome: 2% of the
+// maxUnconfirmedUnlocks returns how many Unlock calls may end with an unknown outcome: 2% of the
 // processes.
-func maxUnconfirmed() int { return *crowdSize / 50 }
+func maxUnconfirmedUnlocks() int { return *crowdSize / 50 }
 
 // newServers starts five servers and declares them new, so that a quorum does not quarantine them.
 func newServers(t *testing.T) (urls []string) {
@@ -100,7 +100,7 @@ func lockOnce(t *testing.T, key string, urls []string) {
 	var o redis.Options
 	// Use a long timeout if there are too few processes to cause an overload. A late answer then
 	// only means that the machine has stalled.
-	if maxUnconfirmed() == 0 {
+	if maxUnconfirmedUnlocks() == 0 {
 		o.Quorum.NodeTimeout = serverTimeout
 	}
 	b, err := redis.Open(t.Context(), &o, urls...)

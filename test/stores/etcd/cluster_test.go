@@ -100,7 +100,7 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, pickMember func(test
 	end := sync.OnceFunc(fault(m))
 	defer end()
 	progress()
-	call := electionRetrier(t, c)
+	call := newRetrierForElections(t, c)
 	for range 3 { // three calls reach every member
 		call(func(bool) error { return b.Renew(ctx, held) })
 	}
@@ -135,10 +135,10 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, pickMember func(test
 	call(func(bool) error { return b.Renew(ctx, held) })
 }
 
-// electionRetrier returns a function that makes a call and requires it to succeed. A stall of the
+// newRetrierForElections returns a function that makes a call and requires it to succeed. A stall of the
 // leader causes an election, so the function repeats a failed call if, and only if, an election has
 // taken place.
-func electionRetrier(t *testing.T, c *etcdtest.Cluster) func(call func(again bool) error) {
+func newRetrierForElections(t *testing.T, c *etcdtest.Cluster) func(call func(again bool) error) {
 	term := c.Term(t)
 	return func(call func(again bool) error) {
 		t.Helper()
@@ -156,7 +156,7 @@ func electionRetrier(t *testing.T, c *etcdtest.Cluster) func(call func(again boo
 
 func acquireInCluster(t *testing.T, c *etcdtest.Cluster, b backend.Backend, want backend.Lease) (held backend.Lease) {
 	t.Helper()
-	electionRetrier(t, c)(func(bool) (err error) { held, err = b.Acquire(t.Context(), want); return err })
+	newRetrierForElections(t, c)(func(bool) (err error) { held, err = b.Acquire(t.Context(), want); return err })
 	return held
 }
 
@@ -186,7 +186,7 @@ func testHolderInAMinorityPartition(t *testing.T, c *etcdtest.Cluster) {
 func testElectionProlongsAPark(t *testing.T, c *etcdtest.Cluster) {
 	effort.Long(t, "that an election prolongs a park")
 	ctx, b := t.Context(), clusterBackend(t, c)
-	held, call := acquireInCluster(t, c, b, newLease("parked", longTTL)), electionRetrier(t, c)
+	held, call := acquireInCluster(t, c, b, newLease("parked", longTTL)), newRetrierForElections(t, c)
 	call(func(bool) error { return b.Park(ctx, held, time.Hour, backend.Holder{}) })
 	time.Sleep(2 * time.Second)
 	leader := c.Leader(t)

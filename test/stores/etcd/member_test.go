@@ -50,7 +50,7 @@ func TestBackendOnOneMember(t *testing.T) {
 		"Order": testWaitersAreServedInOrder, "CancelledWatch": testCancelledWatch, "SilentWatch": testSilentWatch, "LongWait": testLongWait,
 		"DeletedWaiter": testDeletedWaiter, "LargestToken": testLargestToken, "RaiseOfAnotherKey": testRaisingAnotherKeysTokenHasNoEffect,
 		"Format": testFormat, "LaterFormat": testUnknownFormatIsRefused, "Requests": testRequestCounts, "ListPages": testListPages,
-		"FreshSpareLease": testFreshSpareLease, "LateRevocation": testLateRevocation, "SlowPark": testParkSurvivesResentWrites,
+		"FreshSpareLease": testReusedLeaseShortensTerm, "LateRevocation": testLateRevocation, "SlowPark": testParkSurvivesResentWrites,
 		"SilentStream": testSilentStream, "ReleaseSentAgain": testReleaseSentAgain, "UnlockSentAgain": testUnlockSentAgain,
 		"Escaping": testEscaping, "ClientRepeats": testClientRetryLeavesNoEntry, "RenewalOutlastsPark": testRenewalOutlastsPark,
 		"HolderJoinsItsQueue": testWaitByTheHolderReturnsItsGrant, "SlotOfARevokedHolder": testSlotOfARevokedHolder, "LateRebind": testDelayedWaiterRenewalAfterGrant,
@@ -59,7 +59,7 @@ func TestBackendOnOneMember(t *testing.T) {
 		"LateReader": testLateReader, "ReaderCostsWhatAWriterDoes": testReaderCostsWhatAWriterDoes, "OldestReaderIsDescribed": testOldestReaderIsDescribed,
 		"SessionReadsUnderOneLease": testSessionReadsUnderOneLease, "ReadersTokens": testReadersTokens, "EarlierRevokeEndsNoReader": testRevokeDoesNotAffectLaterReaders,
 		"RefusalSaysThatReadersHold": testErrHeldReportsWhetherReadersHold, "EntryOnAnotherLease": testEntryOnAnotherLease, "WaitForLongerTerm": testWaitForLongerTerm,
-		"OvertakenRebind": testDelayedWaiterRenewalBeforeGrant, "WaiterDeletedUnseen": testWaiterDeletedWithoutAWatchEvent, "ParksWithinTheTerm": testParksWithinTheTerm,
+		"OvertakenRebind": testDelayedWaiterRenewalBeforeGrant, "WaiterDeletedUnseen": testWaiterDeletedWithoutAWatchEvent, "ParksWithinTheTerm": testParkShorterThanTerm,
 		"RevokeOfAPark": testRevokeOfAParkedLock, "SpentMarksOutlastTheTerm": testTombstonesOutlastTheTerm,
 		"ReadersEndDuringRevoke": testReadersEndDuringRevoke, "TransferOfTheLargestToken": testTransferOfTheLargestToken, "LostReaderWaitsAgain": testLostReaderWaitsAgain,
 		"ReaderFinishesARevoke": testReaderFinishesARevoke, "SpareLeaseAfterFailedRenewal": testSpareLeaseAfterFailedRenewal,
@@ -72,8 +72,8 @@ func TestBackendOnOneMember(t *testing.T) {
 	}
 }
 
-// withoutClockTokens returns a copy of the fixture whose backends use etcd revisions as tokens.
-func (s fixture) withoutClockTokens(t *testing.T) fixture {
+// withRevisionTokens returns a copy of the fixture whose backends use etcd revisions as tokens.
+func (s fixture) withRevisionTokens(t *testing.T) fixture {
 	o := etcd.Options{Prefix: s.prefix, Timeout: time.Minute, NoClockTokens: true}
 	s.b, s.peer = newBackend(t, s.client, o), newBackend(t, s.client, o)
 	return s
@@ -296,7 +296,7 @@ func testReleaseOfAnUnknownOwner(t *testing.T, s fixture) {
 func testTokenFollowsClockAfterARepeatedGrant(t *testing.T, s fixture) {
 	began, want := backend.Token(time.Now().UnixMicro()), newLease("key", longTTL)
 	want.Token = 1 << 40
-	old := mustAcquire(t, s.withoutClockTokens(t).b, want)
+	old := mustAcquire(t, s.withRevisionTokens(t).b, want)
 	again := mustAcquire(t, s.b, want)
 	must(t, s.b.Release(t.Context(), again))
 	if next := mustAcquire(t, s.b, newLease("key", longTTL)); again.Token != old.Token || next.Token < began {
@@ -420,7 +420,7 @@ func testSpareLeaseIsRenewed(t *testing.T, s fixture) {
 
 // If a spare etcd lease is reused without a keep-alive, the granted term must not include the time
 // that the lease has already run.
-func testFreshSpareLease(t *testing.T, s fixture) {
+func testReusedLeaseShortensTerm(t *testing.T, s fixture) {
 	first := mustAcquire(t, s.b, newLease("key", longTTL))
 	ends := time.Now().Add(longTTL)
 	must(t, s.b.Release(t.Context(), first))
@@ -635,7 +635,7 @@ func testEscaping(t *testing.T, s fixture) {
 
 // testFormat pins format 1, as doc/dev/formats/etcd.md describes it.
 func testFormat(t *testing.T, s fixture) {
-	s = s.withoutClockTokens(t)
+	s = s.withRevisionTokens(t)
 	digest := func(owner string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte("a/b c\x00"+owner))) }
 	first, second := digest("secret-1"), digest("secret-2")
 	entry := "locks/a%2Fb%20c/queue/first"

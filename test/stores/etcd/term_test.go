@@ -154,7 +154,7 @@ func testWaiterDeletedWithoutAWatchEvent(t *testing.T, s fixture) {
 
 // If a lock is parked for less than its term, its entry must stay on the term's etcd lease. The
 // parking time is then recorded only in the entry's value.
-func testParksWithinTheTerm(t *testing.T, s fixture) {
+func testParkShorterThanTerm(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.b, newLease("key", 10*longTTL))
 	for _, c := range []struct{ park, want time.Duration }{{2 * longTTL, 2 * longTTL}, {longTTL, 2 * longTTL}, {3 * longTTL, 3 * longTTL}} {
 		must(t, s.b.Park(t.Context(), held, c.park, backend.Holder{}))

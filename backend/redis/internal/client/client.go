@@ -53,12 +53,12 @@ type Client struct {
 	dials               dialPacer // used only if Redis is owned and has one address
 	owned               bool      // Close closes Redis
 	spare               spareClient
-	flushing            sync.Map    // the set of connPools that are being flushed
+	poolsBeingFlushed   sync.Map    // the set of connPools that are being flushed
 	credentialsAccepted atomic.Bool // a server has accepted the credentials once
 
-	// probeServed is set once the server has answered a probe of RefusesHello, which shows that the
+	// helloProbeAnswered is set once the server has answered a probe of RefusesHello, which shows that the
 	// client's TLS settings are right.
-	probeServed atomic.Bool
+	helloProbeAnswered atomic.Bool
 }
 
 // New returns a Client that sends through c, and leaves c open on Close.
@@ -114,11 +114,11 @@ func (c *Client) CredentialsLapsed(err error) bool {
 	// Match the error's text, since go-redis has no types for the failures of a credentials
 	// provider.
 	unfetched := strings.Contains(err.Error(), "failed to resolve credentials") || strings.Contains(err.Error(), "streaming credentials")
-	expired := goredis.IsAuthError(err) && hasProvider(c.Redis)
+	expired := goredis.IsAuthError(err) && hasCredentialsProvider(c.Redis)
 	return unfetched || expired
 }
 
-func hasProvider(client goredis.UniversalClient) bool {
+func hasCredentialsProvider(client goredis.UniversalClient) bool {
 	switch c := client.(type) {
 	case *goredis.Client:
 		o := c.Options()

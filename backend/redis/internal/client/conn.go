@@ -92,12 +92,12 @@ func (c *checkedConn) SyscallConn() (syscall.RawConn, error) {
 		return raw.SyscallConn()
 	}
 	if t, ok := c.Conn.(*tls.Conn); ok && !c.lastRead.IsZero() && hasUnread(t.NetConn()) {
-		return nil, errClosing
+		return nil, errServerClosingConn
 	}
 	return healthyRawConn{}, nil
 }
 
-var errClosing = errors.New("unexpected data from the server, which is closing the connection")
+var errServerClosingConn = errors.New("unexpected data from the server, which is closing the connection")
 
 // healthyRawConn is a raw connection that passes the check of go-redis, since it has nothing to
 // read.

@@ -23,11 +23,11 @@ const (
 type dialPacer struct {
 	unpacedFailures int // how many dials may fail in a row before the pacing begins
 
-	mu          sync.Mutex
-	failures    int // dials that have failed in a row
-	lastErr     error
-	lastDial    time.Time
-	holderWaits bool // DialSoon was called since the last dial
+	mu                sync.Mutex
+	failures          int // dials that have failed in a row
+	lastErr           error
+	lastDial          time.Time
+	dialSoonRequested bool // DialSoon was called since the last dial
 }
 
 // DialSoon lets the next dial of a dead server happen sooner than the usual once a second. Call it
@@ -35,7 +35,7 @@ type dialPacer struct {
 func (c *Client) DialSoon() {
 	c.dials.mu.Lock()
 	defer c.dials.mu.Unlock()
-	c.dials.holderWaits = true
+	c.dials.dialSoonRequested = true
 }
 
 // DialHook implements goredis.Hook. It turns a failed dial into a connection that fails at its
@@ -67,14 +67,14 @@ func (d *dialPacer) beginDial() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	interval := dialInterval
-	if d.holderWaits {
+	if d.dialSoonRequested {
 		interval = holderDialInterval
 	}
 	if d.failures >= d.unpacedFailures && time.Since(d.lastDial) < interval {
 		return d.lastErr
 	}
 	d.lastDial = time.Now()
-	d.holderWaits = false
+	d.dialSoonRequested = false
 	return nil
 }
 

@@ -56,17 +56,17 @@ func IsTemporary(err error) bool {
 	if IsReply(err) {
 		return IsReadOnly(err) || slices.ContainsFunc(temporaryPrefixes, func(t string) bool { return goredis.HasErrorPrefix(err, t) })
 	}
-	return !errmask.IsContext(err) && !IsRefusal(err) && isNetwork(err)
+	return !errmask.IsContext(err) && !IsRefusal(err) && isNetworkError(err)
 }
 
 // IsFull reports whether a server refused a write because it is out of memory or can't write to
 // its disk. Redis 6 puts other words first if the write is a script's.
 func IsFull(err error) bool {
 	reply, ok := errors.AsType[goredis.Error](err)
-	return ok && fullReplyPattern.MatchString(reply.Error())
+	return ok && serverFullPattern.MatchString(reply.Error())
 }
 
-var fullReplyPattern = regexp.MustCompile(`(^|: -?)(OOM|MISCONF) `)
+var serverFullPattern = regexp.MustCompile(`(^|: -?)(OOM|MISCONF) `)
 
 // IsRefusal reports whether the server refused a call for good, by a reply or by ending the
 // TLS handshake, or whether the client refused the server's certificate.
@@ -100,9 +100,9 @@ func IsDial(err error) bool {
 	return ok && failed.Op == "dial"
 }
 
-// isNetwork reports whether err comes from the network, or from the client's own pool of
+// isNetworkError reports whether err comes from the network, or from the client's own pool of
 // connections.
-func isNetwork(err error) bool {
+func isNetworkError(err error) bool {
 	for _, known := range []error{
 		io.EOF, io.ErrUnexpectedEOF, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE, goredis.ErrPoolTimeout, goredis.ErrPoolExhausted,
 	} {

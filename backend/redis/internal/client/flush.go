@@ -30,11 +30,11 @@ func (c *Client) flushIdleConns(p connPool, maxConns uint32) {
 	if stats.IdleConns == 0 {
 		return
 	}
-	if _, active := c.flushing.LoadOrStore(p, nil); active {
+	if _, active := c.poolsBeingFlushed.LoadOrStore(p, nil); active {
 		return
 	}
 	c.Go(func() {
-		defer c.flushing.Delete(p)
+		defer c.poolsBeingFlushed.Delete(p)
 		var all sync.WaitGroup
 		for range min(stats.IdleConns, maxConns) {
 			cmds := []goredis.Cmder{goredis.NewTimeCmd(c.lifetime, "time")}

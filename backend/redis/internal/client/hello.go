@@ -37,7 +37,7 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 			if !respondsToReadCommand(nc) {
 				return false, nil
 			}
-			c.probeServed.Store(true)
+			c.helloProbeAnswered.Store(true)
 			conns[i] = nc
 		}
 		// A restart that closes the newer connection closes the older too.

@@ -12,7 +12,7 @@ import (
 
 // These errors report that a server is not of the kind that its URL says.
 var (
-	errTLS           = errors.New("the server speaks TLS: begin its URL with rediss")
+	errTLSRequired   = errors.New("the server speaks TLS: begin its URL with rediss")
 	errNoTLS         = errors.New("the server does not speak TLS: begin its URL with redis in place of rediss")
 	errNoCluster     = errors.New("the server is not part of a cluster: begin its URL with redis:// or rediss://")
 	errNoSentinel    = errors.New("the server is not a sentinel: begin its URL with redis:// or rediss://, without the name of a primary")
@@ -90,7 +90,7 @@ func transportMismatch(ctx context.Context, err error, addr string, timeout time
 	case secured && answersPlaintext(nc):
 		return errNoTLS
 	case !secured && answersTLS(nc):
-		return errTLS
+		return errTLSRequired
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 var (
 	errTLSMayBeRequired    = errors.New("the server hangs up (if it speaks TLS, set the client's TLSConfig)")
 	errTLSMayBeUnsupported = errors.New("the server does not answer (if it has no TLS, leave the client's TLSConfig nil)")
-	errUnsetTLS            = errors.New("the server does not speak TLS: leave the client's TLSConfig nil")
+	errRemoveTLSConfig     = errors.New("the server does not speak TLS: leave the client's TLSConfig nil")
 	errSetCertificate      = errors.New("the server wants a client certificate: set one in the client's TLSConfig")
 	errSetPassword         = errors.New("the server wants a password: set the client's Password")
 	errSetSentinelLogin    = errors.New("the sentinels refuse the login: check the client's SentinelUsername and SentinelPassword")
@@ -88,7 +88,7 @@ func (c *Client) detectSentinelMismatch(ctx context.Context) error {
 func (c *Client) transportHint(err error) error {
 	var config *tls.Config
 	switch {
-	case c.credentialsAccepted.Load() || c.probeServed.Load():
+	case c.credentialsAccepted.Load() || c.helloProbeAnswered.Load():
 		return nil
 	case c.Topology == Direct && c.single.Options().Network == "tcp":
 		config = c.single.Options().TLSConfig
@@ -103,7 +103,7 @@ func (c *Client) transportHint(err error) error {
 	case config == nil && IsHangUp(err):
 		return errTLSMayBeRequired
 	case config != nil && plainReply:
-		return errUnsetTLS
+		return errRemoveTLSConfig
 	case config != nil && handshakeTimedOut:
 		return errTLSMayBeUnsupported
 	}

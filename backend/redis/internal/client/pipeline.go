@@ -204,7 +204,7 @@ func gotNoConnection(cmds []goredis.Cmder) bool {
 		case IsDial(err), errors.Is(err, goredis.ErrPoolExhausted), goredis.IsMaxClientsError(err):
 			return true
 		default:
-			mayBeFromHandshake := isNetwork(err) || goredis.IsAuthError(err)
+			mayBeFromHandshake := isNetworkError(err) || goredis.IsAuthError(err)
 			return mayBeFromHandshake && slices.ContainsFunc(cmd.Args(), isUnwritten)
 		}
 	})

@@ -33,8 +33,8 @@ func (d *latencyHook) ProcessPipelineHook(goredis.ProcessPipelineHook) goredis.P
 	}
 }
 
-// timeBurst makes n calls at one instant, one after the other, and returns how long each took.
-func timeBurst(t *testing.T, n int, takes func(n int32) time.Duration) []time.Duration {
+// measureBurstLatencies makes n calls at one instant, one after the other, and returns how long each took.
+func measureBurstLatencies(t *testing.T, n int, takes func(n int32) time.Duration) []time.Duration {
 	redis := goredis.NewClient(&goredis.Options{
 		Dialer: func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no server") },
 	})
@@ -62,7 +62,7 @@ const roundTrip = 30 * time.Millisecond
 func TestBurstTakesTwoRoundTrips(t *testing.T) {
 	for n := 2; n <= 256; n++ {
 		synctest.Test(t, func(t *testing.T) {
-			took := timeBurst(t, n, func(int32) time.Duration { return roundTrip })
+			took := measureBurstLatencies(t, n, func(int32) time.Duration { return roundTrip })
 			if got := slices.Max(took); got > 2*roundTrip {
 				t.Errorf("%d calls took %v, want %v at most", n, got, 2*roundTrip)
 			}
@@ -72,7 +72,7 @@ func TestBurstTakesTwoRoundTrips(t *testing.T) {
 
 func TestCallsGoOnWhileAllPipelinesInFlightAreDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		took := timeBurst(t, 100, func(n int32) time.Duration {
+		took := measureBurstLatencies(t, 100, func(n int32) time.Duration {
 			if n <= 5 { // the four usual senders and the first spare
 				return time.Minute
 			}
@@ -86,7 +86,7 @@ func TestCallsGoOnWhileAllPipelinesInFlightAreDead(t *testing.T) {
 
 func TestRequestIsSentAtOnceWhileThereIsRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		got := timeBurst(t, 5, func(int32) time.Duration { return roundTrip })
+		got := measureBurstLatencies(t, 5, func(int32) time.Duration { return roundTrip })
 		want := []time.Duration{roundTrip, roundTrip, roundTrip, roundTrip, 2 * roundTrip}
 		if !slices.Equal(got, want) {
 			t.Errorf("the calls took %v, want %v", got, want)

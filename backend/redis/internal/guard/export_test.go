@@ -44,11 +44,11 @@ type Snapshot struct {
 
 // Judge returns the marker that a server should have, and the rest of its quarantine. The client
 // last saw the given generation at the time seen by the server's clock, and local by its own.
-func Judge(s Snapshot, generation string, seen, local time.Time, maxTTL time.Duration) (m string, left time.Duration) {
+func Judge(s Snapshot, generation string, serverTime, localTime time.Time, maxTTL time.Duration) (m string, left time.Duration) {
 	got, intact := snapshot{
 		runID: s.RunID, replID: s.ReplID, promoted: s.Promoted, durable: s.Durable, uptime: s.Uptime,
 		serverTime: s.Server, localTime: s.Local, markerText: s.Marker, marker: parseMarker(s.Marker),
-	}.judge(lastSeen{generation, seen, local}, maxTTL)
+	}.judge(lastSeen{generation, serverTime, localTime}, maxTTL)
 	return got.String(), max(0, Quarantine(got.maxTTL)-intact)
 }
 

@@ -52,9 +52,9 @@ type Guard struct {
 	mu      sync.Mutex
 	current *Process // nil if the server is not identified
 
-	// firstNamedAt is when the result of the last identity check was first used, by a call of Name.
+	// identityFirstUsedAt is when the result of the last identity check was first used, by a call of Name.
 	// It is zero until then.
-	firstNamedAt time.Time
+	identityFirstUsedAt time.Time
 
 	stale       bool   // a call has failed since the last check
 	reportedID  string // the run_id that was last returned to the quorum
@@ -198,7 +198,7 @@ const identityCacheTTL = time.Second
 func (g *Guard) Fresh() *Process {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	expired := !g.firstNamedAt.IsZero() && time.Since(g.firstNamedAt) > identityCacheTTL
+	expired := !g.identityFirstUsedAt.IsZero() && time.Since(g.identityFirstUsedAt) > identityCacheTTL
 	if g.stale || expired {
 		return nil
 	}
@@ -211,8 +211,8 @@ func (g *Guard) Name(p *Process) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.reportedID = p.runID
-	if g.firstNamedAt.IsZero() {
-		g.firstNamedAt = time.Now()
+	if g.identityFirstUsedAt.IsZero() {
+		g.identityFirstUsedAt = time.Now()
 	}
 	return p.runID
 }

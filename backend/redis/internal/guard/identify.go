@@ -99,7 +99,7 @@ func (g *Guard) identifyOn(ctx context.Context, conn *goredis.Tx) (p *Process, s
 		runID: s.runID, generation: m.generation, Marker: m.String(),
 		Script: goredis.NewScript(one).Hash(), ManyScript: goredis.NewScript(many).Hash(),
 	}
-	settled, err = g.prepare(ctx, conn, s, p, one, many)
+	settled, err = g.installMarkerAndScripts(ctx, conn, s, p, one, many)
 	if settled {
 		g.storeCheckResult(s, m, intact, p)
 	}
@@ -148,9 +148,9 @@ func (g *Guard) snapshot(ctx context.Context, conn *goredis.Tx) (snapshot, error
 	return s, nil
 }
 
-// prepare writes the marker, if it has changed, and loads the scripts. It returns false if
+// installMarkerAndScripts writes the marker, if it has changed, and loads the scripts. It returns false if
 // another client wrote a marker meanwhile.
-func (g *Guard) prepare(ctx context.Context, conn *goredis.Tx, s snapshot, p *Process, scripts ...string) (bool, error) {
+func (g *Guard) installMarkerAndScripts(ctx context.Context, conn *goredis.Tx, s snapshot, p *Process, scripts ...string) (bool, error) {
 	write := p.Marker != s.markerText
 	var written *goredis.Cmd
 	var again *goredis.StringCmd
@@ -205,7 +205,7 @@ func (g *Guard) storeCheckResult(s snapshot, m marker, intact time.Duration, p *
 // setCurrentLocked stores the process that a check has just found.
 func (g *Guard) setCurrentLocked(p *Process) {
 	g.current = p
-	g.firstNamedAt = time.Time{}
+	g.identityFirstUsedAt = time.Time{}
 	g.stale = false
 }
 

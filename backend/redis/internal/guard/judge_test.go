@@ -226,9 +226,9 @@ func TestClockWatchDetectsAClockThatRanAhead(t *testing.T) {
 
 // slewedReadings returns ten minutes of readings of a clock that runs fast. The parameter each is
 // its gain per second.
-func slewedReadings(each time.Duration) (looks []struct{ at, ahead, trip time.Duration }) {
+func slewedReadings(gainPerSecond time.Duration) (looks []struct{ at, ahead, trip time.Duration }) {
 	for i := range 600 {
-		looks = append(looks, struct{ at, ahead, trip time.Duration }{time.Duration(i) * time.Second, time.Duration(i) * each, time.Millisecond})
+		looks = append(looks, struct{ at, ahead, trip time.Duration }{time.Duration(i) * time.Second, time.Duration(i) * gainPerSecond, time.Millisecond})
 	}
 	return looks
 }

@@ -139,7 +139,7 @@ func storeKindOf(u setting) (*storeKind, error) {
 	return nil, configErrorf(u.origin, "the URL of a backend begins with one of %s", strings.Join(known, " "))
 }
 
-// reportTo returns a callback that logs a backend's background errors as warnings.
-func reportTo(log *slog.Logger, server string) func(error) {
+// warningLogger returns a callback that logs a backend's background errors as warnings.
+func warningLogger(log *slog.Logger, server string) func(error) {
 	return func(err error) { log.Warn("warning", "server", server, "error", err) }
 }

@@ -36,7 +36,7 @@ func readConfigFile(path string) (settings, error) {
 // parseConfigFile reads lines of the form "name = value". Its errors repeat no value, since any of
 // them may be a password.
 func parseConfigFile(path, content string) (settings, error) {
-	p := configParser{settings: settings{dir: filepath.Dir(path)}, setAsVariable: map[string]bool{}}
+	p := configParser{settings: settings{dir: filepath.Dir(path)}, writtenAsVariable: map[string]bool{}}
 	for i, line := range strings.Split(content, "\n") {
 		p.origin = fmt.Sprintf("%s:%d", path, i+1)
 		if err := p.parseLine(trimInvisible(line)); err != nil {
@@ -53,9 +53,9 @@ type configParser struct {
 	settings
 	origin string // file:line of the current line
 
-	// setAsVariable records which URL settings were written as shell variables, such as
+	// writtenAsVariable records which URL settings were written as shell variables, such as
 	// DMUTEX_BACKEND.
-	setAsVariable map[string]bool
+	writtenAsVariable map[string]bool
 }
 
 var assignmentPattern = regexp.MustCompile(`^(?i:export[\s\pZ]+)?([A-Za-z][\w-]*)[\s\pZ]*=(.*)$`)
@@ -120,11 +120,11 @@ func (p *configParser) set(s *setting, name, value string) error {
 func (p *configParser) addURLs(list *[]setting, name string, values []string, isVariable bool) error {
 	// Reject a second line if either is written as a shell variable. In a shell the last assignment
 	// wins, but here the URLs would be combined into a quorum.
-	if len(*list) > 0 && (isVariable || p.setAsVariable[name]) {
+	if len(*list) > 0 && (isVariable || p.writtenAsVariable[name]) {
 		variable := map[string]string{"backend": BackendVariable, "move-to": MoveToVariable}[name]
 		return fmt.Errorf("%s has a %s already: with %s, write all URLs on one line", (*list)[0].origin, name, variable)
 	}
-	p.setAsVariable[name] = isVariable
+	p.writtenAsVariable[name] = isVariable
 	for _, value := range values {
 		for _, u := range splitURLs(value) {
 			if i := strings.IndexFunc(u, func(r rune) bool { return r == utf8.RuneError || !unicode.IsPrint(r) }); i >= 0 {

@@ -105,7 +105,7 @@ func TestIgnoredConfigFileIsNoticed(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Setenv("XDG_CONFIG_HOME", filepath.Dir(path))
-		if got := ignoredConfigFile([]string{own}); got != want {
+		if got := findIgnoredConfigFile([]string{own}); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

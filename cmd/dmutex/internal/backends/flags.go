@@ -64,7 +64,7 @@ func (f Flags) Resolve(warn func(string)) (Config, error) {
 	if err != nil {
 		return c, err
 	}
-	to, err := f.destination(s)
+	to, err := f.moveToSettings(s)
 	if err != nil || len(to) == 0 {
 		return c, err
 	}
@@ -178,7 +178,7 @@ func readDefaultFile(warn func(string)) (settings, error) {
 	if lookupErr != nil {
 		warn(fmt.Sprintf("can't look for ~/.config/%s: %v", configFileName, lookupErr))
 	}
-	if path := ignoredConfigFile(files); path != "" {
+	if path := findIgnoredConfigFile(files); path != "" {
 		warn(fmt.Sprintf("%s is not used, since cron would not find it: name it with --config", path))
 	}
 	if i < 0 {
@@ -188,9 +188,9 @@ func readDefaultFile(warn func(string)) (settings, error) {
 	return readConfigFile(files[i])
 }
 
-// ignoredConfigFile returns a config file in $XDG_CONFIG_HOME or $HOME that is none of the default
+// findIgnoredConfigFile returns a config file in $XDG_CONFIG_HOME or $HOME that is none of the default
 // files, or "" if there is none.
-func ignoredConfigFile(defaults []string) string {
+func findIgnoredConfigFile(defaults []string) string {
 	for _, dir := range []string{os.Getenv("XDG_CONFIG_HOME"), filepath.Join(os.Getenv("HOME"), ".config")} {
 		path := filepath.Join(dir, configFileName)
 		info, err := os.Stat(path)

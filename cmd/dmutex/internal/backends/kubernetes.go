@@ -77,7 +77,7 @@ func kubeconfigProblem(err error) string {
 func (n kubernetesTarget) String() string { return "kubernetes://" + n.name }
 
 func (n kubernetesTarget) open(_ context.Context, log *slog.Logger) (Backend, error) {
-	return kubernetes.New(n.config, n.name, &kubernetes.Options{Name: n.String(), Report: reportTo(log, n.String())})
+	return kubernetes.New(n.config, n.name, &kubernetes.Options{Name: n.String(), Report: warningLogger(log, n.String())})
 }
 
 func (n kubernetesTarget) examine(ctx context.Context, lock string) []doctor.Finding {

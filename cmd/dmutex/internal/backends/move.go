@@ -9,11 +9,11 @@ import (
 	"github.com/distmutex/distmutex/backend/move"
 )
 
-// destination returns the settings that name the new store during a move, if any. The precedence is
+// moveToSettings returns the settings that name the new store during a move, if any. The precedence is
 // the same as for the password: the flag, the --config file, the environment, a default file. The
 // variable applies even with --backend, since a job that ignored it would not exclude the jobs that
 // have moved.
-func (f Flags) destination(s settings) ([]setting, error) {
+func (f Flags) moveToSettings(s settings) ([]setting, error) {
 	switch variable := os.Getenv(MoveToVariable); {
 	case len(f.MoveTo) > 0:
 		urls := splitURLLists(f.MoveTo)

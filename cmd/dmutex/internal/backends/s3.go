@@ -147,7 +147,7 @@ func (b s3Target) String() string {
 }
 
 func (b s3Target) open(_ context.Context, log *slog.Logger) (Backend, error) {
-	b.options.Name, b.options.Report = b.String(), reportTo(log, b.String())
+	b.options.Name, b.options.Report = b.String(), warningLogger(log, b.String())
 	return s3.New(b.client, b.name, &b.options)
 }
 

@@ -65,7 +65,7 @@ func (d *sqlTarget) openExisting(_ context.Context, log *slog.Logger) (_ *readOn
 func (d *sqlTarget) newBackend(log *slog.Logger, noCreate bool) (Backend, error) {
 	db := d.openPool()
 	b, err := sqldb.New(db, d.dialect, &sqldb.Options{
-		Table: d.table, NoCreate: noCreate, Name: d.name, Listen: d.listen, Report: reportTo(log, d.name),
+		Table: d.table, NoCreate: noCreate, Name: d.name, Listen: d.listen, Report: warningLogger(log, d.name),
 	})
 	if err != nil {
 		return nil, errors.Join(err, db.Close())

@@ -29,7 +29,7 @@ func Kubernetes(ctx context.Context, config *rest.Config, namespace, lease, name
 		a.addUnusable(err)
 		return a.findings
 	}
-	a.checkDateHeader(a.sent, a.date)
+	a.checkDateHeader(a.sentAt, a.dateHeader)
 	a.add(Healthy, "is in the cluster at %s, with Kubernetes %s", a.host, version.GitVersion)
 	a.checkRights(ctx, namespace, lease)
 	return a.findings
@@ -41,9 +41,9 @@ type kubernetesChecker struct {
 	client *http.Client
 
 	// These describe the last call.
-	host string
-	sent time.Time
-	date string
+	host       string
+	sentAt     time.Time
+	dateHeader string
 }
 
 // call exchanges JSON with the server. The typed clients would link every API group into dmutex.
@@ -57,13 +57,13 @@ func (a *kubernetesChecker) call(ctx context.Context, method, path string, body 
 		return err
 	}
 	request.Header.Set("Content-Type", "application/json")
-	a.host, a.sent = base.Host, time.Now()
+	a.host, a.sentAt = base.Host, time.Now()
 	reply, err := a.client.Do(request)
 	if err != nil {
 		return err
 	}
 	defer reply.Body.Close()
-	if a.date = reply.Header.Get("Date"); reply.StatusCode/100 != 2 {
+	if a.dateHeader = reply.Header.Get("Date"); reply.StatusCode/100 != 2 {
 		return fmt.Errorf("%s answers %s", a.host, reply.Status)
 	}
 	return json.NewDecoder(io.LimitReader(reply.Body, 1<<20)).Decode(result)
@@ -92,7 +92,7 @@ func (a *kubernetesChecker) checkRights(ctx context.Context, namespace, lease st
 	}
 	// The user may have rights only on named Leases. doctor does not take one of them unless asked,
 	// since a cron job that found it held would be skipped.
-	if named := a.namedLeases(ctx, namespace); len(named) > 0 {
+	if named := a.leasesNamedInRoles(ctx, namespace); len(named) > 0 {
 		if denied, err := a.deniedVerbs(ctx, namespace, named[0]); err == nil && !slices.ContainsFunc(denied, blocks) {
 			a.add(Unknown, "lets this user take only some Leases (%s), so no lock was tried: name one with --lock", strings.Join(named, ", "))
 			a.findings[len(a.findings)-1].testLockDenied = true
@@ -131,8 +131,8 @@ func (a *kubernetesChecker) allows(ctx context.Context, namespace, verb, lease s
 	return review.Status.Allowed, err
 }
 
-// namedLeases returns the Leases that the user's Roles name, as far as the server tells.
-func (a *kubernetesChecker) namedLeases(ctx context.Context, namespace string) (names []string) {
+// leasesNamedInRoles returns the Leases that the user's Roles name, as far as the server tells.
+func (a *kubernetesChecker) leasesNamedInRoles(ctx context.Context, namespace string) (names []string) {
 	var review struct {
 		Status struct {
 			ResourceRules []struct{ Resources, ResourceNames []string }

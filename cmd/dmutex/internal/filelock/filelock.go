@@ -41,7 +41,7 @@ type hold struct {
 	description holderDescription
 	lockState
 	timer     *time.Timer // unlocks the file at the end of the term
-	stopWatch func()      // set only for a reader: see yieldToOldWriters
+	stopWatch func()      // set only for a reader: see yieldToLegacyWriters
 }
 
 // Open returns the backend of a folder, which it creates for this user alone if it is missing.
@@ -111,8 +111,8 @@ func (h *hold) unlock() {
 	h.Close()
 }
 
-// excludes reports whether a hold of this process excludes l.
-func (b *Backend) excludes(l backend.Lease) bool {
+// hasConflictingHold reports whether a hold of this process excludes l.
+func (b *Backend) hasConflictingHold(l backend.Lease) bool {
 	for _, h := range b.held[l.Key] {
 		return h.sharedFile == nil || !l.Reader // all holds of a key are of the same kind
 	}
@@ -124,7 +124,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	err := b.withHold(ctx, "acquire", want, func(h *hold) (err error) {
 		if h == nil {
 			switch {
-			case b.excludes(want):
+			case b.hasConflictingHold(want):
 				return backend.ErrHeld
 			case want.Reader:
 				h, err = b.lockToRead(ctx, b.path(want.Key), want.Key, time.Now())
@@ -247,7 +247,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 			return nil
 		case held.Token == 0: // nothing was granted
 			return nil
-		case b.excludes(held) || held.Ended(time.Now()):
+		case b.hasConflictingHold(held) || held.Ended(time.Now()):
 			return backend.ErrLost
 		}
 		found.NoteGone()

@@ -55,7 +55,7 @@ func (b *Backend) lockToRead(ctx context.Context, path, key string, now time.Tim
 	if turnstileOf(path).isClosed(now) {
 		return nil, backend.ErrHeld
 	}
-	if h.stopWatch, err = b.yieldToOldWriters(ctx, path, others, now.Sub(h.description.Run)); err != nil {
+	if h.stopWatch, err = b.yieldToLegacyWriters(ctx, path, others, now.Sub(h.description.Run)); err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -113,9 +113,9 @@ const turnstileTTL = time.Second
 // name ends with "door".
 func turnstileOf(path string) turnstile { return turnstile(path + ".v1.door") }
 
-// gapTurnstileOf returns a second turnstile, which readers close themselves to hold back new
+// oldWriterTurnstileOf returns a second turnstile, which readers close themselves to hold back new
 // readers. That leaves a gap for writers of older dmutex versions, which know no turnstiles.
-func gapTurnstileOf(path string) turnstile { return turnstile(path + ".v1.gap") }
+func oldWriterTurnstileOf(path string) turnstile { return turnstile(path + ".v1.gap") }
 
 func (t turnstile) closeUntil(end time.Time) {
 	if f, err := openOrCreate(string(t)); err == nil {

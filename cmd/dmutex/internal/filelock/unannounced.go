@@ -23,8 +23,8 @@ const writerWatchDelay = 3 * time.Second
 // yieldToLegacyWriters returns ErrHeld if a new reader should stay out, so that a writer of an
 // older dmutex version can get the lock. Otherwise it returns stop, which the reader must call when
 // it unlocks. run is how long readers have held the lock without a break.
-func (b *Backend) yieldToOldWriters(ctx context.Context, path string, others []holderInfo, run time.Duration) (stop func(), err error) {
-	gap := gapTurnstileOf(path)
+func (b *Backend) yieldToLegacyWriters(ctx context.Context, path string, others []holderInfo, run time.Duration) (stop func(), err error) {
+	gap := oldWriterTurnstileOf(path)
 	now := time.Now()
 	limit, limited := ctx.Value(gapLimitKey{}).(time.Time)
 	patient := !limited || now.Before(limit)
@@ -36,7 +36,7 @@ func (b *Backend) yieldToOldWriters(ctx context.Context, path string, others []h
 			w.close()
 		case ok:
 			return blockReadersWhileWriterPolls(gap, w), nil
-		case patient && gapIsDue(run) && !slices.ContainsFunc(others, func(h holderInfo) bool { return h.First }):
+		case patient && shouldPauseNewReaders(run) && !slices.ContainsFunc(others, func(h holderInfo) bool { return h.First }):
 			// Each refusal extends the gap, until the last reader has left.
 			gap.closeUntil(now.Add(turnstileTTL))
 			refused = true
@@ -71,11 +71,11 @@ func blockReadersWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
 	}
 }
 
-// gapIsDue reports whether new readers should stay out, in case a writer is waiting that they can't
+// shouldPauseNewReaders reports whether new readers should stay out, in case a writer is waiting that they can't
 // watch for. run is how long readers have held the lock without a break. A gap is due in the last
 // tenth of the first minute, of the first two minutes, the first four, and so on, so eventually a
 // gap outlasts the readers' holds.
-func gapIsDue(run time.Duration) bool {
+func shouldPauseNewReaders(run time.Duration) bool {
 	period := time.Minute << bits.Len64(uint64(max(run, 0)/time.Minute))
 	return run >= period-period/10
 }

@@ -61,7 +61,7 @@ func Run(lock Lock, j *job.Job, signals chan os.Signal, killAfter time.Duration,
 	s := supervisor{lock: lock, job: j, killAfter: killAfter, onDenied: denied}
 	defer j.Leave()
 	lost, ended, moved := lock.Lost(), j.Ended, j.Moved
-	timer := time.NewTimer(s.check())
+	timer := time.NewTimer(s.enforceDeadlines())
 	defer timer.Stop()
 	for {
 		select {
@@ -100,7 +100,7 @@ func Run(lock Lock, j *job.Job, signals chan os.Signal, killAfter time.Duration,
 			lost = nil
 		case <-timer.C:
 		}
-		next := s.check()
+		next := s.enforceDeadlines()
 		if s.commandEnd != nil {
 			if alive := j.Alive(); !alive || s.shouldGiveUp() {
 				return s.outcome(alive)
@@ -152,8 +152,8 @@ func (s *supervisor) shouldGiveUp() bool {
 	return !s.killedAt.IsZero() && time.Since(s.killedAt) > killedExitTimeout && (s.expiring || s.signalledAfterEnd)
 }
 
-// check stops the job if the time has come, and returns when to check again.
-func (s *supervisor) check() time.Duration {
+// enforceDeadlines stops the job if the time has come, and returns when to check again.
+func (s *supervisor) enforceDeadlines() time.Duration {
 	until := s.lock.Until()
 	left := time.Until(until) - killMargin
 	switch {

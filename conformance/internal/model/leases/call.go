@@ -32,7 +32,7 @@ const (
 type call struct {
 	verb    verb
 	client  Client
-	by      *hold // the caller, the new owner of a Transfer, or the target of a Revoke
+	subject *hold // the caller, the new owner of a Transfer, or the target of a Revoke
 	lease   backend.Lease
 	batched bool
 	park    time.Duration
@@ -69,7 +69,7 @@ func (c *call) send(ctx context.Context) {
 	case releaseVerb:
 		c.err = c.client.Basic.Release(ctx, c.lease)
 	case parkVerb:
-		c.err = c.client.Optional.Park(ctx, c.lease, c.park, backend.Holder{Label: c.by.name})
+		c.err = c.client.Optional.Park(ctx, c.lease, c.park, backend.Holder{Label: c.subject.name})
 	case transferVerb:
 		c.got, c.err = c.client.Optional.Transfer(ctx, c.fromLease, c.lease)
 	case revokeVerb:
@@ -130,11 +130,11 @@ func (c *call) requestText() string {
 	case revokeVerb:
 		return fmt.Sprintf("Revoke of token %d", c.lease.Token)
 	case parkVerb:
-		return fmt.Sprintf("Park by %s for %v", c.by.name, c.park)
+		return fmt.Sprintf("Park by %s for %v", c.subject.name, c.park)
 	case transferVerb:
-		return fmt.Sprintf("Transfer from %s to %s for %v", c.from.name, c.by.name, c.lease.TTL)
+		return fmt.Sprintf("Transfer from %s to %s for %v", c.from.name, c.subject.name, c.lease.TTL)
 	}
-	text := fmt.Sprintf("%s by %s", c.verb, c.by.name)
+	text := fmt.Sprintf("%s by %s", c.verb, c.subject.name)
 	if c.verb != releaseVerb {
 		text += fmt.Sprintf(" for %v", c.lease.TTL)
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// exchange makes the call of a step, and stops the sequence at a fault.
-func (p *player) exchange(s Step, c *call) {
+// sendWithRetries makes the call of a step, and stops the sequence at a fault.
+func (p *player) sendWithRetries(s Step, c *call) {
 	p.retryTransient(func() *model.Fault { return p.repeat(s, c) })
 }
 
@@ -38,25 +38,25 @@ func (p *player) retryTransient(try func() *model.Fault) {
 func (p *player) repeat(s Step, c *call) *model.Fault {
 	switch s.repeat {
 	case model.WithSameContext:
-		return p.withOneContext(*c, 2)
+		return p.callWithSameContext(*c, 2)
 	case model.WithNewContext:
-		if f := p.withOneContext(*c, 1); f != nil {
+		if f := p.callWithSameContext(*c, 1); f != nil {
 			return f
 		}
 	}
-	return p.withOneContext(*c, 1)
+	return p.callWithSameContext(*c, 1)
 }
 
-// withOneContext makes a call a number of times with one context, which it then cancels.
-func (p *player) withOneContext(template call, times int) *model.Fault {
+// callWithSameContext makes a call a number of times with one context, which it then cancels.
+func (p *player) callWithSameContext(template call, times int) *model.Fault {
 	ctx, cancel := model.CallContext(p.ctx)
 	defer cancel()
 	var receipt backend.Receipt
 	var promised time.Time // how long the key was promised to the caller of a Release
 	if template.verb == releaseVerb {
 		ctx, receipt = backend.WithReceipt(ctx)
-		if !template.by.revoked {
-			promised = template.by.promisedUntil()
+		if !template.subject.revoked {
+			promised = template.subject.promisedUntil()
 		}
 	}
 	for n := 0; n < times && !p.stopped; n++ {
@@ -67,7 +67,7 @@ func (p *player) withOneContext(template call, times int) *model.Fault {
 	}
 	if receipt.Gone() && time.Now().Before(promised) {
 		return model.Faultf(model.Errors, "%s held the key, but the receipt of its Release says that the lease was gone, so Unlock reports a loss that "+
-			"has not happened; call backend.BeginRelease once in every Release, before anything is sent", template.by.name)
+			"has not happened; call backend.BeginRelease once in every Release, before anything is sent", template.subject.name)
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (p *player) callAndJudge(ctx context.Context, c *call, sameContext bool) *m
 // contract allows that.
 func (p *player) declinesTerm(c *call) bool {
 	failed := c.verb == renewVerb && c.err != nil && !errors.Is(c.err, backend.ErrLost)
-	return failed && (!c.by.granted || c.lease.TTL != p.ownerOf(c.by).lease.TTL)
+	return failed && (!c.subject.granted || c.lease.TTL != p.ownerOf(c.subject).lease.TTL)
 }
 
 // giveUp stops the sequence after a call whose outcome is unknown. That is a fault only if the call

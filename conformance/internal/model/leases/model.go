@@ -57,13 +57,13 @@ type hold struct {
 
 func (h *hold) promisedUntil() time.Time { return later(h.termEnd, h.parkEnd) }
 
-// surelyLocks reports whether h must have locked the key throughout c; mayLock, if it may have.
-func (h *hold) surelyLocks(c *call) bool { return c.answered.Before(h.promisedUntil()) }
-func (h *hold) mayLock(c *call) bool     { return c.asked.Before(h.expiresBy) }
+// surelyLocksKeyDuring reports whether h must have locked the key throughout c; mayLockKeyDuring, if it may have.
+func (h *hold) surelyLocksKeyDuring(c *call) bool { return c.answered.Before(h.promisedUntil()) }
+func (h *hold) mayLockKeyDuring(c *call) bool     { return c.asked.Before(h.expiresBy) }
 
-// surelyOwns reports whether h must have been the holder throughout c; mayOwn, if it may have.
-func (h *hold) surelyOwns(c *call) bool { return h.surelyLocks(c) && !h.revoked }
-func (h *hold) mayOwn(c *call) bool     { return h.mayLock(c) && !h.revoked && !h.lost }
+// surelyOwnsKeyDuring reports whether h must have been the holder throughout c; mayOwnKeyDuring, if it may have.
+func (h *hold) surelyOwnsKeyDuring(c *call) bool { return h.surelyLocksKeyDuring(c) && !h.revoked }
+func (h *hold) mayOwnKeyDuring(c *call) bool     { return h.mayLockKeyDuring(c) && !h.revoked && !h.lost }
 
 // lose records that the owner can no longer rely on the key, which may still be locked.
 func (h *hold) lose() {
@@ -91,7 +91,7 @@ func (s *keyState) judge(c *call) *model.Fault {
 	if f := s.judgeError(c); f != nil {
 		return f
 	}
-	overdue := s.find(func(h *hold) bool { return !h.expiresBy.IsZero() && !h.mayLock(c) }) != nil
+	overdue := s.find(func(h *hold) bool { return !h.expiresBy.IsZero() && !h.mayLockKeyDuring(c) }) != nil
 	granted := c.verb == acquireVerb && c.err == nil
 	f := s.judgeAnswer(c)
 	if f != nil && overdue && !granted && !strings.HasSuffix(f.Text, lateExpiryAdvice) {
@@ -135,14 +135,14 @@ func (s *keyState) judgeError(c *call) *model.Fault {
 	case errors.Is(c.err, backend.ErrUnavailable):
 		return model.Faultf(model.Errors, "an answer is marked as ErrUnavailable")
 	}
-	if h := s.revealedBy(c.err.Error(), nil); h != nil {
+	if h := s.findLeakedOwner(c.err.Error(), nil); h != nil {
 		return model.Faultf(model.Errors, "the error contains the Owner of %s, which is a secret", h.name)
 	}
 	return nil
 }
 
-// revealedBy returns an owner other than caller whose secret is in text, or nil.
-func (s *keyState) revealedBy(text string, caller *hold) *hold {
+// findLeakedOwner returns an owner other than caller whose secret is in text, or nil.
+func (s *keyState) findLeakedOwner(text string, caller *hold) *hold {
 	return s.find(func(h *hold) bool { return h != caller && strings.Contains(text, h.secret) })
 }
 
@@ -164,9 +164,9 @@ func (s *keyState) highestToken(except *hold) (token backend.Token) {
 }
 
 func (s *keyState) judgeGrant(c *call) *model.Fault {
-	h := c.by
+	h := c.subject
 	excluded := func(other *hold) bool { return other != h && !(other.shared && c.got.Shared) }
-	if rival := s.find(func(other *hold) bool { return excluded(other) && other.surelyLocks(c) }); rival != nil {
+	if rival := s.find(func(other *hold) bool { return excluded(other) && other.surelyLocksKeyDuring(c) }); rival != nil {
 		return model.Provenf(model.Exclusion, "two held the key at once: %s got it %v before the end of the validity that %s was promised",
 			h.name, rival.promisedUntil().Sub(c.answered).Round(time.Microsecond), rival.name)
 	}
@@ -182,7 +182,7 @@ func (s *keyState) judgeGrant(c *call) *model.Fault {
 		}
 	}
 	renewed := c.grantedLease()
-	if h.surelyOwns(c) { // a repeated Acquire keeps its Start, but starts the term anew
+	if h.surelyOwnsKeyDuring(c) { // a repeated Acquire keeps its Start, but starts the term anew
 		renewed.Start = c.asked
 	}
 	s.applyGrant(h, c, renewed.Until())
@@ -208,11 +208,11 @@ func (s *keyState) applyGrant(h *hold, c *call, until time.Time) {
 // may use the longest term that h has had.
 func (s *keyState) allowNewTerm(h *hold, c *call) {
 	h.longestTerm = max(h.longestTerm, c.lease.TTL)
-	s.allowLockedFor(h, c, h.longestTerm)
+	s.extendExpiryBound(h, c, h.longestTerm)
 }
 
-// allowLockedFor notes that c may have locked the key for h for the duration d.
-func (s *keyState) allowLockedFor(h *hold, c *call, d time.Duration) {
+// extendExpiryBound notes that c may have locked the key for h for the duration d.
+func (s *keyState) extendExpiryBound(h *hold, c *call, d time.Duration) {
 	h.expiresBy = later(h.expiresBy, s.latestEnd(c.answered, d))
 }
 
@@ -233,19 +233,19 @@ func (s *keyState) judgeFields(c *call) *model.Fault {
 		return model.Faultf(model.Validity, "the Start of the grant is %v, want zero or the moment of the call, %v", got.Start, c.asked)
 	case got.Reader && !want.Reader, got.Shared && !got.Reader:
 		return model.Faultf(model.Sharing, "the grant has Reader %v and Shared %v, and the call had Reader %v", got.Reader, got.Shared, want.Reader)
-	case s.revealedBy(got.Ticket, c.by) != nil:
+	case s.findLeakedOwner(got.Ticket, c.subject) != nil:
 		return model.Faultf(model.Ownership, "the Ticket of the grant contains another's Owner, which is a secret")
 	}
 	return nil
 }
 
 func (s *keyState) judgeToken(c *call) *model.Fault {
-	h, floor, got := c.by, c.lease.Token, c.got
+	h, floor, got := c.subject, c.lease.Token, c.got
 	if s.Unfenced || got.Shared {
 		return nil
 	}
 	others := s.highestToken(h)
-	keepsToken := h.surelyOwns(c) && c.answered.Before(h.validUntil) && floor <= h.minToken
+	keepsToken := h.surelyOwnsKeyDuring(c) && c.answered.Before(h.validUntil) && floor <= h.minToken
 	switch {
 	case got.Token < max(floor, 1):
 		return model.Provenf(model.Tokens, "the token is %d, want at least %d", got.Token, max(floor, 1))
@@ -262,8 +262,8 @@ func (s *keyState) judgeToken(c *call) *model.Fault {
 }
 
 func (s *keyState) judgeRefusal(c *call) *model.Fault {
-	h := c.by
-	if h.surelyOwns(c) {
+	h := c.subject
+	if h.surelyOwnsKeyDuring(c) {
 		return model.Faultf(model.Repetition, "%s holds the key, want the grant again", h.name)
 	}
 	if f := s.judgeRefusalFields(c); f != nil {
@@ -271,7 +271,7 @@ func (s *keyState) judgeRefusal(c *call) *model.Fault {
 	}
 	mayBeRefused := h.refused || h.granted || c.lease.Reader
 	h.refused = true
-	if !mayBeRefused && s.find(func(other *hold) bool { return other.mayLock(c) }) == nil {
+	if !mayBeRefused && s.find(func(other *hold) bool { return other.mayLockKeyDuring(c) }) == nil {
 		return model.Transientf(model.NoOrphans, "every hold was released or is long over, want a grant")
 	}
 	return nil
@@ -281,11 +281,11 @@ func (s *keyState) judgeRefusal(c *call) *model.Fault {
 // call.
 func (s *keyState) judgeRefusalFields(c *call) *model.Fault {
 	want, got := c.lease, c.got
-	if h := s.revealedBy(got.Key+got.Owner+got.Ticket, c.by); h != nil {
+	if h := s.findLeakedOwner(got.Key+got.Owner+got.Ticket, c.subject); h != nil {
 		return model.Faultf(model.Ownership, "the lease that comes with ErrHeld contains the Owner of %s, with which anybody can release that hold; "+
 			"return only the holder's token and the rest of its term", h.name)
 	}
-	holder := s.find(func(h *hold) bool { return h.surelyOwns(c) && !h.shared })
+	holder := s.find(func(h *hold) bool { return h.surelyOwnsKeyDuring(c) && !h.shared })
 	switch {
 	case got.Key != "" && got.Key != want.Key, got.Owner != "" && got.Owner != want.Owner:
 		return model.Faultf(model.Ownership, "the lease that comes with ErrHeld has another Key or Owner than the call")
@@ -312,14 +312,14 @@ func (s *keyState) mayBeTokenOf(h *hold, token backend.Token) bool {
 	return s.Unfenced || token == 0 || h.firstToken <= token && token <= h.maxToken
 }
 
-// judgeAsHolder checks the answer of a call that succeeds for the holder, and is ErrLost for
+// judgeHolderOnlyCall checks the answer of a call that succeeds for the holder, and is ErrLost for
 // others.
-func judgeAsHolder(c *call) *model.Fault {
-	h := c.by
+func judgeHolderOnlyCall(c *call) *model.Fault {
+	h := c.subject
 	switch {
-	case c.err == nil && !h.mayOwn(c):
+	case c.err == nil && !h.mayOwnKeyDuring(c):
 		return model.Faultf(model.Ownership, "%s does not hold the key, want ErrLost", h.name)
-	case c.err != nil && h.surelyOwns(c):
+	case c.err != nil && h.surelyOwnsKeyDuring(c):
 		return model.Faultf(model.Validity, "%s was promised the key for another %v", h.name, h.promisedUntil().Sub(c.answered).Round(time.Microsecond))
 	case c.err != nil && !h.revoked:
 		h.lose()
@@ -328,11 +328,11 @@ func judgeAsHolder(c *call) *model.Fault {
 }
 
 func (s *keyState) judgeRenew(c *call) *model.Fault {
-	h := c.by
-	if f := judgeAsHolder(c); f != nil {
+	h := c.subject
+	if f := judgeHolderOnlyCall(c); f != nil {
 		return f
 	}
-	if h.mayLock(c) { // even after ErrLost, some nodes of a quorum may have renewed
+	if h.mayLockKeyDuring(c) { // even after ErrLost, some nodes of a quorum may have renewed
 		s.allowNewTerm(h, c)
 	}
 	if c.err == nil {
@@ -348,17 +348,17 @@ func (s *keyState) judgeRenew(c *call) *model.Fault {
 
 // applyUnknownRenew applies a Renew whose outcome is unknown, and which has asserted no new token.
 func (s *keyState) applyUnknownRenew(c *call) {
-	h := c.by
+	h := c.subject
 	s.longestAsked = max(s.longestAsked, c.lease.TTL)
 	h.termEnd = earlier(h.termEnd, c.leaseWithStart().Until())
 	h.validUntil = earlier(h.validUntil, h.termEnd)
-	if h.mayLock(c) {
+	if h.mayLockKeyDuring(c) {
 		s.allowNewTerm(h, c)
 	}
 }
 
 func (s *keyState) judgeRelease(c *call) *model.Fault {
-	h := c.by
+	h := c.subject
 	mayHaveFreed := backend.SentAgain(c.err)
 	if !mayHaveFreed {
 		if f := s.judgeReleaseAnswer(c); f != nil {
@@ -370,16 +370,18 @@ func (s *keyState) judgeRelease(c *call) *model.Fault {
 	case h.revoked, c.err != nil && !mayHaveFreed:
 		h.lose()
 	default:
-		h.freed = h.freed || h.surelyOwns(c)
+		h.freed = h.freed || h.surelyOwnsKeyDuring(c)
 		h.end()
 	}
 	return nil
 }
 
 func (s *keyState) judgeReleaseAnswer(c *call) *model.Fault {
-	h := c.by
-	taker := s.find(func(other *hold) bool { return other.surelyLocks(c) && !other.shared && (other != h || h.revoked) })
-	free := s.find(func(other *hold) bool { return other.mayLock(c) }) == nil
+	h := c.subject
+	taker := s.find(func(other *hold) bool {
+		return other.surelyLocksKeyDuring(c) && !other.shared && (other != h || h.revoked)
+	})
+	free := s.find(func(other *hold) bool { return other.mayLockKeyDuring(c) }) == nil
 	valid := c.answered.Before(c.lease.Until())
 	longOver := c.asked.After(s.latestEnd(c.lease.Start, c.lease.TTL))
 	switch lost := c.err != nil; {
@@ -387,7 +389,7 @@ func (s *keyState) judgeReleaseAnswer(c *call) *model.Fault {
 		return model.Faultf(model.NoOrphans, "a Release without a token has lost nothing, want nil (see backend.ReleaseAnswer)")
 	case c.lease.Token == 0:
 		return nil
-	case lost && valid && h.surelyOwns(c):
+	case lost && valid && h.surelyOwnsKeyDuring(c):
 		return model.Faultf(model.Validity, "%s holds the key, want nil", h.name)
 	case lost && valid && free && h.freed:
 		return model.Transientf(model.Repetition, "the key is free and the term of %s goes on, want nil (see backend.ReleaseAnswer)", h.name)

@@ -9,13 +9,13 @@ import (
 )
 
 func (s *keyState) judgePark(c *call) *model.Fault {
-	h := c.by
-	if f := judgeAsHolder(c); f != nil {
+	h := c.subject
+	if f := judgeHolderOnlyCall(c); f != nil {
 		return f
 	}
-	if h.mayLock(c) { // even after ErrLost, some nodes of a quorum may have parked
+	if h.mayLockKeyDuring(c) { // even after ErrLost, some nodes of a quorum may have parked
 		h.parked = true
-		s.allowLockedFor(h, c, c.park)
+		s.extendExpiryBound(h, c, c.park)
 	}
 	if c.err == nil {
 		h.parkEnd = later(h.parkEnd, c.lease.Start.Add(c.park-backend.Drift(c.park)))
@@ -24,7 +24,7 @@ func (s *keyState) judgePark(c *call) *model.Fault {
 }
 
 func (s *keyState) judgeTransfer(c *call) *model.Fault {
-	from, to := c.from, c.by
+	from, to := c.from, c.subject
 	source := from
 	if to.granted { // the call is repeated
 		source = to
@@ -32,15 +32,15 @@ func (s *keyState) judgeTransfer(c *call) *model.Fault {
 	// On a store without a clock, a term may be over for one client and not yet for the other. So
 	// one client may get ErrLost while the other still succeeds.
 	switch {
-	case c.err != nil && source.surelyOwns(c):
+	case c.err != nil && source.surelyOwnsKeyDuring(c):
 		return model.Faultf(model.Validity, "%s holds the key, want a grant", source.name)
-	case c.err != nil && from.mayLock(c): // some nodes of a quorum may have transferred
+	case c.err != nil && from.mayLockKeyDuring(c): // some nodes of a quorum may have transferred
 		to.lose()
 		s.allowNewTerm(to, c)
 		return nil
 	case c.err != nil:
 		return nil
-	case !source.mayLock(c) || source.revoked:
+	case !source.mayLockKeyDuring(c) || source.revoked:
 		return model.Faultf(model.Ownership, "%s does not hold the key, want ErrLost", source.name)
 	}
 	if f := cmp.Or(s.judgeFields(c), s.judgeToken(c)); f != nil {
@@ -52,13 +52,13 @@ func (s *keyState) judgeTransfer(c *call) *model.Fault {
 }
 
 func (s *keyState) judgeRevoke(c *call) *model.Fault {
-	h := c.by
+	h := c.subject
 	switch {
-	case c.err != nil && h.surelyLocks(c) && (!h.parked || h.firstToken == h.maxToken):
+	case c.err != nil && h.surelyLocksKeyDuring(c) && (!h.parked || h.firstToken == h.maxToken):
 		return model.Faultf(model.Ownership, "%s has the key with that token, want nil", h.name)
 	case c.err != nil:
 		return nil
-	case !h.mayLock(c):
+	case !h.mayLockKeyDuring(c):
 		return model.Transientf(model.Ownership, "the hold of %s is over, want ErrLost", h.name)
 	case c.answered.Before(h.termEnd) && c.answered.Add(c.revokeLeft).Before(h.termEnd):
 		return model.Faultf(model.Exclusion, "%s may rely on the key for another %v", h.name, h.termEnd.Sub(c.answered).Round(time.Microsecond))
@@ -73,9 +73,9 @@ func (s *keyState) judgeRevoke(c *call) *model.Fault {
 // judgeInspect returns only transient faults, since Inspect's answer may be out of date.
 func (s *keyState) judgeInspect(c *call) *model.Fault {
 	seen := c.inspection
-	h := s.find(func(h *hold) bool { return h.surelyLocks(c) })
+	h := s.find(func(h *hold) bool { return h.surelyLocksKeyDuring(c) })
 	switch {
-	case seen.Held && s.find(func(h *hold) bool { return h.mayLock(c) }) == nil:
+	case seen.Held && s.find(func(h *hold) bool { return h.mayLockKeyDuring(c) }) == nil:
 		return model.Transientf(model.NoOrphans, "every hold was released or is long over, want Held false")
 	case h == nil:
 		return nil

@@ -64,7 +64,7 @@ func (c Config) Play(ctx context.Context, steps []Step) *model.Log {
 
 func (p *player) play(s Step) {
 	if s.action == acquireBeforeEnd {
-		p.awaitPromisedEnd(s)
+		p.sleepUntilNearExpiry(s)
 	}
 	if s.action == acquire || s.action == acquireBeforeEnd {
 		p.acquire(s)
@@ -91,13 +91,13 @@ func (p *player) play(s Step) {
 	case revoke:
 		p.revoke(o, s)
 	case inspect:
-		p.exchange(s, &call{verb: inspectVerb, client: p.clientOf(s), lease: backend.Lease{Key: p.key}})
+		p.sendWithRetries(s, &call{verb: inspectVerb, client: p.clientOf(s), lease: backend.Lease{Key: p.key}})
 	case pause:
-		p.sleep(partOf(time.Until(p.latestOf((*hold).promisedUntil)), s))
+		p.sleep(scaleByFraction(time.Until(p.latestHoldEnd((*hold).promisedUntil)), s))
 	case pausePastExpiry:
-		p.sleep(time.Until(p.latestOf((*hold).promisedUntil)) + partOf(p.lastGranted.lease.TTL, s))
+		p.sleep(time.Until(p.latestHoldEnd((*hold).promisedUntil)) + scaleByFraction(p.lastGranted.lease.TTL, s))
 	case pauseUntilOver:
-		p.sleep(time.Until(p.latestOf(func(h *hold) time.Time { return h.expiresBy })) + time.Millisecond)
+		p.sleep(time.Until(p.latestHoldEnd(func(h *hold) time.Time { return h.expiresBy })) + time.Millisecond)
 	}
 }
 
@@ -107,9 +107,11 @@ func (p *player) sleep(d time.Duration) {
 	}
 }
 
-func partOf(d time.Duration, s Step) time.Duration { return time.Duration(s.fraction * float64(d)) }
+func scaleByFraction(d time.Duration, s Step) time.Duration {
+	return time.Duration(s.fraction * float64(d))
+}
 
-func (p *player) latestOf(end func(*hold) time.Time) time.Time {
+func (p *player) latestHoldEnd(end func(*hold) time.Time) time.Time {
 	latest := time.Now()
 	for _, h := range p.state.holds {
 		latest = later(latest, end(h))
@@ -117,11 +119,11 @@ func (p *player) latestOf(end func(*hold) time.Time) time.Time {
 	return latest
 }
 
-// awaitPromisedEnd sleeps until just one more call fits in before the key may expire.
-func (p *player) awaitPromisedEnd(s Step) {
+// sleepUntilNearExpiry sleeps until just one more call fits in before the key may expire.
+func (p *player) sleepUntilNearExpiry(s Step) {
 	if p.lastGranted != nil {
-		lead := partOf(p.lastGranted.lease.TTL, s) + 2*p.lastLatency + time.Millisecond
-		p.sleep(time.Until(p.latestOf((*hold).promisedUntil)) - lead)
+		lead := scaleByFraction(p.lastGranted.lease.TTL, s) + 2*p.lastLatency + time.Millisecond
+		p.sleep(time.Until(p.latestHoldEnd((*hold).promisedUntil)) - lead)
 	}
 }
 
@@ -151,7 +153,7 @@ func (p *player) newOwner(s Step) *owner {
 
 // newCall returns a call with the owner's lease, and the step's term if it has one.
 func (p *player) newCall(v verb, o *owner, s Step) *call {
-	c := &call{verb: v, client: o.client, by: o.hold, lease: o.lease, batched: s.batched && v == acquireVerb}
+	c := &call{verb: v, client: o.client, subject: o.hold, lease: o.lease, batched: s.batched && v == acquireVerb}
 	if v == acquireVerb || v == renewVerb {
 		c.lease.TTL = min(p.termOf(o, s), p.LongestTerm)
 	}
@@ -206,7 +208,7 @@ func (p *player) reacquire(o *owner, s Step) {
 	// A store may forget a revocation.
 	forgotten := o.revoked && time.Until(o.promisedUntil()) < stall.PromptCallLimit
 	if c.lease.TTL <= p.LongestTerm && !forgotten {
-		p.exchange(s, c)
+		p.sendWithRetries(s, c)
 	}
 }
 
@@ -222,7 +224,7 @@ func (p *player) renew(o *owner, s Step) {
 	if s.start == noStart {
 		c.lease.Start = time.Time{}
 	}
-	p.exchange(s, c)
+	p.sendWithRetries(s, c)
 }
 
 // heldToken returns the token for a Renew or Release. A backend must go by the Owner alone, so this
@@ -243,7 +245,7 @@ func (p *player) release(o *owner, s Step) {
 	c := p.newCall(releaseVerb, o, s)
 	c.lease.Token = p.heldToken(o, s)
 	o.retired = true
-	p.exchange(s, c)
+	p.sendWithRetries(s, c)
 }
 
 func (p *player) park(o *owner, s Step) {
@@ -253,7 +255,7 @@ func (p *player) park(o *owner, s Step) {
 	c := p.newCall(parkVerb, o, s)
 	c.lease.Start = time.Now()
 	c.park = p.termOf(o, s)
-	p.exchange(s, c)
+	p.sendWithRetries(s, c)
 }
 
 func (p *player) transfer(from *owner, s Step) {
@@ -264,7 +266,7 @@ func (p *player) transfer(from *owner, s Step) {
 	c.from = from.hold
 	c.fromLease = from.lease
 	from.retired = true
-	p.exchange(s, c)
+	p.sendWithRetries(s, c)
 }
 
 func (p *player) revoke(o *owner, s Step) {
@@ -274,7 +276,7 @@ func (p *player) revoke(o *owner, s Step) {
 	c := p.newCall(revokeVerb, o, s)
 	c.client = p.clientOf(s)
 	c.lease.Token = o.maxToken
-	p.exchange(s, c)
+	p.sendWithRetries(s, c)
 }
 
 func (p *player) ownerOf(h *hold) *owner { return p.owners[slices.Index(p.state.holds, h)] }
@@ -284,11 +286,11 @@ func (p *player) updateLease(c *call) {
 	switch {
 	case c.err != nil:
 	case c.verb == renewVerb:
-		o := p.ownerOf(c.by)
+		o := p.ownerOf(c.subject)
 		o.lease = c.leaseWithStart()
 		o.lease.Token = o.maxToken
 	case c.verb == acquireVerb, c.verb == transferVerb:
-		o := p.ownerOf(c.by)
+		o := p.ownerOf(c.subject)
 		o.lease = c.grantedLease()
 		p.lastGranted = o
 	}

@@ -59,7 +59,7 @@ func (p *player) play(s Step) {
 		sleep.For(p.ctx, s.pause)
 		return
 	}
-	call := p.prepare(s)
+	call := p.prepareCall(s)
 	switch s.repeat {
 	case model.Once:
 		p.withOneContext(s, call, 1)
@@ -71,8 +71,8 @@ func (p *player) play(s Step) {
 	}
 }
 
-// prepare chooses the arguments of a step's call, so that a repetition has the same ones.
-func (p *player) prepare(s Step) func(request) *model.Fault {
+// prepareCall chooses the arguments of a step's call, so that a repetition has the same ones.
+func (p *player) prepareCall(s Step) func(request) *model.Fault {
 	r := p.records[s.key]
 	version := r.chooseVersion(s.version)
 	switch s.action {

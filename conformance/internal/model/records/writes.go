@@ -16,9 +16,9 @@ import (
 // maxPadding keeps a record below cas.MaxRecord.
 const maxPadding = cas.MaxRecord - 1000
 
-// newParts returns a unique record, split where its tokens belong. The record is valid, since a
+// newRecordParts returns a unique record, split where its tokens belong. The record is valid, since a
 // store may parse it, and other clients may share the store.
-func newParts(s Step) [][]byte {
+func newRecordParts(s Step) [][]byte {
 	head := fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":`, rand.Text())
 	tail := "}"
 	if s.padding > 0 {
@@ -36,7 +36,7 @@ func newParts(s Step) [][]byte {
 
 // newRecord returns a record whose token is the current time, so that cleanup spares it for now.
 func newRecord(s Step) string {
-	return string(bytes.Join(newParts(s), strconv.AppendInt(nil, time.Now().UnixMicro(), 10)))
+	return string(bytes.Join(newRecordParts(s), strconv.AppendInt(nil, time.Now().UnixMicro(), 10)))
 }
 
 // swap calls Swap and checks the result. Like package cas, it never reuses the data afterwards, so
@@ -102,7 +102,7 @@ func (p *player) swapEntry(q request, r *record, old cas.Entry, s Step) *model.F
 		old.Data = nil
 		matches = r.version == ""
 	}
-	parts := newParts(s)
+	parts := newRecordParts(s)
 	passed := slices.Clone(parts)
 	asked := time.Now()
 	written, err := swapper.SwapEntry(q.ctx, r.key, old, passed)

@@ -124,7 +124,7 @@ func (l *link) waitUntilDeliverable(dir int, due time.Time) bool {
 	}
 	for {
 		l.p.mu.Lock()
-		held, changed := l.p.held[dir], l.p.changed
+		held, changed := l.p.trafficHeld[dir], l.p.changed
 		l.p.mu.Unlock()
 		if !held {
 			return true

@@ -40,7 +40,7 @@ type Proxy struct {
 	jitter       time.Duration
 	lag          lag
 	traffic      Traffic
-	held         [2]bool       // indexed by direction
+	trafficHeld  [2]bool       // indexed by direction
 	changed      chan struct{} // closed when held has changed
 	losses       []*plannedLoss
 	heldRequests []*heldRequest
@@ -164,7 +164,7 @@ func (p *Proxy) countRequests(n int) {
 func (p *Proxy) Hold(there, back bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.held = [2]bool{there, back}
+	p.trafficHeld = [2]bool{there, back}
 	close(p.changed)
 	p.changed = make(chan struct{})
 }

@@ -24,8 +24,8 @@ type contender struct {
 	excludedFromShare bool
 }
 
-// crowdLoad has three workers, and many processes that try briefly and then pause.
-func crowdLoad(w *simulation) {
+// impatientCrowdLoad has three workers, and many processes that try briefly and then pause.
+func impatientCrowdLoad(w *simulation) {
 	w.network.setLatency(w.drawLatency(ms, 4*ms, 0.5))
 	work := drawParam(w, "work", 15*ms, 40*ms)
 	w.tally.addAvailableTime(contentionTime)
@@ -79,11 +79,11 @@ func semaphoreLoad(w *simulation) {
 	start(contender{work: work, pause: drawShortPause(w), deadline: drawParam(w, "deadline", 80*ms, 150*ms)})
 }
 
-// tightWriterLoad has readers that overlap, and a writer whose deadline is shorter than a read.
-func tightWriterLoad(w *simulation) { writeAmongReaders(w, drawShortPause(w)) }
+// retryingWriterLoad has readers that overlap, and a writer whose deadline is shorter than a read.
+func retryingWriterLoad(w *simulation) { writeAmongReaders(w, drawShortPause(w)) }
 
-// pausingWriterLoad is like tightWriterLoad, but the writer backs off between its calls.
-func pausingWriterLoad(w *simulation) { writeAmongReaders(w, drawLongPause(w)) }
+// writerWithBackoffLoad is like retryingWriterLoad, but the writer backs off between its calls.
+func writerWithBackoffLoad(w *simulation) { writeAmongReaders(w, drawLongPause(w)) }
 
 func writeAmongReaders(w *simulation, pause time.Duration) {
 	w.network.setLatency(w.drawLatency(ms, 8*ms, 0.5))

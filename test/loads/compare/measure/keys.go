@@ -101,9 +101,9 @@ func lockWhileOtherCallsHang(w *simulation, leastRate, mostRate int) {
 	w.useFreeKeysAtRate(s, drawParam(w, "rate", 20, 100), length, sec)
 }
 
-// exodusLoad has many waiters give up at once. Soon afterwards their keys are unlocked, and another
+// waitersGiveUpLoad has many waiters give up at once. Soon afterwards their keys are unlocked, and another
 // process wants them.
-func exodusLoad(w *simulation) {
+func waitersGiveUpLoad(w *simulation) {
 	const waitFor = 4 * sec
 	s := w.newHolder(10)
 	taken := w.lockKeysInOtherProcess(drawParam(w, "waiters", 200, 600))
@@ -151,8 +151,8 @@ func stallLoad(w *simulation) {
 	w.network.slowDown(0, nil)
 }
 
-// hoardLoad asks for more locks than it can renew, and keeps what it gets.
-func hoardLoad(w *simulation) {
+// tooManyLocksLoad asks for more locks than it can renew, and keeps what it gets.
+func tooManyLocksLoad(w *simulation) {
 	s, capacity := w.newHolderOnLimitedStore()
 	ctx, cancel := context.WithTimeout(context.Background(), 25*sec)
 	defer cancel()

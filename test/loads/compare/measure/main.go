@@ -38,20 +38,20 @@ var loads = map[string]func(*simulation){
 	"slow-keys":   slowKeysLoad,
 	"silent":      silentKeysLoad,
 	"hanging":     hangingCallsLoad,
-	"exodus":      exodusLoad,
+	"exodus":      waitersGiveUpLoad,
 	"waiters":     waitersLoad,
 	"workers":     workersLoad,
 	"flood":       floodLoad,
 	"stall":       stallLoad,
-	"hoard":       hoardLoad,
+	"hoard":       tooManyLocksLoad,
 
 	// These loads are defined in contention.go.
-	"crowd":          crowdLoad,
+	"crowd":          impatientCrowdLoad,
 	"tight-loop":     tightLoopLoad,
 	"pausing-loop":   pausingLoopLoad,
 	"semaphore":      semaphoreLoad,
-	"tight-writer":   tightWriterLoad,
-	"pausing-writer": pausingWriterLoad,
+	"tight-writer":   retryingWriterLoad,
+	"pausing-writer": writerWithBackoffLoad,
 	"long-read":      longReadLoad,
 }
 

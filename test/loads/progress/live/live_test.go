@@ -43,9 +43,9 @@ type server struct {
 	addr    string
 	connect func(t *testing.T, way route) (backend.Backend, error)
 
-	// maxIdleWithDeadWaiters replaces the bound on the lock's idle time in the load "dead waiters",
+	// maxIdleShareWithDeadWaiters replaces the bound on the lock's idle time in the load "dead waiters",
 	// unless it is zero.
-	maxIdleWithDeadWaiters float64
+	maxIdleShareWithDeadWaiters float64
 
 	// maxWaiterRequests, if set, raises the limit on the requests that a waiter may send while it
 	// waits for a long-held lock.
@@ -104,7 +104,7 @@ func TestEtcd(t *testing.T) {
 		// On etcd, the first key in the queue is the holder, so nobody may remove a dead waiter's
 		// key before its TTL expires. The dead waiters therefore block the lock for one TTL in all,
 		// which is half of the run.
-		maxIdleWithDeadWaiters: 0.65,
+		maxIdleShareWithDeadWaiters: 0.65,
 		// The waiters at the front of the queue renew and read their queue entries once a second,
 		// so that taking over the lock needs no further request.
 		maxWaiterRequests: 2.5,
@@ -209,7 +209,7 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 // uncontended lock and unlock.
 func (s server) idleBound(load progress.Load, model float64, cycle time.Duration) float64 {
 	if load.Name == "dead waiters" {
-		return cmp.Or(s.maxIdleWithDeadWaiters, model)
+		return cmp.Or(s.maxIdleShareWithDeadWaiters, model)
 	}
 	const hold = 50 * time.Millisecond
 	// Passing the lock to a waiter takes up to six requests, three times as many as a lock and

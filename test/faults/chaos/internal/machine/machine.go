@@ -40,7 +40,7 @@ func Adopt(pid int) (*Machine, error) {
 		return nil, fmt.Errorf("process %d: %w", pid, err)
 	}
 	m := &Machine{pid: pid, pidFD: process, listenerFD: listener, gone: make(chan struct{})}
-	go m.serveReadings()
+	go m.serveClockCalls()
 	return m, nil
 }
 
@@ -153,9 +153,9 @@ type (
 	}
 )
 
-// serveReadings answers the process's clock readings, one at a time. The process may be stopped or
+// serveClockCalls answers the process's clock readings, one at a time. The process may be stopped or
 // killed at any time, and repeats its reading when it continues.
-func (m *Machine) serveReadings() {
+func (m *Machine) serveClockCalls() {
 	runtime.LockOSThread() // never unlocked, so no other goroutine inherits the thread's priority
 	atOnce := unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_FIFO, Priority: 1}
 	unix.SchedSetAttr(0, &atOnce, 0) // if this is not allowed, reading the clock is slow

@@ -21,7 +21,7 @@ type sharedKeyState struct {
 	_        [3]int64
 }
 
-const maxChecks = 1024
+const maxSharedKeys = 1024
 
 // sharedState is a memory-mapped file through which the processes verify mutual exclusion and count
 // cycles.
@@ -33,7 +33,7 @@ func openSharedState(path string) (*sharedState, error) {
 		return nil, err
 	}
 	defer f.Close()
-	size := maxChecks * int(unsafe.Sizeof(sharedKeyState{}))
+	size := maxSharedKeys * int(unsafe.Sizeof(sharedKeyState{}))
 	if err := f.Truncate(int64(size)); err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func openSharedState(path string) (*sharedState, error) {
 	if err != nil {
 		return nil, fmt.Errorf("share %s: %w", path, err)
 	}
-	return &sharedState{unsafe.Slice((*sharedKeyState)(unsafe.Pointer(&b[0])), maxChecks)}, nil
+	return &sharedState{unsafe.Slice((*sharedKeyState)(unsafe.Pointer(&b[0])), maxSharedKeys)}, nil
 }
 
 // cycles returns the number of cycles of all keys.
@@ -52,7 +52,7 @@ func (c *sharedState) cycles() (n int64) {
 	return n
 }
 
-func (c *sharedState) of(key int) *sharedKeyState { return &c.all[key%maxChecks] }
+func (c *sharedState) of(key int) *sharedKeyState { return &c.all[key%maxSharedKeys] }
 
 // cpuTime is the processor time that this process has used.
 func cpuTime() time.Duration {

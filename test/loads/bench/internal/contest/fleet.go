@@ -16,15 +16,15 @@ import (
 
 // fleet is the group of child processes that benchmark one lock library in one scenario.
 type fleet struct {
-	scenario, peer string
-	servers        *serverSet
-	minRoundLength time.Duration
-	faulty         bool    // some of the servers will not answer
-	traffic        traffic // the next round's calls, under an open load
-	processes      []*childProcess
-	checks         *sharedState
-	slowRoundCount int // rounds so far that took far too long
-	failed         bool
+	scenario, peer   string
+	servers          *serverSet
+	minRoundLength   time.Duration
+	hasFaultyServers bool    // some of the servers will not answer
+	traffic          traffic // the next round's calls, under an open load
+	processes        []*childProcess
+	checks           *sharedState
+	slowRoundCount   int // rounds so far that took far too long
+	failed           bool
 }
 
 type childProcess struct {
@@ -37,7 +37,7 @@ type childProcess struct {
 // startFleet starts a peer's processes, and returns when all are ready. If profile is not empty,
 // the first process writes a profile under that name.
 func (h *fakeTB) startFleet(ctx context.Context, sc scenario, peer, profile string, s *serverSet) (*fleet, error) {
-	f := &fleet{scenario: sc.name, peer: peer, servers: s, minRoundLength: sc.minRoundLength, faulty: sc.fault != nil}
+	f := &fleet{scenario: sc.name, peer: peer, servers: s, minRoundLength: sc.minRoundLength, hasFaultyServers: sc.fault != nil}
 	shared := h.TempDir() + "/checks"
 	var err error
 	if f.checks, err = openSharedState(shared); err != nil {
@@ -171,7 +171,7 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (roundRecord, e
 // deleteRedsyncLeftovers deletes what redsync leaves on a minority of the nodes when the end of a
 // round cancels its Lock. Otherwise the next rounds would wait for those keys to expire.
 func (f *fleet) deleteRedsyncLeftovers(ctx context.Context) error {
-	if f.faulty || withoutTuning(f.peer) != redsyncPeer {
+	if f.hasFaultyServers || withoutTuning(f.peer) != redsyncPeer {
 		return nil
 	}
 	key, _ := (&jobSpec{Peer: f.peer}).key(0)
@@ -188,7 +188,7 @@ func (f *fleet) deleteRedsyncLeftovers(ctx context.Context) error {
 // waiters that are starting or being cancelled send commands that belong to no lock cycle. It skips
 // an open load, which has no such waiters, and whose calls the measurement would delay.
 func (f *fleet) measureMidRound(ctx context.Context, o roundRequest) (serverStats, error) {
-	if f.faulty || f.traffic.Calls > 0 || len(f.servers.clients) == 0 {
+	if f.hasFaultyServers || f.traffic.Calls > 0 || len(f.servers.clients) == 0 {
 		return serverStats{}, nil
 	}
 	sleep(ctx, time.Until(o.At.Add(o.For/4)))
@@ -205,7 +205,7 @@ func (f *fleet) measureMidRound(ctx context.Context, o roundRequest) (serverStat
 // the clients' cycles.
 func (f *fleet) readStats(ctx context.Context) (serverStats, error) {
 	sum := serverStats{calls: map[string]float64{}, cycles: float64(f.checks.cycles())}
-	if f.faulty {
+	if f.hasFaultyServers {
 		return sum, nil
 	}
 	for _, c := range f.servers.clients {

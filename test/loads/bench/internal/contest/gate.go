@@ -10,37 +10,37 @@ import (
 // more requests as more callers wait, until the machine is overloaded.
 type gatedClient struct {
 	Client
-	firstByKey sync.Map // maps each key to its channel gateLock.first
+	gateByKey sync.Map // maps each key to its channel gateLock.first
 }
 
 func withLocalQueue(c Client) *gatedClient { return &gatedClient{Client: c} }
 
 func (g *gatedClient) Mutex(key string) Lock {
-	first, _ := g.firstByKey.LoadOrStore(key, make(chan struct{}, 1))
+	first, _ := g.gateByKey.LoadOrStore(key, make(chan struct{}, 1))
 	return gateLock{g.Client.Mutex(key), first.(chan struct{})}
 }
 
 type gateLock struct {
 	inner Lock
-	first chan struct{} // full while a goroutine asks for the lock or holds it
+	gate  chan struct{} // full while a goroutine asks for the lock or holds it
 }
 
 func (l gateLock) Lock(ctx context.Context) error {
 	select {
-	case l.first <- struct{}{}:
+	case l.gate <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	err := l.inner.Lock(ctx)
 	if err != nil {
-		<-l.first
+		<-l.gate
 	}
 	return err
 }
 
 func (l gateLock) Unlock() error {
 	err := l.inner.Unlock()
-	<-l.first
+	<-l.gate
 	return err
 }
 

@@ -13,7 +13,7 @@ import (
 const openLoadLinkDelay = 500 * time.Microsecond
 
 var (
-	tunedRedsyncPeers  = []string{redsyncPeer + gatedSuffix, redsyncPeer + relaxedSuffix}
+	tunedRedsyncPeers  = []string{redsyncPeer + gatedSuffix, redsyncPeer + slowRetrySuffix}
 	tunedOpenLoadPeers = append(slices.Clone(tunedRedsyncPeers), redislockPeer+gatedSuffix, rueidisPeer+gatedSuffix)
 
 	openLoadColumns = []column{waitMedianColumn, waitP99Column, failedCallsColumn, requestsPerLockColumn, handOverColumn, clientCPUColumn, serverCPUColumn}

@@ -95,12 +95,12 @@ func roundWith(median, tail float64) roundRecord {
 
 func TestWaitTablesPoolAllRoundsAndShowEveryPeer(t *testing.T) {
 	a := results{usualHoldScenarios[0].name: {
-		distmutexPeer:               {roundWith(6, 20), roundWith(7, 21), roundWith(8, 22), roundWith(9, 30), roundWith(9, 900)},
-		redsyncPeer + gatedSuffix:   {roundWith(5, 11), roundWith(5, 17)},
-		redsyncPeer + relaxedSuffix: {roundWith(2, 55)},
-		redislockPeer + gatedSuffix: {roundWith(3, 33)},
-		redsyncPeer:                 {roundWith(1, 888)},
-		redislockPeer:               {roundWith(4, 777)},
+		distmutexPeer:                 {roundWith(6, 20), roundWith(7, 21), roundWith(8, 22), roundWith(9, 30), roundWith(9, 900)},
+		redsyncPeer + gatedSuffix:     {roundWith(5, 11), roundWith(5, 17)},
+		redsyncPeer + slowRetrySuffix: {roundWith(2, 55)},
+		redislockPeer + gatedSuffix:   {roundWith(3, 33)},
+		redsyncPeer:                   {roundWith(1, 888)},
+		redislockPeer:                 {roundWith(4, 777)},
 	}}
 	table := a.waitTable(usualHoldScenarios)
 	wantContains(t, table,
@@ -115,7 +115,7 @@ func TestWaitTablesPoolAllRoundsAndShowEveryPeer(t *testing.T) {
 	a[usualHoldScenarios[0].name][distmutexPeer] = []roundRecord{roundWith(1, 1), roundWith(1, 1), roundWith(50, 50)}
 	wantContains(t, a.waitTable(usualHoldScenarios), "| **distmutex** | 1 (1–50) | 50 (1–50) |")
 
-	a[usualHoldScenarios[0].name][redsyncPeer+relaxedSuffix] = []roundRecord{{Err: "it hung"}}
+	a[usualHoldScenarios[0].name][redsyncPeer+slowRetrySuffix] = []roundRecord{{Err: "it hung"}}
 	wantContains(t, readmeWaitTable(a), "| one key, one server | 1 / 50 | 1 / 888 | failed / failed |")
 	if svg := plot(a); strings.Contains(svg, "NaN") || !strings.Contains(svg, ">failed<") {
 		t.Errorf("the plot does not show that a lock has failed:\n%s", svg)

@@ -55,7 +55,7 @@ func redisRateTable(a results) string {
 func (a results) comparisonCells(l rateRow, other string) []string {
 	ourRate := a.median(l.scenario, l.ourPeer, rateColumn)
 	otherRate := a.median(l.scenario, other, rateColumn)
-	return []string{ourRate.withRange(), otherRate.withRange(), ourRate.dividedBy(otherRate)}
+	return []string{ourRate.withRange(), otherRate.withRange(), ourRate.formatRatioTo(otherRate)}
 }
 
 // fastestLibrary returns the library, with any of its settings, that made the most cycles. If one

@@ -12,9 +12,9 @@ const readerHold = 20 * time.Millisecond
 // nativeLockScenario returns a scenario that compares distmutex with the native lock of PostgreSQL
 // or etcd. All processes use one key.
 func nativeLockScenario(on storeKind, processes int) scenario {
-	sc := scenario{servers: 1, linkDelay: farLinkDelay, processes: processes, minRoundLength: time.Second,
+	sc := scenario{servers: 1, linkDelay: crossZoneDelay, processes: processes, minRoundLength: time.Second,
 		job:     jobSpec{Job: "cycles", Store: on, Clients: 1, Goroutines: 1, Patient: true},
-		columns: []column{rateColumn, rateRatioColumn, periodInReadsColumn, periodInWritesColumn, fairnessColumn, longestWaitColumn}}
+		columns: []column{rateColumn, rateRatioColumn, grantIntervalInReadsColumn, grantIntervalInWritesColumn, fairnessColumn, longestWaitColumn}}
 	who := fmt.Sprintf("%d processes, one key, over 1 ms", processes)
 	if processes == 1 {
 		who = "free key, over 1 ms"

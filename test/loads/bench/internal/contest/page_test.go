@@ -129,7 +129,7 @@ func TestRatioUsesTheRoundedValues(t *testing.T) {
 		{ours: math.NaN(), other: 1, want: "–"},
 		{ours: 1, other: math.NaN(), want: "–"},
 	} {
-		if got := (figure{value: c.ours}).dividedBy(figure{value: c.other}); got != c.want {
+		if got := (figure{value: c.ours}).formatRatioTo(figure{value: c.other}); got != c.want {
 			t.Errorf("%v by %v is shown as %q, want %q", c.ours, c.other, got, c.want)
 		}
 	}

@@ -27,8 +27,8 @@ var (
 	fairnessColumn    = column{heading: "Jain", key: "jain", divisor: 1, digits: 3}
 	longestWaitColumn = column{heading: "longest wait, ms", key: "longest", divisor: 1000, digits: 1, showMax: true}
 
-	periodInReadsColumn  = column{heading: "from grant to grant, in round trips", key: "in reads", divisor: 1, digits: 1}
-	periodInWritesColumn = column{heading: "in writes", key: "in writes", divisor: 1, digits: 1}
+	grantIntervalInReadsColumn  = column{heading: "from grant to grant, in round trips", key: "in reads", divisor: 1, digits: 1}
+	grantIntervalInWritesColumn = column{heading: "in writes", key: "in writes", divisor: 1, digits: 1}
 
 	cycleMedianColumn  = column{heading: "median, µs", key: "cycle median", divisor: 1}
 	cycleP99Column     = column{heading: "99 %, µs", key: "cycle p99", divisor: 1}

@@ -44,8 +44,8 @@ const instructionsScenario = "instructions"
 
 // These delays model a round trip within a data centre, and one between its zones.
 const (
-	nearLinkDelay = 200 * time.Microsecond
-	farLinkDelay  = time.Millisecond
+	sameZoneDelay  = 200 * time.Microsecond
+	crossZoneDelay = time.Millisecond
 )
 
 // contendedRoundLength is the minimum length of a round with contention: twice the longest retry
@@ -89,7 +89,7 @@ func (sc scenario) onQuorum() scenario {
 	sc.servers = 3
 	sc.peers = []string{redsyncPeer, redsyncPeer + tunedSuffix, distmutexPeer}
 	sc.minRoundLength *= 2 // a hand-over takes several round trips
-	return sc.withLink(farLinkDelay)
+	return sc.withLink(crossZoneDelay)
 }
 
 func namesOf(all []scenario) (names []string) {
@@ -113,12 +113,12 @@ func findScenario(name string) (sc scenario, found bool) {
 var scenarios = slices.Concat(usualHoldScenarios, shortHoldScenarios, manyKeyScenarios, closedLoopScenarios)
 
 var closedLoopScenarios = []scenario{
-	oneGoroutine, oneGoroutine.withLink(nearLinkDelay), oneGoroutine.withLink(farLinkDelay),
-	distinctKeys.withLink(nearLinkDelay),
+	oneGoroutine, oneGoroutine.withLink(sameZoneDelay), oneGoroutine.withLink(crossZoneDelay),
+	distinctKeys.withLink(sameZoneDelay),
 	freeKeys,
 	{name: "local", title: "32 goroutines, one key, one process", peers: append(slices.Clone(concurrentPeers), distmutexPeer), servers: 1, processes: 1,
 		job: jobSpec{Job: "cycles", Clients: 1, Goroutines: 32}, columns: contendColumns},
-	eightProcesses, eightProcesses.withLink(nearLinkDelay),
+	eightProcesses, eightProcesses.withLink(sameZoneDelay),
 	{name: instructionsScenario, title: "instructions of a free cycle", peers: valgrindPeers,
 		job: jobSpec{Job: "tight"}, columns: []column{clientInstructionsColumn, serverInstructionsColumn}},
 

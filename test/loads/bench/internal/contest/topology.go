@@ -48,7 +48,7 @@ func (t topology) routeOverLinks(ctx context.Context, s *serverSet) error {
 		s.addrs[i] = l.addr
 	}
 	if t == clusterTopology {
-		return announceLinks(ctx, s)
+		return announceProxyPorts(ctx, s)
 	}
 	return nil
 }
@@ -70,9 +70,9 @@ func monitorThroughLink(ctx context.Context, sentinels []string, l *delayLink) e
 	return nil
 }
 
-// announceLinks has each node of a cluster announce the port of its link, and waits until every
+// announceProxyPorts has each node of a cluster announce the port of its link, and waits until every
 // node knows every link.
-func announceLinks(ctx context.Context, s *serverSet) error {
+func announceProxyPorts(ctx context.Context, s *serverSet) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	for i, c := range s.clients {

@@ -27,20 +27,20 @@ const (
 	// gains nothing if all nodes have the same latency.
 	gatedSuffix = tunedSuffix + "+gate"
 
-	// relaxedSuffix is like gatedSuffix, with pauses of up to relaxedPause. A refused try of
+	// slowRetrySuffix is like gatedSuffix, with pauses of up to slowRetryPause. A refused try of
 	// redsync sends two requests to each node, so short pauses can use up the processor.
-	relaxedSuffix = gatedSuffix + "+relaxed"
+	slowRetrySuffix = gatedSuffix + "+relaxed"
 
-	relaxedPause = 5 * time.Millisecond
-	tunedPause   = time.Millisecond
+	slowRetryPause = 5 * time.Millisecond
+	tunedPause     = time.Millisecond
 )
 
 // randomPause returns a random retry delay, so that polling processes don't synchronize. For most
 // tunings the delay is at most tunedPause, because Go rounds an idle process's sleep up to whole
 // milliseconds and would double a slightly longer one.
 func (s *jobSpec) randomPause() time.Duration {
-	if strings.HasSuffix(s.Peer, relaxedSuffix) {
-		return 1 + rand.N(relaxedPause)
+	if strings.HasSuffix(s.Peer, slowRetrySuffix) {
+		return 1 + rand.N(slowRetryPause)
 	}
 	return 1 + rand.N(tunedPause)
 }
@@ -70,7 +70,7 @@ func withoutTuning(peer string) string {
 // relaxed.
 func peerLabel(peer string) string {
 	switch {
-	case strings.HasSuffix(peer, relaxedSuffix):
+	case strings.HasSuffix(peer, slowRetrySuffix):
 		return withoutTuning(peer) + "/relaxed"
 	case isTuned(peer):
 		return withoutTuning(peer) + tunedSuffix
