@@ -34,13 +34,14 @@ type Lease struct {
 	// at least this token, whether the key was free or the owner held it already.
 	Token Token
 
-	// First is set by Acquire, and ignored in a call. All tokens from First to Token belong to this
-	// lease, and no earlier hold had any of them. Zero means Token alone.
+	// First is the lowest token in the range of tokens that belongs to this lease. The range ends
+	// with Token, and no earlier hold had any token in it. Zero means that the range contains only
+	// Token. Acquire sets First in its result; in an argument, First is ignored.
 	//
-	// A session reserves many tokens at once with a floor, so that its goroutines can pass the lock
-	// to each other without a request. First proves that no other owner had one of those tokens. A
-	// lease that is still valid would not prove it, since a key can be deleted by hand. A backend
-	// may always return zero.
+	// A session reserves many tokens at once by passing a floor in Token, so that its goroutines
+	// can pass the lock to each other without a request. First proves that no other owner had one
+	// of those tokens. A lease that is still valid would not prove it, since a key can be deleted
+	// by hand. A backend may always return zero.
 	First Token
 
 	// Start is the local time from which the term counts. The caller sets it once for an attempt,
@@ -90,7 +91,8 @@ type Lease struct {
 // Each method returns within milliseconds after ctx ends, whatever the network does. Its error then
 // wraps ctx.Err(), and its outcome is unknown. A request that is still in flight takes effect
 // before any later call for the same Owner, or never. The request of a Renew or a Park may come
-// later, if all that it can do then is to lengthen a lease that this Owner still holds.
+// later, if all that it can do then is to lengthen a lease that this Owner still holds. (Park is an
+// optional call that keeps a key locked without renewals: see [Parker].)
 //
 // A call that is sent twice, after a lost reply or by a client library's retry, has the same effect
 // and the same answer as one call.

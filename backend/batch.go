@@ -15,13 +15,13 @@ const (
 
 // Batcher is an optional interface of a Backend that handles many keys in one request.
 //
-// Unlike other optional calls, a batch never skips a layer: it is used only if the backend and
-// every layer over it offer it themselves.
+// Unlike other optional calls, a batch never skips a layer of middleware: batches are used only if
+// the backend and every layer over it offer them.
 //
 // A Batcher that refuses some calls of Acquire must also implement Wait, and refuse the same leases
 // there. The reason is that a Lock of a contended key may skip its first Acquire and begin with
-// [Waiter.Wait], to save a request. Lock does so only where batches are offered, since that shows
-// that every layer was written with more than Acquire in mind.
+// [Waiter.Wait], to save a request. Lock takes this shortcut only if batches are offered, since a
+// layer that offers them does not assume that every lease passes through its Acquire.
 //
 // AcquireBatch and Probe may decline at any time, with an error that matches errors.ErrUnsupported:
 // for example if the keys are on many servers, or the user lacks a permission. The caller then

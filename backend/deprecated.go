@@ -57,12 +57,14 @@ func Probe(ctx context.Context, b Backend, keys []string) ([]Stamp, error) {
 	return (&Stack{top: b}).Probe(ctx, keys)
 }
 
-// Deprecated: Use [Resolve] and [Stack.Park], which checks a call that may bypass a layer.
+// Deprecated: Use [Resolve] and [Stack.Park], which also verifies the answer if the call may have
+// bypassed a layer of middleware.
 func Park(ctx context.Context, b Backend, held Lease, d time.Duration, by Holder) error {
 	return resolveUnchecked(b).Park(ctx, held, d, by)
 }
 
-// Deprecated: Use [Resolve] and [Stack.Transfer], which checks a call that may bypass a layer.
+// Deprecated: Use [Resolve] and [Stack.Transfer], which also verifies the answer if the call may
+// have bypassed a layer of middleware.
 func Transfer(ctx context.Context, b Backend, from, to Lease) (Lease, error) {
 	return resolveUnchecked(b).Transfer(ctx, from, to)
 }

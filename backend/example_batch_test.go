@@ -12,7 +12,7 @@ import (
 // printingLayer is a layer that prints the requests for locks, and passes batches on.
 type printingLayer struct {
 	backend.Backend
-	below *backend.Stack // the optional calls of Backend
+	below *backend.Stack // gives access to the wrapped Backend's optional methods
 }
 
 func newPrintingLayer(b backend.Backend) *printingLayer { return &printingLayer{b, backend.Resolve(b)} }

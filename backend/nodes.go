@@ -76,8 +76,8 @@ func (e *QuorumError) Unwrap() []error {
 		case invalid:
 			refused = append(refused, err)
 		default:
-			// Hide these two errors of a single node. QuorumError.Is decides whether the quorum as
-			// a whole matches them.
+			// Keep errors.Is from finding ErrUnavailable or ErrClientClosed in a single node's
+			// error. QuorumError.Is decides whether the quorum as a whole matches them.
 			all = append(all, errmask.Errors(err, ErrUnavailable, ErrClientClosed))
 		}
 	}

@@ -70,7 +70,8 @@ func (h *Hooks) acquireBatch(ctx context.Context, b Batcher, wants []Lease) ([]R
 	}
 	sent := slices.Clone(wants)
 	for i := range sent {
-		// The backend refuses an invalid key without failing the rest of the batch.
+		// Ignore the error here. It comes with an invalid key, which the backend refuses without
+		// failing the rest of the batch.
 		sent[i].Key, _ = h.storedKey(sent[i].Key)
 	}
 	results, err := b.AcquireBatch(ctx, sent)
@@ -147,8 +148,8 @@ func (e *renamedError) As(target any) bool {
 	return errorAsModifiedCopy(e.err, target, func(c *Error) { c.Key = e.callerKey }) || errorAsModifiedCopy(e.err, target, func(c *QuorumError) { c.Key = e.callerKey })
 }
 
-// errorAsModifiedCopy is like errors.As for a target of type **E, but sets the target to a copy of the error,
-// modified by change.
+// errorAsModifiedCopy is like errors.As for a target of type **E, but sets the target to a copy of
+// the error, modified by change.
 func errorAsModifiedCopy[E any](err error, target any, change func(*E)) bool {
 	found, ok := target.(**E)
 	if !ok || !errors.As(err, target) {

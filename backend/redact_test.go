@@ -49,8 +49,8 @@ func TestLoggedCallsAndRepliesHideTheOwner(t *testing.T) {
 	}
 }
 
-// An already published backend may send the results of a batch as JSON, so JSON must not redact the
-// owner.
+// The JSON encoding of a Result must include the owner, since existing backends may send the
+// results of a batch as JSON.
 func TestResultKeepsItsOwnerInJSON(t *testing.T) {
 	want := backend.Result{Lease: backend.Lease{Key: "report", Owner: "s3cret"}}
 	var got backend.Result

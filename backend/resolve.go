@@ -33,7 +33,8 @@ type Stack struct {
 	// it bypassed a layer. From then on, no call skips a layer.
 	skippingDisabled atomic.Bool
 
-	// uncheckedWaits has the owners that noteUncheckedWait has noted within the last term.
+	// uncheckedWaits is the set of owners whose failed Wait may have locked the wrong key: see
+	// noteUncheckedWait. An entry is removed after its lease's TTL.
 	uncheckedWaits sync.Map
 }
 
@@ -126,7 +127,7 @@ func (r *route[T]) find(b Backend, stop func(Backend) bool) {
 		case has && skipped:
 			r.skipsUnsafeLayer = true
 		case !has && !skipped:
-			skipped = !bypass.IsSafe(b) // this matters only if a lower layer has the call
+			skipped = !bypass.IsSafe(b) // this matters only if a lower layer implements T
 		}
 	}
 }
@@ -234,7 +235,8 @@ func (s *Stack) noteUncheckedWait(ctx context.Context, want Lease, r Reply) {
 	time.AfterFunc(want.TTL, func() { s.uncheckedWaits.Delete(owner) })
 }
 
-// undoUncheckedWait also releases a failed attempt at the backend that got its unchecked Wait.
+// undoUncheckedWait cleans up after a failed Wait that noteUncheckedWait has recorded. It sends an
+// extra Release directly to the backend that the Wait reached.
 func (s *Stack) undoUncheckedWait(ctx context.Context, want Lease) {
 	if s.waiter.bypassTarget == nil || want.Token != 0 {
 		return
@@ -273,7 +275,8 @@ func (s *Stack) CanTransfer() bool {
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
-// CanBatch reports whether AcquireBatch and Probe are offered. A call may still be declined.
+// CanBatch reports whether the stack supports AcquireBatch and Probe. Even if it does, the backend
+// may decline an individual call.
 func (s *Stack) CanBatch() bool {
 	batcher, ok := s.top.(Batcher)
 	return ok && batcher.Batches(s.top)

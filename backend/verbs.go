@@ -59,8 +59,8 @@ func (s *Stack) Transfer(ctx context.Context, from, to Lease) (Lease, error) {
 		return Lease{}, unsupportedError(OpTransfer, to.Key)
 	}
 	if err := ValidateTransfer(from, to); err != nil {
-		// ErrUnsupported takes priority, since an outer layer's CanTransfer tests for support by
-		// passing invalid leases.
+		// Prefer ErrUnsupported to the validation error. An outer layer's CanTransfer tests for
+		// support by calling Transfer with invalid leases.
 		if !s.CanTransfer() {
 			return Lease{}, unsupportedError(OpTransfer, to.Key)
 		}
@@ -85,7 +85,8 @@ func (s *Stack) Park(ctx context.Context, held Lease, d time.Duration, by Holder
 	return s.sendIgnoringReply(ctx, OpPark, held, func(ctx context.Context, c Call) (r Reply) {
 		r.err = s.parker.checkUsable(s, c.Op, c.lease.Key)
 		if r.err == nil {
-			// If the call bypasses a layer and so names the wrong key, it returns ErrLost.
+			// If this call bypasses a layer that renames keys, it names the wrong key and returns
+			// ErrLost. verifyByRenew checks that answer.
 			r.err = s.parker.target.Park(ctx, c.lease, d, by)
 		}
 		return s.parker.verifyByRenew(ctx, s, c.Op, c.lease, r)

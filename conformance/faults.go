@@ -29,28 +29,28 @@ import (
 // From outside, a fault that the backend tolerates looks like one that does nothing. So a fault
 // must fail t if it can't do what it says.
 type Faults struct {
-	// LoseReply lets the store carry out b's next request for the lease, and loses the reply. If
-	// b has several servers, it may lose one reply of each. lost reports whether a reply was lost;
-	// a case in which none was fails.
+	// LoseReply lets the store carry out b's next request for the lease, and loses the reply. If b
+	// has several servers, it may lose one reply from each. lost reports whether a reply was lost.
+	// If it returns false, the case fails.
 	LoseReply func(t testing.TB, b backend.Backend, l backend.Lease) (lost func() bool)
 
-	// Hold keeps everything that b sends from the store until deliver is called. Then it arrives
-	// in the order in which it was sent, even if the call has returned: dropping it would check
-	// nothing. Hold requires a Peer, whose requests still pass.
+	// Hold holds back all of b's requests until deliver is called. They then reach the store in
+	// order, even if their calls have returned: a fault that dropped them would check nothing. Hold
+	// requires a Peer, whose requests still pass.
 	Hold func(t testing.TB, b backend.Backend) (deliver func())
 
-	// Delay keeps b's next request for the lease from the store until deliver is called. b gets no
-	// answer to it, and its later requests arrive, as if on another connection. deliver reports
-	// whether there was such a request; a case in which there was none fails. Delay requires a
-	// Peer.
+	// Delay holds back b's next request for the lease until deliver is called. b gets no answer to
+	// that request, but its later requests reach the store, as if on another connection. deliver
+	// reports whether a request was held back. If it returns false, the case fails. Delay requires
+	// a Peer.
 	//
 	// A case may call Delay several times for one client, each time for another lease, before it
-	// calls any deliver. Each call keeps one more request back.
+	// calls any deliver. Each call holds back one more request.
 	Delay func(t testing.TB, b backend.Backend, l backend.Lease) (deliver func() bool)
 
-	// CutOff stops b in the middle of a call, as if its machine lost power. b gets the given number
-	// of answers, then nothing passes either way, and the store is not told. cut reports whether an
-	// answer was kept from b. CutOff requires a Peer, and b is not used again.
+	// CutOff stops b in the middle of a call, as if its machine lost power. After b has had the
+	// given number of answers, all its traffic is dropped, and the store is not told. cut reports
+	// whether an answer was dropped. CutOff requires a Peer, and b is not used again.
 	CutOff func(t testing.TB, b backend.Backend, answers int) (cut func() bool)
 
 	// Pause stops the store for all clients, as SIGSTOP does, until resume is called.

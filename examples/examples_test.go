@@ -37,8 +37,10 @@ func TestExamplesOutliveAKill(t *testing.T) {
 		"cron":   hasSeveralLines,
 		"leader": hasSeveralLines,       // only a new leader prints anything
 		"pool":   hasTwoConcurrentCalls, // the killed host's slot is in use again
-		"orders": hasSeveralLines,       // the killed host's unfinished order is accepted again
-		// A transfer locks two of the three accounts, and the killed host had two.
+		// Another host has to accept the killed host's unfinished order again.
+		"orders": hasSeveralLines,
+		// The killed host held two of the three accounts. Each transfer needs two, so any new
+		// transfer shows that another host has taken over a lock.
 		"transfer": hasSeveralLines,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -17,7 +17,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// A program's fake may write the error without field names, so it must keep its three fields.
+// LostError must keep exactly these three fields, since users' test fakes may create it with an
+// unkeyed struct literal.
 var _ = mutex.LostError(struct {
 	Key    string
 	Reason mutex.Reason

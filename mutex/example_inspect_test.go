@@ -14,7 +14,7 @@ func ExampleSession_Inspect() {
 	ctx := context.Background()
 	h, _ := s.Mutex("report").Hold(ctx)
 	defer h.Unlock(ctx)
-	time.Sleep(1100 * time.Millisecond) // shorter holds are not described
+	time.Sleep(1100 * time.Millisecond) // the holder's details are stored after a second
 
 	seen, err := s.Inspect(ctx, "report")
 	if err != nil || !seen.Held {

@@ -33,7 +33,7 @@ func ExampleSession_RWMutex() {
 	// <nil>
 }
 
-// The ordinary lock of the key waits for readers.
+// While a reader holds a key, a plain Mutex for that key can't be locked.
 func ExampleRWMutex_RLock() {
 	ctx, b := context.Background(), memory.New(nil)
 	here, _ := mutex.NewSession(b, nil)

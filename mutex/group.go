@@ -285,8 +285,8 @@ func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *
 	}
 	r := request{key: t.key, opts: c.opts, waits: waitModeUnlessTry(c.try, acquire.ForServer), skipObserver: true, batched: batched}
 	r.onAttempt = giveUpLater
-	// Only a Hold gives back the later keys while this key is retried. A TryHold would try those
-	// keys again while their releases are still under way, and be refused.
+	// Group.Hold releases the later keys while it retries this key, but TryHold keeps them. TryHold
+	// would otherwise ask for them again before their releases had finished, and be refused.
 	if !c.try {
 		r.onRetry = giveUpLater
 	}

@@ -8,11 +8,11 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
-// A group or a semaphore can try many keys in one request. That batch runs first: it takes the
+// A group or a semaphore can try many keys in one request, called a batch. The batch takes the
 // local locks, and sends the first Acquire for each key. Then an ordinary lockCall for each key
-// gets the local lock with the answer in it, and does all the rest. So a lost reply, an outage or a
-// late grant needs no second implementation. A key whose local lock comes with an idle lease, or
-// has to yield, is left out of the request.
+// takes over the local lock and the answer to that Acquire, and does the rest. So batches need no
+// code of their own for a lost reply, an outage or a late grant. A key is left out of the request
+// if the session has an idle lease for it, or has to let other processes go first.
 //
 // With batches, All takes 100 free keys in one request, instead of 100 requests one after the
 // other.
@@ -47,8 +47,8 @@ func (s *Session) sendBatch(ctx context.Context, b batch, keys []string, opts *s
 		if err != nil {
 			continue // the key's call tries the local lock again, and reports the refusal
 		}
-		// A call with an inheritance stays out of the batch: it takes a lease over, or has to yield
-		// first.
+		// Leave the key out of the batch if its call takes over an idle lease, or has to let other
+		// processes go first.
 		if g.inherited == (acquire.Inheritance{}) {
 			g.inherited.Attempt = request.Add(key, &opts.Policy)
 		}

@@ -60,8 +60,8 @@ func (hs *Holds) begin(parts []*Hold) bool {
 	return true
 }
 
-// copyForCaller returns a copy of hs for the program. The session keeps no reference to the copy, so it
-// can notice when the program drops the copy without an Unlock.
+// copyForCaller returns a copy of hs for the program. The session keeps no reference to the copy,
+// so it can notice when the program drops the copy without an Unlock.
 func (hs *Holds) copyForCaller() *Holds {
 	out := *hs
 	out.parts[0].inner.Watch(&out.handle)
@@ -152,7 +152,8 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 		}
 	}
 	if loss != nil {
-		// Close Lost here, since no listener hears of a loss that only the release has found.
+		// Close the channel that Lost returns. The listeners won't do that, since they are not told
+		// of a loss that is discovered during the release.
 		hs.markLost(loss)
 	}
 	return fail.Summarize([]error{fail.Summarize(unknown), loss})

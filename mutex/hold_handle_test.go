@@ -73,8 +73,8 @@ func TestEachUnlockThatReturnsHasFreedTheLocalLock(t *testing.T) {
 	})
 }
 
-// When the first of two concurrent Unlocks has returned, the local lock of another key has to be
-// free.
+// Two goroutines unlock the same hold at once. That must not affect other keys: as soon as the
+// first Unlock has returned, TryLock of another key must succeed.
 func TestConcurrentUnlocksLeaveOtherKeysAlone(t *testing.T) {
 	for range 20 {
 		runInBubble(t, func(t *testing.T) {

@@ -187,7 +187,7 @@ func TestMinHoldDoesNotEndSilently(t *testing.T) {
 		told.want(t, "MinHold is not confirmed")
 		wantErr(t, newMutexForKey(t, b.Inner, "renewed").TryLock(t.Context()), mutex.ErrHeld)
 		time.Sleep(time.Hour)
-		told.want(t, "recovered") // the last renewal has covered the rest
+		told.want(t, "recovered") // the last renewal has covered the rest of MinHold
 
 		b.OnRenew(func(context.Context, backend.Lease) error { return errLinkDown })
 		wantNoErr(t, s.Mutex("expires").TryDo(t.Context(), doNothing))

@@ -17,7 +17,8 @@ func TestRenewalsKeepAHold(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		h, begin := mustHold(t, newMutex(t, n, nil)), time.Now()
-		time.Sleep(1000 * time.Second) // many renewals, since each gap has one of twelve lengths
+		// Let many renewals happen, so that most of the twelve possible gaps between them occur.
+		time.Sleep(1000 * time.Second)
 		if err := h.Err(); err != nil {
 			t.Fatal(err)
 		}
@@ -244,7 +245,8 @@ func TestRenewedValidityCountsFromBeforeTheRequest(t *testing.T) {
 			return n.Inner.Renew(ctx, l)
 		})
 		h := mustHold(t, newMutex(t, n, nil))
-		time.Sleep(5500 * ms) // answered by 5.3 s; the next one is due at 5.9 s or later
+		// The first renewal is answered by 5.3 s, and the second is due at 5.9 s or later.
+		time.Sleep(5500 * ms)
 		asked := n.Calls("renew")
 		if want := asked[0].At.Add(defaultValidity); len(asked) != 1 || !h.Until().Equal(want) {
 			t.Errorf("Until is %v after %d renewals; want %v", h.Until(), len(asked), want)

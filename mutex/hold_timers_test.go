@@ -110,7 +110,8 @@ func TestHoldIsRenewedThoughItsTimerFiredDuringTheHandOver(t *testing.T) {
 // The timer is set after the observer has seen the hold begin, so it has to allow for the time that
 // the observer took.
 func TestSlowObserverOfAGrantDoesNotDelayTheLoss(t *testing.T) {
-	const ttl = 800 * ms // too short for the timer to fire earlier to describe the holder
+	// With such a short TTL, the hold expires before the timer would fire to call Describe.
+	const ttl = 800 * ms
 	runInBubble(t, func(t *testing.T) {
 		begin := time.Now()
 		h := mustHold(t, newMutex(t, slowGrantObserver{memory.New(nil)}, &mutex.Options{TTL: ttl, RenewEvery: -1}))

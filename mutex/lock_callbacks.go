@@ -36,7 +36,7 @@ func (c holdCallbacks) Attach() bool {
 	}
 	l.holder = c.h
 	l.backendCtx = nil
-	l.current = nil // an earlier Leased.Unlock can't be repeated any more
+	l.current = nil // Leased.Unlock can no longer retry the previous hold's release
 	if c.h.keptForUnlock {
 		l.current = c.h
 	}
@@ -63,7 +63,8 @@ func (c holdCallbacks) Offer(o lease.Offer) lease.Answer {
 	l := c.h.localLock
 	first := l.firstWaiter()
 	awaited := first != nil
-	reachable := l.key == c.h.Key() // no other caller uses the local lock of an Import
+	// An imported hold has a private local lock, where no other caller would find the lease.
+	reachable := l.key == c.h.Key()
 
 	switch {
 	case t.work.Closed():
@@ -118,7 +119,8 @@ func (c holdCallbacks) Forget() {
 	t := c.table()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if l := c.h.localLock; l != nil && l.holder != c.h { // otherwise its Unlock is still to come
+	// Don't detach a hold that still has the local lock, since its Unlock is still to come.
+	if l := c.h.localLock; l != nil && l.holder != c.h {
 		c.detach()
 	}
 }

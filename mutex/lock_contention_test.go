@@ -80,7 +80,7 @@ func TestContendedLocksJoinTheQueueAtOnce(t *testing.T) {
 
 func TestLockBeginsWithAcquireAfterContentionIsInterrupted(t *testing.T) {
 	for name, between := range map[string]func(*contendedLock){
-		// Only an Acquire would report an outage that has begun meanwhile.
+		// An outage may have begun during the pause. Acquire would report it, and Wait would not.
 		"after a pause": func(*contendedLock) { time.Sleep(2 * ms) },
 		"after a release that failed": func(r *contendedLock) {
 			h := mustHold(r.t, r.mine)

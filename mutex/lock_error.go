@@ -92,7 +92,8 @@ func withOutage(err, ended, outage error) error {
 	}
 	both := joinInOneLine([]error{err, errmask.Context(outage)})
 	if errors.Is(err, ended) && !errors.Is(err, ErrBacklog) {
-		// The last attempt was only cut short, and its text would name the server a second time.
+		// Leave err out of the message. It only says that the last attempt was cut short, and would
+		// repeat the server's name.
 		return fail.WithText(fmt.Sprintf("%v: %v", ended, outage), both)
 	}
 	return both

@@ -16,7 +16,7 @@ import (
 type grace[T any] struct {
 	kept  T
 	end   time.Time
-	timer *time.Timer // the goroutine that stops the timer owns kept
+	timer *time.Timer // only the goroutine that stops the timer may take the kept value
 }
 
 // newGrace keeps a value for d. Unless take gets the value first, expire is then called, and has to
@@ -68,8 +68,8 @@ func (t *localLockTable) beginGrace(ctx context.Context, g localGrant, d time.Du
 	})
 	g.lock.grace = gr
 	if attempt := g.pending.attempt; attempt != nil {
-		// The store may now have granted the key although no caller waits, so shorten the grace
-		// period.
+		// Shorten the grace period when the attempt's turn comes, since the store may then have
+		// granted the key although no caller is waiting for it.
 		attempt.OnTurn(func() {
 			t.mu.Lock()
 			defer t.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 const (
 	missedDeadlineRetention = time.Second
 
-	// minLoopComebacks is the number of retries after missed deadlines from which a caller counts
-	// as looping. A job that tries three times and exits does not count.
+	// minLoopComebacks is how many times a caller must retry after a missed deadline before it
+	// counts as looping. A job that tries three times and exits does not count.
 	minLoopComebacks = 3
 
 	// A caller counts as looping only if it pauses between calls for at most half of the time that
@@ -60,7 +60,7 @@ type missTable struct {
 type comeback struct {
 	at     time.Time
 	paused time.Duration // the time between the miss and this call
-	count  int           // missRecord.comebacks, plus one for this call
+	count  int           // missRecord.retries, plus one for this call
 }
 
 // isPrompt reports whether the call came so soon after the missed deadline that the caller may be
@@ -149,8 +149,8 @@ func (c *lockCall) lookUpMissedDeadline() {
 // rank returns the position at which a retry rejoins the store's queue, or zero. The caller must
 // have the local lock, since the goroutine ahead may still use that position.
 //
-// A caller with short deadlines and pauses of 40 to 250 ms gets three quarters of its fair share of
-// the lock. Without a rank it never gets the lock.
+// Thanks to the rank, a caller with short deadlines that pauses for 40 to 250 ms between calls gets
+// three quarters of its fair share of the lock. Without a rank it would never get the lock.
 func (c *lockCall) rank() int64 {
 	if c.comeback.count == 0 {
 		return 0

@@ -84,7 +84,7 @@ func (t *localLockTable) passPendingOn(g localGrant) bool {
 	return true
 }
 
-// followsAbandonedCall reports whether the call follows a caller that has given up.
+// followsAbandonedCall reports whether an earlier call for the same lock has just given up.
 func (c *lockCall) followsAbandonedCall() bool {
 	return c.local.pending != nil || c.comeback.isPrompt()
 }
@@ -109,8 +109,8 @@ func (c *lockCall) takeInheritance() acquire.Inheritance {
 	return inherited
 }
 
-// savePendingAcquisition runs after a call has failed. If the caller has given up, it leaves the acquisition
-// in c.local, which unlockLocal passes on.
+// savePendingAcquisition runs after a call has failed. If the caller has given up, it leaves the
+// acquisition in c.local, which unlockLocal passes on.
 func (c *lockCall) savePendingAcquisition() {
 	if c.ctx.Err() != nil {
 		c.local.pending = &pendingAcquisition{opts: c.opts, attempt: c.call.Left(), turnstile: c.turnstile}

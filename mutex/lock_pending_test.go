@@ -166,7 +166,8 @@ func TestAcquireOnADeadConnectionIsNotPassedOnForEver(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		n.OnAcquire(silentAcquire)
-		// The fourth call's request is the first to be passed on.
+		// Answer new requests again just after the fourth call has sent its request. That request
+		// is the first that stays in flight for the next caller.
 		time.AfterFunc(350*ms, func() { n.OnAcquire(nil) })
 		m := newMutex(t, n, nil)
 		for begin := time.Now(); doWithin(t, 100*ms, m.Do) != nil; {

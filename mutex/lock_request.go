@@ -20,8 +20,8 @@ type request struct {
 	// when it answers.
 	onAttempt func(error)
 
-	// onRetry, if set, is called with the error of any other attempt that is repeated after a
-	// pause.
+	// onRetry, if set, is called with the error of an attempt that is retried after a pause for a
+	// reason other than an outage, such as a split vote.
 	onRetry func(error)
 }
 

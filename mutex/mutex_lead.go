@@ -39,7 +39,7 @@ func (l *Leased) Lead(ctx context.Context, f func(ctx context.Context) error) er
 			loss.Report(nil) // there is a leader again, here or elsewhere
 		}
 	}
-	// The hold is provisional until the leader has described itself.
+	// The hold stays provisional until leadOnce has told the backend who the leader is.
 	r := request{key: l.key, opts: l.opts.forLeader(), kind: provisionalHold, onAttempt: onAttempt}
 	for {
 		h, err := l.s.campaign(ctx, r)
@@ -171,7 +171,7 @@ func (l *Leased) Follow(ctx context.Context, f func(Leader)) error {
 		timedOut := asking.Err() != nil
 		cancel()
 		switch {
-		case open.Err() != nil: // the pause below returns the error
+		case open.Err() != nil: // sleep.For below fails at once, and Follow returns
 		case err == nil:
 			outage.Report(nil)
 			if last == nil || !last.same(leader) {

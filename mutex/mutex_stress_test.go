@@ -107,7 +107,7 @@ func TestHoldsExcludeEachOtherInAStorm(t *testing.T) {
 					})
 				}
 				wg.Wait()
-				if w.count < 3 { // usually some dozens, but a seed may have more faults
+				if w.count < 3 { // usually there are dozens of holds, but some seeds cause more faults
 					t.Errorf("%d holds in half a minute", w.count)
 				}
 				time.Sleep(2 * time.Second) // an unlock that failed leaves its key for a term

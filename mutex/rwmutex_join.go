@@ -24,16 +24,17 @@ func (c *lockCall) join(older *localReaders) (*Hold, error) {
 	return c.joinExclusive(older)
 }
 
-// reacquireInterval is the time after which a reader asks for a lease again, whatever Inspect says.
-// Only Acquire knows all reasons to stop readers, such as other processes that wait for room.
+// reacquireInterval is the time after which a reader must call Acquire again, even if Inspect shows
+// no waiting writer. Acquire can refuse readers for reasons that Inspect does not show, such as
+// other processes waiting because the backend has no room for more readers.
 const reacquireInterval = 5 * time.Second
 
 // writerCheck caches the evidence that a shared lease still exists, and that no writer waits for
 // it.
 type writerCheck struct {
 	skipCheckUntil   time.Duration // readers join without a request before this time
-	acquireAt        time.Duration // from this time on, Inspect is not enough
-	skipInspectUntil time.Duration // Inspect could not tell, and is not called before this time
+	acquireAt        time.Duration // from this time on, readers must call Acquire, not Inspect
+	skipInspectUntil time.Duration // set when Inspect fails or gives an incomplete answer
 
 	// lastSeenToken is the token that Inspect returned last. It can differ from the lease's token,
 	// since it may come from another reader, node or store. Once a later grant proves that the
@@ -50,9 +51,9 @@ func (c *writerCheck) confirm(now, openFor time.Duration) {
 	c.confirmedToken = c.lastSeenToken
 }
 
-// tokenHasChanged reports whether Inspect has returned a token other than the confirmed one, so
-// that the lease may be lost. A new grant can't rule that out: during a migration between stores
-// the grant has the token of one store, and the other store may have lost the lease.
+// tokenHasChanged reports whether Inspect has returned a token other than confirmedToken. If so,
+// the lease may be lost, even if a new grant has the lease's token. During a migration between two
+// stores, the grant's token comes from one store, and the other store may have lost the lease.
 func (c *writerCheck) tokenHasChanged() bool {
 	return c.confirmedToken != 0 && c.lastSeenToken != c.confirmedToken
 }
@@ -114,11 +115,13 @@ const (
 	maxPauseAfterDrain = time.Second
 )
 
-// currentDrain returns how much is left of the current drain, and its whole length, or zeros if
-// there is none. A drain is a time in which an exclusive lease admits no readers. The session can't
-// see whether another process waits for the key. So the lease drains whenever its age has doubled,
-// for an eighth of that age, which in the end outlasts any reader. Without drains, readers that
-// overlap would keep all other processes from the key.
+// currentDrain returns the remaining time and the full length of the current drain, or zeros if
+// there is none.
+//
+// A drain is a period in which an exclusive lease admits no new readers. Without drains,
+// overlapping readers would lock all other processes out. The session can't see whether another
+// process is waiting, so it starts a drain each time that the lease's age doubles. A drain lasts
+// for an eighth of that age, so drains eventually become long enough for any reader to finish.
 func (rs *localReaders) currentDrain(now time.Duration) (left, length time.Duration) {
 	granted := rs.sharedLease.inner.Status().Since
 	if now-granted < firstDrainAge {

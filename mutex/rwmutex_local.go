@@ -20,7 +20,7 @@ import (
 // processes. The new readers of its own session wait for the local lock.
 type readerState struct {
 	groups  []*localReaders          // the groups whose readers have not all unlocked, oldest first
-	current []currentReader          // the holds that RUnlock ends, sorted by limit
+	current []currentReader          // the holds for RUnlock, sorted by latest possible end
 	overdue map[*lease.Hold]struct{} // readers that have ended, and not unlocked
 }
 
@@ -69,8 +69,8 @@ func (rs *localReaders) confirmedBy(token backend.Token) bool {
 
 func (rs *localReaders) table() *localLockTable { return &rs.sharedLease.s.locals }
 
-// AdmitWaiters gives a hold to each reader that waits before the first writer, and has the reader
-// group's TTL.
+// AdmitWaiters gives a hold to each waiting reader that is ahead of all writers and wants the same
+// TTL as the reader group.
 func (rs *localReaders) AdmitWaiters(add func(lease.Reader)) {
 	t := rs.table()
 	t.mu.Lock()
@@ -163,7 +163,7 @@ type aheadStatus uint8
 
 const (
 	aheadKeyTaken    aheadStatus = iota // a writer, or a reader that was refused
-	aheadUnavailable                    // a reader whose last attempt has failed with another error
+	aheadUnavailable                    // a reader whose last attempt failed, but not with ErrHeld
 	aheadReader                         // a reader that is making its first attempt, or has the key
 )
 
@@ -192,7 +192,9 @@ func (t *localLockTable) failTries(l *localLock, err error) {
 		l.ahead = aheadUnavailable
 		err = fmt.Errorf("%w: %w", errOtherCallerAwaitsServer, errmask.Context(err))
 	}
-	if l.ahead != before { // otherwise refusesTry has kept such readers out
+	// If the status is unchanged, no waiter has to fail: refusesTry has already kept the affected
+	// readers out of the queue.
+	if l.ahead != before {
 		l.fail(err, func(w *localWaiter) bool { return l.ahead.shouldFailTry(w.waits) })
 	}
 }
@@ -237,9 +239,9 @@ func (r *readerState) isOverdue(c currentReader) bool {
 	return overdue
 }
 
-// refusesTry reports whether a caller that only tries fails without asking the backend. A reader
-// that tries is not refused because of other readers: it waits for the backend's answer to the
-// reader that has l.
+// refusesTry reports whether a try, such as TryLock, should fail without asking the backend. A
+// TryRLock does not fail just because another reader has l. It waits for the outcome of that
+// reader's attempt instead.
 func (l *localLock) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 	if !opts.Reader {
 		return l.inUse()

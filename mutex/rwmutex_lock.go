@@ -29,7 +29,7 @@ func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 			}
 			return h, nil
 		}
-		// Start again. The hold ended before its caller knew of it, so nobody has lost it.
+		// The hold ended before the caller received it, so start again instead of reporting a loss.
 		_ = h.Unlock(ctx)
 	}
 }

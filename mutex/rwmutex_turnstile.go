@@ -50,8 +50,8 @@ func turnstileRequest(r *request) request {
 // Otherwise a writer with short deadlines would never get that lock, or would let readers through
 // after each deadline.
 type turnstile struct {
-	// nextTryAt is on the session's clock. It is zero until the writer is refused because of
-	// readers.
+	// nextTryAt is when the writer may next try to lock the turnstile, on the session's clock. It
+	// is zero until the writer is refused because of readers.
 	nextTryAt time.Duration
 
 	// holdCtx lasts for an attempt and the resulting hold. It is nil before the first attempt.
@@ -206,8 +206,8 @@ func (r *readRuns) noteGrant(key string, token backend.Token, now time.Duration)
 	r.byKey[key] = run
 }
 
-// makeRoom forgets a key if there are too many. It picks the key at random, so every busy key is
-// now and then remembered for long enough. mu is locked.
+// makeRoom evicts a key if the table is full. It picks the key at random, so that every busy key
+// sometimes stays long enough for a check of its turnstile to become due. The caller must hold mu.
 func (r *readRuns) makeRoom() {
 	for key := range r.byKey {
 		if len(r.byKey) < maxReadRuns {

@@ -107,7 +107,9 @@ func withLatency(b backend.Backend, roundTrip time.Duration) backend.Backend {
 
 func TestWriterWhoseRequestsTimeOutIsNotStarvedByReaders(t *testing.T) {
 	for name, c := range map[string]struct {
-		hints               bool // Wait returns about once a second, as on Redis with Plain
+		// hints gives the writer a Wait that returns about once a second, as on Redis with the
+		// option Plain.
+		hints               bool
 		roundTrip, deadline time.Duration
 		goroutines          int
 	}{

@@ -188,7 +188,8 @@ func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, 
 	if err != nil {
 		return nil, m.withOwnKey(c.explainError(ctx, err))
 	}
-	// Leave the watch when the first slot ends. All slots end together.
+	// Stop watching for a different n when the first slot's hold ends. The holds of all slots end
+	// together.
 	hs.parts[0].inner.Listen(&lease.Listener{Ended: func(error) { size.leave() }})
 	for _, h := range hs.parts {
 		i, _ := m.slotNumber(h.Key())

@@ -17,7 +17,8 @@ const (
 	// slotsPerProbe is the number of slots in one probe. It leaves room for the queue lock.
 	slotsPerProbe = backend.MaxProbe - 1
 
-	// maxProbePause is the longest pause between the probes of a waiter, for each page of slots.
+	// maxProbePause is the longest pause between a waiter's probes if one request covers all slots.
+	// For larger semaphores, longestPause multiplies it by the number of requests.
 	maxProbePause = 200 * time.Millisecond
 )
 
@@ -31,7 +32,7 @@ type prober struct {
 
 	// A slot's stamp changes with its holder. The first waiter, which holds the queue lock,
 	// compares stamps to find out whether other callers overtake it.
-	stamps    map[int]backend.Stamp // each slot's last stamp other than zero; nil for other callers
+	stamps    map[int]backend.Stamp // last non-zero stamp by slot; nil without the queue lock
 	overtaken bool                  // a slot has changed hands between two probes
 }
 
@@ -90,8 +91,8 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 			p.noteStamp(i, stamps[j])
 		}
 	}
-	// If a slot is free, leave this to the Acquire that follows, which also shows whether the
-	// server takes writes.
+	// The server has answered, so clear any recorded outage. But if a slot is free, let the Acquire
+	// that follows clear it, since an Acquire also shows whether the server accepts writes.
 	if len(free) == 0 {
 		p.s.acquirer.EndOutage()
 	}

@@ -46,8 +46,8 @@ type sizeWatch struct {
 
 	scannedAt time.Time // when a waiter last tried all slots; guarded by sizeWatches.mu
 
-	// mostSlotsHeld is set if the last probe found most slots held, so that a try at random would waste a
-	// request.
+	// mostSlotsHeld is set if the last probe found most slots held, so that a try at random would
+	// waste a request.
 	mostSlotsHeld atomic.Bool
 
 	reported atomic.Bool
@@ -84,8 +84,8 @@ func (all *sizeWatches) join(m *Semaphore) *sizeWatch {
 
 func (w *sizeWatch) leave() { w.users.Add(-1) }
 
-// claimFullScan reports whether it is the caller's turn to try all slots. That can cost n requests, so
-// only one waiter of the session does it at a time.
+// claimFullScan reports whether it is the caller's turn to try all slots. That can cost n requests,
+// so only one waiter of the session does it at a time.
 func (w *sizeWatch) claimFullScan() bool {
 	w.m.s.sizeWatches.mu.Lock()
 	defer w.m.s.sizeWatches.mu.Unlock()
@@ -186,7 +186,8 @@ func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int,
 			}
 			return other, true
 		case seen.Holder == nil:
-			// Assume that the marker has our n, since its description is still on its way.
+			// The marker's holder has not stored its label yet. Assume that it uses the same n as
+			// this session.
 			announced = true
 		default:
 			var n int

@@ -34,8 +34,8 @@ const (
 	// maxTryRounds limits how often a TryAcquire tries when other callers take the slots first.
 	maxTryRounds = 5
 
-	// refusalsBeforeWidening is the number of refused slots after which a search tries more slots at a
-	// time, if slotSearch.hurry is set.
+	// refusalsBeforeWidening is the number of refused slots after which a search tries more slots
+	// at a time, if slotSearch.widenAfterRefusals is set.
 	refusalsBeforeWidening = 8
 )
 
@@ -252,8 +252,8 @@ func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
 // n, and on a distant server the queue lock admits callers more slowly than slots become free. So
 // each waiter tries a few slots now and then, and one waiter of the session tries all slots.
 //
-// With 64 processes for 32 slots on a distant store of package cas, those tries cut the calls that
-// wait for 5 s from 18 to 2 %.
+// When 64 processes share 32 slots on a distant store of package cas, 2 % of the calls wait for
+// 5 s. Without those tries, 18 % do.
 func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 	ctx, found := context.WithCancel(ctx)
 	defer found()
@@ -281,7 +281,7 @@ func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 // takeWithoutQueueLock takes all the slots that the caller needs, or none. It reports whether it
 // took them.
 func (c *slotCall) takeWithoutQueueLock(ctx context.Context) bool {
-	spare := c.n - c.weight // after more refusals, too few slots are left
+	spare := c.n - c.weight // the number of refused slots that the caller can afford
 	how := slotSearch{maxRefusals: min(maxNewcomerTries/2-1, spare)}
 	if c.sizeWatch.claimFullScan() {
 		how = slotSearch{maxRefusals: spare, widenAfterRefusals: true}
@@ -298,16 +298,16 @@ func (c *slotCall) takeWithoutQueueLock(ctx context.Context) bool {
 type slotSearch struct {
 	maxRefusals int // the search ends when more slots than this were held
 
-	// widenAfterRefusals makes the search try more slots at a time after many refusals. The caller may then get
-	// a few too many.
+	// widenAfterRefusals makes the search try more slots at a time after many refusals. The caller
+	// may then get a few too many.
 	widenAfterRefusals bool
 }
 
 // takeFree tries one slot after the other, until the caller has enough, all were tried, or too many
 // were held.
 //
-// For a TryAcquire, or with how.hurry, it starts probing after the first refusal, or at once if the
-// semaphore is crowded.
+// For a TryAcquire, or with how.widenAfterRefusals, it starts probing after the first refusal, or
+// at once if the last probe found most slots held.
 func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 	mayProbe := c.probes.state != probesOff
 	if mayProbe && !how.widenAfterRefusals {

@@ -146,7 +146,7 @@ func TestPollsWithinWaitCauseNoLoss(t *testing.T) {
 		for i := range waiters {
 			mustHold(t, rival.Mutex(strconv.Itoa(i)))
 		}
-		time.Sleep(5 * time.Second) // the rival describes its locks
+		time.Sleep(5 * time.Second) // let the rival's Describe calls finish
 		h := mustHold(t, s.Mutex("held"))
 		for i := range waiters {
 			go s.Mutex(strconv.Itoa(i)).Hold(t.Context())

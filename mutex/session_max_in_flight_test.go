@@ -44,7 +44,8 @@ func sessionWithOneRequestSlot(t *testing.T, patience time.Duration) (s *mutex.S
 		case key == "flaky" && c.Op == backend.OpAcquire:
 			_, _ = c.Next(ctx)
 			return backend.Reply{}, backend.ErrUnavailable
-		// Ignore calls after the test, when the jam has ended.
+		// Ignore calls after the test has ended, since jam then no longer occupies the request
+		// slot.
 		case strings.HasPrefix(key, "unsent") && c.Op != backend.OpProbe && t.Context().Err() == nil:
 			t.Errorf("the store has got a call of %s for %q", c.Op, key)
 		}

@@ -46,8 +46,9 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 		case err != nil:
 			return fail.WithKey("revoke", key, err)
 		}
-		// Check again afterwards. A replica that has replaced the server, or a node to which the
-		// holder was restoring the key, may still know the old holder.
+		// Wait for the revoked term to end, and then revoke again. The old holder may still be
+		// stored on a replica that has replaced the server, or on a node where the holder was
+		// restoring its key.
 		if !sleep.For(ctx, left+backend.Drift(left)) {
 			err := fmt.Errorf("%w: the lock is revoked, and others can get it in %v", ctx.Err(), left.Round(time.Millisecond))
 			return &backend.Error{Op: "revoke", Key: key, Err: err}
@@ -55,9 +56,10 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 	}
 }
 
-// awaitHandOver gives the last holder of a lease that was handed over the time to tell the backend
-// its own token. Until then the backend knows one token for all holds of that lease. awaitHandOver
-// leaves most of the caller's time for the revocation.
+// awaitHandOver waits for the current holder to store its own token in the backend, if it got the
+// lease from another goroutine of its session. Until then the backend knows one token for all holds
+// of that lease. The wait takes at most half of the caller's time, to leave the rest for the
+// revocation.
 func (s *Session) awaitHandOver(ctx context.Context, key string) {
 	limit := time.Second
 	if deadline, ok := ctx.Deadline(); ok {

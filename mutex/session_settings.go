@@ -21,8 +21,8 @@ type settings struct {
 	maxTTL     time.Duration // the backend's largest term
 	err        error         // an *InvalidError if the options are not valid
 	ownMinHold bool          // MinHold was set for this lock, and not for the session
-	isLeader   bool          // see Event.Leader
-	scheduled  bool          // see Leased.ForJob
+	isLeader   bool          // the lock is used to elect a leader; see Event.Leader
+	scheduled  bool          // the lock guards a scheduled job; see Leased.ForJob
 }
 
 // newSettings fills in the defaults, and checks the result.
@@ -72,8 +72,8 @@ func (o *settings) with(own LockOptions) *settings {
 // not set.
 func (o *settings) withDefaults(defaults LockOptions) *settings {
 	if o.given.MinHold != 0 {
-		// Keep the user's MinHold. Setting the session's MinHold again would make it the lock's
-		// own.
+		// Keep the user's MinHold by dropping the default. Restoring it through setByUser would
+		// wrongly mark a session's MinHold as set for this lock (ownMinHold).
 		defaults.MinHold = 0
 	}
 	setByUser := LockOptions{TTL: o.given.TTL, MaxHold: o.given.MaxHold, Label: o.given.Label}
@@ -109,8 +109,8 @@ func (o *settings) forReader() *settings {
 	return &reader
 }
 
-// forAuxiliaryLock returns the settings for a lock that only serves another, such as a semaphore's queue
-// lock.
+// forAuxiliaryLock returns the settings for a lock that only serves another, such as a semaphore's
+// queue lock.
 func (o *settings) forAuxiliaryLock(label string) *settings {
 	aux := *o
 	aux.MinHold = 0

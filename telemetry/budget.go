@@ -67,9 +67,9 @@ func (l *layer) followsUnsampledLock(ctx context.Context, e mutex.Event) bool {
 	return beginsTrace && request.IsValid() && !sampled
 }
 
-// shouldGetLateSpan reports whether an operation that started without a span should get one now that it
-// has ended. It should if it failed or had to wait, and the span budget allows it, since those are
-// the keys that people look for in a trace.
+// shouldGetLateSpan reports whether an operation that started without a span should get one now
+// that it has ended. It should if it failed or had to wait, and the span budget allows it, since
+// those are the keys that people look for in a trace.
 func (o *operation) shouldGetLateSpan(ctx context.Context, out outcome) bool {
 	if o.op == mutex.OpRenew && ctx.Err() == context.Canceled {
 		return false // Unlock has canceled the renewal, which is not a failure

@@ -51,7 +51,8 @@ type lockState struct {
 	// ErrHeld.
 	refusedBy *holder
 
-	// requestPendingOrFailed is true if the last Acquire is still in flight, or the last call has failed.
+	// requestPendingOrFailed is true if the last Acquire is still in flight, or the last call has
+	// failed.
 	requestPendingOrFailed bool
 
 	// writersBlocker and readersBlocker are shared by all pending writers, and all pending readers,
@@ -170,7 +171,8 @@ func (c *contentionTracker) removeHold(id lockID, e *list.Element, lost bool) {
 	})
 }
 
-// lostHolder returns the hold that was lost since the store was last asked for the lock, or nil.
+// lostHolder returns the holder that has lost the lock since the last Acquire or Wait for it, or
+// nil if there is none.
 func (c *contentionTracker) lostHolder(id lockID) *holder {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -107,7 +107,7 @@ type backendCall struct {
 // context to the layers of a quorum's nodes.
 type outerCall struct {
 	lock     *lockCall
-	untraced bool // the call has no span, so the nodes' calls get none
+	untraced bool // the call has no span, so the nodes' calls get no spans either
 }
 
 type outerCallKey struct{}
@@ -209,7 +209,7 @@ func (l *layer) startSpan(ctx context.Context, name, key string, more ...trace.S
 // end records the outcome of a call that was made with token.
 func (c backendCall) end(ctx context.Context, token backend.Token, r backend.Reply, err error) {
 	granted := err == nil && r.Lease().TTL > 0
-	// After ErrUnsupported the caller falls back on other calls.
+	// An unsupported Park or batch is not a failure, since the caller falls back on other calls.
 	declined := (c.kind == parkCall || c.kind == batchCall) && errors.Is(err, errors.ErrUnsupported)
 	if c.parent != nil && (c.kind == waitCall && granted || c.kind == batchCall && !declined) {
 		c.parent.attempts.Add(1) // count the attempt here, since no Acquire follows

@@ -87,7 +87,8 @@ func (c *lockCall) beginCall(v *callKind) (shown bool) {
 	case c.gaveUp:
 		return false
 	case !c.operation.budget.TakeCall():
-		if c.untracedWaitStart.IsZero() { // one wait span stands for all further calls
+		// The span budget is used up, so a single wait span will cover all further calls.
+		if c.untracedWaitStart.IsZero() {
 			c.untracedWaitStart = time.Now()
 		}
 		return false

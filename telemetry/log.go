@@ -71,8 +71,8 @@ func (lg *logObserver) Observe(ctx context.Context, e mutex.Event) (context.Cont
 	return forwardEvent(lg.next, ctx, e, func(err error) { lg.log(ctx, m, e, time.Since(begun), err) })
 }
 
-// logMessage is the text of the record when an event ends. OpAcquired has none, since
-// the record of its OpLock says the same.
+// logMessage holds the texts to log when an operation succeeds or fails. OpAcquired has no message,
+// since the message for its OpLock already reports the grant.
 type logMessage struct{ succeeded, failed string }
 
 var logMessages = map[mutex.Op]logMessage{

@@ -47,7 +47,7 @@ func TestEachNodeOfAQuorumIsMeasured(t *testing.T) {
 			"acquire attempt < acquire attempt: 0s, !unknown, node c",
 			"acquire attempt < acquire lock: 0s, ok, token 1",
 			"acquire lock: 0s, ok, token 1, attempts 1",
-			// This is the ping that finds node c up again.
+			// The quorum uses this renewal as a ping, and finds that node c is up again.
 			"renew attempt < acquire attempt: 0s, !lost, token 1, node c",
 			"renew attempt < acquire attempt: 0s, ok, token 1, node a",
 			"renew attempt < acquire attempt: 0s, ok, token 1, node b",
@@ -107,7 +107,7 @@ func TestAsideMetricFollowsAFailingNode(t *testing.T) {
 			synctest.Wait()
 		}
 		cycle()
-		r.wantMetrics() // two failures are not enough
+		r.wantMetrics() // two failures are too few to set the node aside
 		cycle()
 		r.wantMetrics(`node.aside{node=c} 1`)
 		r.server.OnAcquire(nil)

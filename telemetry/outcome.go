@@ -19,7 +19,7 @@ type outcome struct {
 	err    error
 }
 
-// errorCause says whether the lock or the store is the reason for an error.
+// errorCause says whether a call failed because the lock was held or the store was unavailable.
 type errorCause string
 
 const (

@@ -35,7 +35,7 @@ func ExampleWrapper() {
 		single := cronlock.Wrapper[Job](ctx, nightly, nil)
 		job := single(FuncJob(func() { fmt.Println("the", host, "host runs the job") }))
 
-		job.Run() // c.AddJob("0 3 * * *", job)
+		job.Run() // in a real program: c.AddJob("0 3 * * *", job)
 	}
 	// Output: the first host runs the job
 }
@@ -57,7 +57,7 @@ func ExampleWrapper_interval() {
 		single := cronlock.Wrapper[Job](ctx, invoices, nil)
 		job := single(FuncJob(func() { fmt.Println("the", host, "host sends the invoices") }))
 
-		job.Run() // c.AddJob("@every 10m", job)
+		job.Run() // in a real program: c.AddJob("@every 10m", job)
 	}
 	// Output: the first host sends the invoices
 }

@@ -53,8 +53,8 @@ func ExampleLocker_With() {
 		const interval = 10 * time.Minute
 		locker := gocronlock.NewLocker[Lock](locks).With(mutex.LockOptions{MinHold: interval - 5*time.Second})
 
-		// scheduler.NewJob(gocron.DurationJob(interval), task,
-		//	gocron.WithName("invoices"), gocron.WithDistributedJobLocker(locker))
+		// With scheduler.NewJob(gocron.DurationJob(interval), task, gocron.WithName("invoices"),
+		// gocron.WithDistributedJobLocker(locker)), the scheduler does this for each run:
 		if lock, err := locker.Lock(ctx, "invoices"); err == nil {
 			fmt.Println("the", host, "host sends the invoices")
 			lock.Unlock(ctx)

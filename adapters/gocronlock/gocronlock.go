@@ -144,7 +144,8 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 	e.hold = h
 	watch.Loss(h, func(err error) {
 		watch.Failure(e.reporter, err)
-		// Unlock now: the next job may be hours away, and the session expects an Unlock sooner.
+		// Unlock now. The session expects even a lost hold to be unlocked soon, and the next job
+		// may be hours away.
 		_ = h.Unlock(context.Background())
 	})
 	return nil

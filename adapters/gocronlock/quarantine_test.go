@@ -145,7 +145,8 @@ func TestMinHoldHasToOutlastTheWaitOfAHost(t *testing.T) {
 					late := newHostSession(t, fault(store), set.o)
 					var hosts sync.WaitGroup
 					hosts.Go(func() { schedulers[adapter](t.Context(), late, run) })
-					time.Sleep(clockError) // the late host begins first, so it sees no holder
+					// Let the host with the faulty store begin first, so that it sees no holder.
+					time.Sleep(clockError)
 					schedulers[adapter](t.Context(), newHostSession(t, store, set.o), run)
 					hosts.Wait()
 					if got := runs.Load(); got != set.runs {

@@ -24,7 +24,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Database has the methods of database.Driver, if D is database.Driver.
+// Database mirrors golang-migrate's interface database.Driver. The two have the same methods when D
+// is database.Driver.
 type Database[D any] interface {
 	Open(url string) (D, error)
 	Close() error

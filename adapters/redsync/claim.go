@@ -35,8 +35,8 @@ type claim struct {
 	// to another holder.
 	hasCustomValue bool
 
-	// wonEarly is true if an early try won the lock. The release is then not announced: see
-	// plainlock.Waiter.
+	// wonEarly is true if the lock was won by a try that a wake-up triggered during a pause. The
+	// release of such a lock is not announced: see plainlock.Waiter.
 	wonEarly bool
 
 	mu         sync.Mutex
@@ -98,8 +98,8 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 	return cmp.Or(got.err(), ErrFailed)
 }
 
-// forbidDeleteIfExpired clears l.mayDelete if the try has expired and the program chose the value. By
-// then another holder may have set the key to the same value.
+// forbidDeleteIfExpired clears l.mayDelete if the try has expired and the program chose the value.
+// By then another holder may have set the key to the same value.
 func (c *claim) forbidDeleteIfExpired(l *requestQueue, expires time.Time) {
 	if c.hasCustomValue && !time.Now().Before(expires) {
 		l.mayDelete = false
@@ -113,8 +113,8 @@ func (c *claim) settledWithoutLaggards(got answers) bool {
 	return got.settled() || got.count(voteRefused) > 0 && c.onlyLaggardsLeft(got)
 }
 
-// undoTry deletes what a failed try may have set, and waits for the servers that answered the try. It
-// wakes nobody, or waiters would keep waking each other.
+// undoTry deletes what a failed try may have set, and waits for the servers that answered the try.
+// It wakes nobody, or waiters would keep waking each other.
 func (c *claim) undoTry(ctx context.Context, key, value string, expires time.Time, try answers) {
 	settled := func(undone answers) bool {
 		for i, a := range try {

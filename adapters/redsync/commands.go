@@ -60,7 +60,8 @@ func runScript(conn redis.Conn, script *redis.Script, keyAndArgs ...any) answer 
 	case reply == int64(-1):
 		return answer{vote: voteFoundFree}
 	}
-	// A server replies 1. The original also accepts whatever else a mock returns.
+	// A real server replies 1 for success. Like the original library, also accept any other reply,
+	// which a mock may return.
 	return answer{vote: voteAgreed}
 }
 

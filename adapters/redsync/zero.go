@@ -11,8 +11,8 @@ func (zeroStore) lock(context.Context, *settings, string, int) (hold, string, er
 
 func (zeroStore) adopt(string) hold { return zeroHold{} }
 
-// zeroHold answers as the original library's zero Mutex does. There, zero servers count as a
-// majority, both of grants and of refusals.
+// zeroHold is the hold of a zero Mutex, and answers as the original library does. Such a Mutex has
+// no servers, so that library finds both a majority of grants and a majority of refusals.
 type zeroHold struct{ noHold }
 
 func (zeroHold) unlock(context.Context, *settings) (bool, error) { return true, nil }

@@ -52,7 +52,8 @@ func ExampleNewWithPrefix() {
 	// the upload goes on
 }
 
-// A request is interrupted after six hours.
+// This example sets MaxHold, so that a request is interrupted once it has held its lock for six
+// hours.
 func ExampleLocker_With() {
 	ctx := context.Background()
 	locks, err := mutex.NewSession(memory.New(nil), nil) // or redis.Open

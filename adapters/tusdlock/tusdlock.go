@@ -28,7 +28,10 @@ import (
 
 const (
 	wantedPollInterval = time.Second // how often a holder asks the backend whether somebody waits
-	unlockTimeout      = time.Second // tusd answers its client only after Unlock
+
+	// unlockTimeout limits Unlock. It is short, since tusd answers its client only after Unlock has
+	// returned.
+	unlockTimeout = time.Second
 )
 
 // Lock has the methods of handler.Lock.

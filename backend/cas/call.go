@@ -268,7 +268,8 @@ func (b *Backend) requestSince(ctx context.Context, began time.Time, do func(con
 	failed := err != nil && !errors.Is(err, ErrConflict)
 	timedOut := limited.Err() != nil && ctx.Err() == nil
 	if failed && timedOut {
-		// backend.WrapError hides the deadline in err, which is not the caller's.
+		// err may wrap the expiry of Options.Timeout. backend.WrapError later hides that context
+		// error, so that the caller does not mistake it for its own deadline.
 		return backend.Unavailable(fmt.Errorf("no answer within %v: %w", b.opts.Timeout, err))
 	}
 	return err

@@ -60,6 +60,6 @@ func (c *call) measureWrite(ctx context.Context) {
 	}
 	s.note = barrierNote(barrier{since: s.now, until: s.now})
 	s.markUsedFor(minBarrierLength)
-	// After a failure the old times still apply, and the next try measures again.
+	// Ignore a failure: the earlier measurements stay in use, and the next try measures again.
 	_ = via.writeOptional(ctx, s)
 }

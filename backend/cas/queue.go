@@ -26,7 +26,8 @@ const (
 type ticket struct {
 	id string
 
-	// number rises with each waiter that joins the queue. It is zero if the waiter has no entry.
+	// number is the waiter's sequence number in the queue: later waiters get larger numbers. It is
+	// zero if the waiter has no entry.
 	number int64
 }
 

@@ -17,12 +17,12 @@ type applicant struct {
 }
 
 // admit reports whether the applicant may have the key now. It may advance the turn list of s, and
-// the caller has to write that even after a refusal.
+// the caller has to write that change even after a refusal.
 //
-// After a refusal, a late Swap of the same owner must not grant the key. If a writer is refused
-// without a write, the lock's record alone has decided that, so no Swap for this version can be a
-// grant. A reader may also be refused because of the queue, so it relies on call.read to cancel
-// such a Swap.
+// Once an owner is refused, a delayed Swap of that owner must not grant it the key. For a writer
+// this needs no extra step. If it is refused without a write, the refusal follows from the lock's
+// record alone, so no Swap based on this version of the record can be a grant. A reader may also be
+// refused because of the queue, so it relies on call.read to cancel a delayed Swap.
 func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	switch {
 	case s.isRetired(a.ownerDigest):
@@ -53,7 +53,9 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 		missed := s.Turn
 		s.advanceTurn()
 		if !a.isWait {
-			return true // otherwise dead waiters could keep a cron job from running
+			// Let an Acquire overtake the remaining waiters. Otherwise dead waiters could keep a
+			// cron job from running.
+			return true
 		}
 		called, ok := c.startNextTurn(ctx, s)
 		if ok && missed.isSet() && s.queueHasTurn() {
@@ -79,8 +81,9 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 // while a nearby process locks in a loop.
 func queueCheckIsDue(d *draft, ttl time.Duration) bool {
 	if d.clockToken <= d.Token {
-		// Tokens don't follow the clock, so one grant in 32 checks. A hash chooses that grant,
-		// since a holder may use up tokens in steps of any size.
+		// The tokens don't follow the clock, so they don't show when the last grant was. Check the
+		// queue on one grant in 32 instead. A hash of the token chooses that grant, since a holder
+		// may use up tokens in steps of any size.
 		fiveBits := uint64(d.Token) * 0x9e3779b97f4a7c15 >> 59
 		return d.exists() && fiveBits == 0
 	}

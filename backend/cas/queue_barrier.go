@@ -5,16 +5,17 @@ import (
 	"time"
 )
 
-// barrier is the record that lets a distant waiter write the queue. A conditional write never
-// succeeds on a record that changes within each of the writer's round trips. So a waiter that keeps
-// losing closes the barrier, and callers that arrive later don't join the queue. Each earlier
-// caller writes once, and then the queue is quiet. Beside nearby processes, a waiter with a round
-// trip of 100 ms then gets the key in 3 to 4 s instead of starving.
+// barrier is a record that pauses new waiters, so that a waiter with high latency can write the
+// queue. A conditional write never succeeds on a record that changes within each of the writer's
+// round trips. So a waiter whose writes keep conflicting closes the barrier, and callers that
+// arrive later don't join the queue. Each earlier caller writes once, and then the queue stops
+// changing. A waiter with a round trip of 100 ms that competes with nearby processes then gets the
+// key in 3 to 4 s instead of starving.
 //
-// The barrier does the same for a distant client that has to write the lock's record beside a busy
-// group of readers.
+// The barrier also helps a client with high latency to write the lock's record while a busy group
+// of readers keeps changing it.
 type barrier struct {
-	// The barrier is closed to callers that arrived after since.
+	// since is the cut-off time: the barrier stops the callers that arrived after it.
 	since time.Time
 
 	// until is when the barrier opens by itself.
@@ -26,8 +27,8 @@ const (
 
 	minBarrierLength = 100 * time.Millisecond
 
-	// A barrier that is closed for longer than maxBarrierLength was written by a client with a
-	// wrong clock.
+	// maxBarrierLength is the longest plausible time until a barrier opens. A barrier with more
+	// time left was written by a client with a wrong clock, and counts as open.
 	maxBarrierLength = 10 * time.Second
 
 	// stuckAfter is how long a caller's writes keep conflicting before it closes the barrier to

@@ -9,7 +9,8 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// This file decides when a reader joins a group. Exclusion does not depend on it.
+// This file decides when a new reader may join the readers that hold a key. Mutual exclusion does
+// not depend on these decisions.
 const (
 	// minGroupCapacity is the number of readers that a group admits however slow the store is.
 	minGroupCapacity = 4
@@ -32,7 +33,7 @@ type joiner struct {
 	ticketID  string
 	giveUpAt  time.Time // when timeToJoin runs out
 
-	// arrived is when the reader reached the barrier, in terms of clockReading.now.
+	// arrived is when the reader reached the barrier, by the same clock as clockReading.now.
 	arrived time.Time
 
 	passedBarrier bool // the reader has found the barrier open
@@ -43,12 +44,13 @@ type joiner struct {
 	queue        *queue // nil if the read failed
 	hasReadQueue bool
 
-	// stall is zero unless the reader was last refused only because other readers are ahead of it.
+	// stall records since when the queue has not advanced. It is set only if the sole reason for
+	// the last refusal was that other readers are ahead in the queue.
 	stall queueStall
 }
 
-// queueStall records since when the queue mark has named the same waiter as next. A long stall means
-// that this waiter has died.
+// queueStall records since when the queue mark has named the same waiter as next. A long stall
+// means that this waiter has died.
 type queueStall struct {
 	since      time.Time
 	markNumber int64
@@ -83,8 +85,9 @@ func (j *joiner) timeToJoin() time.Duration {
 	return min(j.ttl/2, timeToJoinBeforeWait)
 }
 
-// outOfTime reports whether the reader has to give up, rather than try again after the pause. A
-// Wait never has to, since its term begins at its last read.
+// outOfTime reports whether the reader has to give up, rather than try again after the pause. It is
+// always false for a Wait: there the lease's term begins at the last read, so waiting does not use
+// it up.
 func (j *joiner) outOfTime(pause time.Duration) bool {
 	return !j.isWait && time.Until(j.giveUpAt) <= pause
 }
@@ -115,7 +118,8 @@ func (c *call) readAndAwaitBarrier(ctx context.Context) (*state, error) {
 		}
 		closed := c.passBarrier(ctx, j.arrived, false)
 		j.passedBarrier = closed == 0
-		pause := min(closed, maxPause) // the group may end meanwhile
+		// Limit the pause, since the readers may leave before the barrier opens.
+		pause := min(closed, maxPause)
 		if j.passedBarrier || j.outOfTime(pause) {
 			return s, nil
 		}

@@ -20,8 +20,8 @@ type queueMember struct {
 	// formerNumber is the number of a queue entry that the caller has given up, or zero.
 	formerNumber int64
 
-	// arrived is when the member began to wait, in terms of clockReading.now. It is zero once the
-	// member has passed the barrier.
+	// arrived is when the member began to wait, by the same clock as clockReading.now. It is zero
+	// once the member has passed the barrier.
 	arrived time.Time
 
 	nextAttempt time.Time // when to try again to take or renew the entry
@@ -32,7 +32,8 @@ type queueMember struct {
 
 	queueFull bool
 
-	// nextNumberWhenFull is the queue number that was next to be served when the queue was found full.
+	// nextNumberWhenFull is the queue number that was next to be served when the queue was found
+	// full.
 	nextNumberWhenFull int64
 
 	hasLeft bool // the member has removed its entry
@@ -48,7 +49,8 @@ func (m *queueMember) ensureEntry(ctx context.Context, lock *state) bool {
 		m.nextAttempt = time.Time{}
 	}
 	began := time.Now()
-	mayHaveRoom := m.queueFull && m.nextNumberWhenFull != lock.next // a full queue has moved
+	// A queue that was full may have room now if it has advanced since.
+	mayHaveRoom := m.queueFull && m.nextNumberWhenFull != lock.next
 	if began.Before(m.nextAttempt) && !mayHaveRoom {
 		return false
 	}
@@ -148,8 +150,8 @@ func (m *queueMember) leaveQueue(ctx context.Context, lock *state) (again bool) 
 		return false
 	}
 	i := q.find(m.id)
-	// Take the number from the entry, since a cancelled Wait has returned no ticket that contains
-	// it.
+	// Take the queue number from the entry. The caller's ticket may lack it, since a cancelled Wait
+	// returns no ticket with the number.
 	if i >= 0 {
 		m.number = q.entries[i].number
 	}
@@ -161,7 +163,8 @@ func (m *queueMember) leaveQueue(ctx context.Context, lock *state) (again bool) 
 		return errors.Is(m.swap(ctx, lock), ErrConflict)
 	}
 
-	// The queue is dirty if a write that takes a queue entry may still arrive.
+	// Without an entry there is nothing to remove. But if q is dirty, a delayed write may still add
+	// an entry, so write the queue to cancel that write.
 	if i < 0 && !q.dirty {
 		return false
 	}

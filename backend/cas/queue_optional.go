@@ -63,7 +63,7 @@ func (b *breaker) suspended() bool {
 	return time.Now().Before(b.suspendedUntil)
 }
 
-// note counts the result of a request.
+// note updates the breaker with the result of a request. A failure may suspend further requests.
 func (b *breaker) note(ctx context.Context, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

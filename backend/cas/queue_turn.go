@@ -45,12 +45,12 @@ func (s *state) turnHasJustEnded() bool {
 // confirmTurn checks that the waiter for which this call has just reserved the key is still in the
 // queue. If not, it reserves the key for the next waiter.
 //
-// A waiter that leaves writes the queue and then reads the lock. This call has written the lock,
-// and now reads the queue. So at least one of them sees the other's write. After an error the
+// When a waiter leaves, it writes the queue and then reads the lock. This call has written the
+// lock, and now reads the queue. So at least one of them sees the other's write. After an error the
 // reservation simply expires.
 //
-// Among many waiters that give up, this check keeps a lock in use for 53 % of the time instead of
-// 37 %.
+// When many waiters give up, this check raises the share of time in which the lock is held from
+// 37 % to 53 %.
 func (c *call) confirmTurn(ctx context.Context, s state) {
 	for began := time.Now(); s.queueHasTurn() && time.Since(began) < turnLength; {
 		called := s.next

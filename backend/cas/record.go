@@ -62,10 +62,12 @@ type period struct {
 	// Stamp changes whenever the period begins anew, and only then.
 	Stamp string `json:"stamp"`
 
-	// Length counts from when a client first sees Stamp.
+	// Length is the duration of the period in milliseconds. Each client counts it from when it
+	// first sees Stamp.
 	Length int64 `json:"length_ms"`
 
-	// Ends is the end by the store's clock, or zero if the store has no clock.
+	// Ends is when the period ends, in µs since 1970 by the store's clock. It is zero if the store
+	// has no clock.
 	Ends int64 `json:"ends_us,omitempty"`
 }
 

@@ -9,15 +9,18 @@ type draft struct {
 	clockReading             // the clocks at the time of the read
 	left         periodsLeft // what was left of each period at the time of the read
 
-	// The condition of the write.
+	// These fields say what the store must still contain for the write to succeed.
 	version string // empty if there was no record
 	data    []byte // the bytes that are stored with that version
-	guessed bool   // there was no read, so the store has to check data, earliest and latest too
+
+	// guessed is true if the record was predicted instead of read. The store then also has to check
+	// data, and that its clock is between earliest and latest.
+	guessed bool
 
 	dirty bool // the record has to be written
 
-	// claims is set if the write takes the key or a queue entry. Such a write has to be cancelled
-	// if it gets no answer.
+	// makesClaim is set if the write acquires the key or a queue entry. Such a write has to be
+	// cancelled if it gets no answer.
 	makesClaim bool
 }
 
@@ -41,8 +44,8 @@ func (d *draft) extendPeriod(old period, left, length time.Duration) period {
 	}
 	p := d.beginPeriod(max(length, left))
 	if d.hasClock() {
-		// left is only an upper bound. Counting it from this read would move the end with each
-		// call.
+		// Use old.Ends, not left. left is only an upper bound, so adding it to the time of this
+		// read would push the end further out with each call.
 		p.Ends = max(d.endOf(length), old.Ends)
 	}
 	return p

@@ -21,7 +21,7 @@ import (
 // be read counts as absent. In stored names, a queue is "line", a barrier is "gate", and the turn
 // list is "queue".
 
-// recordExtras is the content of a record for which format 1 has no fields.
+// recordExtras holds the data of a record that has no JSON field of its own in format 1.
 type recordExtras struct {
 	readers readerGroup // nil unless Owner is the placeholder of a group
 	next    int64       // the entries of the queue below this number were served or passed over
@@ -71,7 +71,8 @@ func packReaders(all readerGroup) string {
 	return string(text[1:])
 }
 
-// unpackReaders returns all readers or none, since a writer must wait for each of them.
+// unpackReaders decodes the result of packReaders. If any reader is malformed it returns nil, not a
+// partial list, since a writer must wait for every reader.
 func unpackReaders(text string) (all readerGroup) {
 	for f := range slices.Chunk(strings.Fields(text), 4) {
 		if len(f) < 4 {
@@ -92,8 +93,9 @@ func waiterName(key string, number int64) string {
 	return fmt.Sprintf("%s~%x", digest(key)[:8], number)
 }
 
-// packedNote is the text of a note: a tilde, the note's kind, and its fields. The methods that
-// decode one kind return the zero value for a note of another kind.
+// packedNote is extra data, encoded as one item of a record's Retired list. It consists of a tilde,
+// the kind of note, and its fields. The methods that decode one kind return the zero value for a
+// note of another kind.
 type packedNote string
 
 func (n packedNote) fields(kind string) []string {

@@ -30,10 +30,11 @@ type trackedKey struct {
 	lastUsed                       time.Time
 	term, park, shown, turn, sweep periodSighting
 
-	// readers is keyed by the stamp of each reader's term.
+	// readers tracks the term of each reader. It is keyed by the term's stamp.
 	readers map[string]periodSighting
 
-	// written is nil unless the last write left a lease.
+	// lastWrittenState is the state that this client wrote last, or nil if the key was not held in
+	// that state.
 	lastWrittenState *state
 
 	claims []unansweredClaim
@@ -47,12 +48,13 @@ type unansweredClaim struct {
 	failedAt time.Time
 }
 
-// periodSighting is what this client knows of one period.
+// periodSighting records when this client first saw a stored period, such as a term, and whether
+// that period has ended.
 type periodSighting struct {
 	stamp     string
 	firstSeen time.Time
 
-	// ended stays true even if the store's clock goes back.
+	// ended is set once the period is over. It stays true even if the store's clock goes back.
 	ended bool
 }
 
@@ -174,7 +176,8 @@ func (t *tracker) noteWrite(key string, s *state) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if k := t.keys[key]; k != nil {
-		// This write has cancelled the Swaps that were sent before its read.
+		// Forget the unanswered Swaps from before s was read. This write has changed the version,
+		// which cancels them.
 		k.claims = slices.DeleteFunc(k.claims, func(c unansweredClaim) bool { return !c.failedAt.After(s.askedAt) })
 	}
 	t.observeLocked(key, s)
@@ -199,9 +202,10 @@ func (t *tracker) noteUnanswered(key string, s *state) {
 	}
 }
 
-// findUnansweredSwaps reports whether a Swap of this client can still succeed after s was read, and returns
-// the longest term of such Swaps. A Swap that creates the record can succeed again after a sweep,
-// which matters if its term outlasts Retain.
+// findUnansweredSwaps reports whether a Swap of this client that got no reply can still succeed
+// after s was read. It also returns the longest term of the leases that such Swaps would write. A
+// Swap that creates the record can succeed again once a sweep has deleted the record, which matters
+// if its term outlasts Retain.
 func (t *tracker) findUnansweredSwaps(key string, s *state) (term time.Duration, found bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -104,14 +104,14 @@ func (s *state) free() {
 	}
 }
 
-// retireOwner adds the owner to Retired, so that its further calls are refused. For a group, it also
-// adds as many of the last readers as fit.
+// retireOwner adds the owner to Retired, so that its further calls are refused. For a group, it
+// also adds as many of the last readers as fit.
 func (s *state) retireOwner() {
 	all := slices.Clip(s.Retired)
 	for _, r := range s.readers {
 		all = append(all, r.owner)
 	}
-	// The owner comes last, so that it is never cut off.
+	// Append the owner last, so that it remains when the list is trimmed.
 	all = append(all, s.Owner)
 	s.Retired = lastN(all, maxRetiredOwners)
 	s.dirty = true

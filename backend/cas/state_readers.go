@@ -50,13 +50,14 @@ func (g readerGroup) without(owner string) readerGroup {
 	return slices.DeleteFunc(g.unexpired(), func(r reader) bool { return r.owner == owner })
 }
 
-// with returns the unexpired readers, and the owner with a term that has just begun.
+// with returns a copy of g without the expired readers, in which owner is a reader with the given
+// term. The term must just have begun.
 func (g readerGroup) with(owner string, term period) readerGroup {
 	return append(g.without(owner), reader{owner, term, term.length()})
 }
 
-// coveringTerm returns the length and the end of a period that no reader's term outlasts, by either
-// clock.
+// coveringTerm returns the length and the end of a period that lasts at least as long as every
+// reader's term, by both the local clock and the store's clock.
 func (g readerGroup) coveringTerm() (length time.Duration, ends int64) {
 	for _, r := range g {
 		length = max(length, r.left)

@@ -189,7 +189,7 @@ func TestGroupAdmitsReadersUpToItsCapacity(t *testing.T) {
 }
 
 // A renewal that keeps conflicting has time for only a few more retries, and reading the barrier
-// record costs half a retry. So it must not read the barrier before each retry.
+// record takes half as long as a retry. So the renewal must not read the barrier before each retry.
 func TestStuckRenewalSeldomReadsTheBarrier(t *testing.T) {
 	runInBubble(t, "", func(t *testing.T) {
 		const races = 20

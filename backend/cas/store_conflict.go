@@ -30,7 +30,8 @@ type conflictError struct{ duplicates duplicateStatus }
 func (conflictError) Error() string { return ErrConflict.Error() }
 func (conflictError) Unwrap() error { return ErrConflict }
 
-// duplicateStatusOf interprets the error of a Swap.
+// duplicateStatusOf returns what the error of a Swap says about whether a conflicting write was
+// sent twice.
 func duplicateStatusOf(err error) duplicateStatus {
 	if conflict, ok := errors.AsType[conflictError](err); ok {
 		return conflict.duplicates

@@ -22,7 +22,8 @@ type Foreign struct {
 	// Stamp changes with each of the holder's renewals.
 	Stamp string
 
-	// Length is the length of the holder's term, counted from when a client first sees Stamp.
+	// Length is how long the foreign holder's lock lasts without a renewal. Each client counts it
+	// from when it first sees Stamp.
 	Length time.Duration
 }
 
@@ -51,9 +52,9 @@ type Term struct {
 	// Stamp changes when the term or the park changes, and only then.
 	Stamp string
 
-	// Length is how long the holder relies on its term, and Park how long the key stays parked.
-	// Both count from before the write that changed Stamp. Park can be too short by the distance
-	// from an Entry's Earliest to its Latest.
+	// Length is how long the holder relies on its term, and Park is how long the key stays parked.
+	// Both count from before the write that changed Stamp. Park can be too short by the uncertainty
+	// of the store's clock, which is an Entry's Latest minus its Earliest.
 	Length, Park time.Duration
 }
 
@@ -70,7 +71,9 @@ func TermOf(data []byte) (Term, error) {
 		Length:  r.Term.length(),
 		Park:    r.Park.length(),
 	}
-	if r.Park.Ends != 0 && r.Term.Ends != 0 { // the term may have begun long after the park
+	// The term may have begun long after the park did. Report only the part of the park that was
+	// left when the term began.
+	if r.Park.Ends != 0 && r.Term.Ends != 0 {
 		termBegan := time.UnixMicro(r.Term.Ends).Add(-t.Length)
 		restOfPark := time.UnixMicro(r.Park.Ends).Sub(termBegan)
 		t.Park = max(0, min(t.Park, restOfPark))

@@ -10,7 +10,8 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// setForeign changes the other protocol's lock on the key "k", and with it the version.
+// setForeign makes holder, a client of another protocol, the holder of the key "k". That also
+// changes the record's version.
 func (s *fakeServer) setForeign(holder, stamp string) {
 	s.withLock(func() {
 		s.put("k", s.records["k"].Data)

@@ -83,7 +83,8 @@ func (b *Backend) selfTestOnce(ctx context.Context) error {
 	// write.
 	b.sweeps.delay(controlRecord{&s.draft}.timeUntilNextShift())
 
-	// Whether this write succeeds or loses against another client's, stale is out of date after it.
+	// Write the record to make its present version stale. A conflict does as well, since it means
+	// that another client has changed the version.
 	stale := s.version
 	err = c.write(ctx, s)
 	if errors.Is(err, ErrConflict) {

@@ -16,9 +16,9 @@ type lateCreates struct {
 	pruneAt       int
 }
 
-// noteSwap remembers a Swap of d that creates a record with a lease, if the Swap was slow or got no
-// reply. It reports whether the Swap was so slow that its token can't be handed out without another
-// read.
+// noteSwap remembers the lease in d if its Swap creates the record, and was slow or got no reply.
+// It reports whether the Swap was so slow that the caller has to read again before it hands out the
+// token.
 func (l *lateCreates) noteSwap(d *draft, answered bool) (late bool) {
 	createsLease := !d.exists() && d.Owner != ""
 	if !createsLease || !d.hasClock() { // without a clock there is no sweep
@@ -44,9 +44,10 @@ func (l *lateCreates) noteSwap(d *draft, answered bool) (late bool) {
 	return late
 }
 
-// needsNewToken reports whether the lease in d needs a new token: note has remembered it, and it is so
-// old that a sweep may have run before it was written. No caller knows the token of such a lease,
-// since a grant that is answered begins a term with another stamp.
+// needsNewToken reports whether the token of the lease in d may be outdated. That is so if noteSwap
+// has remembered the lease, and the token is so old that a sweep may have run before the lease was
+// written. The token can be replaced, since no caller knows it: a grant that was returned to a
+// caller would have begun a term with another stamp.
 func (l *lateCreates) needsNewToken(d *draft) bool {
 	age := int64(d.clockToken - d.First) // tokens follow the clock, in µs
 	if d.Owner == "" || age < minRetain.Microseconds() {

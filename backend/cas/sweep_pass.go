@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// sweepPass is the progress of one scan of all records, on which clients work in shifts. It is
-// stored in the stamp of the control record's period Sweep, since format 1 allows no new field.
+// sweepPass is the progress of one scan for unused records, which several clients may carry out one
+// after another. It is encoded in the control record's Sweep.Stamp, since format 1 allows no new
+// field.
 type sweepPass struct {
 	shiftID string    // a random text that names the last shift
 	began   time.Time // the start of the pass, by the store's clock
@@ -36,7 +37,8 @@ func (p sweepPass) stamp() string {
 	return fmt.Sprintf(passFormat, p.shiftID, p.began.UnixMicro(), until, p.width, cursor)
 }
 
-// controlRecord is the record of controlKey, as the sweep sees it.
+// controlRecord is the record through which clients coordinate their sweeps. It is stored under
+// controlKey.
 type controlRecord struct{ *draft }
 
 // pass returns the stored pass, or false if there is none, as after a sweep by an earlier version.
@@ -70,16 +72,17 @@ func (c controlRecord) setPass(p sweepPass, retain time.Duration) {
 	c.Sweep.Stamp = p.stamp()
 }
 
-// skipPass postpones the first pass of a new store, which has nothing to sweep.
+// skipPass records a sweep as complete without running it. That postpones the first sweep of a new
+// store, which has no records to remove.
 func (c controlRecord) skipPass(retain time.Duration) {
 	c.setPass(sweepPass{shiftID: newStamp(), began: c.earliest}, retain)
 }
 
 func (c controlRecord) age(p sweepPass) time.Duration { return max(c.earliest.Sub(p.began), 0) }
 
-// timeUntilNextShift returns how long it is until any client may start or continue a sweep. It
-// ignores a delay that an earlier version of distmutex has stored, since that version may have
-// removed few records.
+// timeUntilNextShift returns how long it is until any client may start or continue a sweep. If an
+// earlier version of distmutex swept last, it ignores the stored delay and returns zero, since that
+// version may have left most unused records behind.
 func (c controlRecord) timeUntilNextShift() time.Duration {
 	switch p, ok := c.pass(); {
 	case !ok:

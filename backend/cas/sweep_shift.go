@@ -38,10 +38,13 @@ var errTakenOver = errors.New("another client has taken over the sweep")
 type sweepShift struct {
 	*Backend
 	roundTrip time.Duration
-	overdue   bool // the pass began more than Retain before the shift
+
+	// overdue is true if the scan had been unfinished for longer than Options.Retain when this
+	// client took it over.
+	overdue bool
 
 	staleVersion   string        // a version that the control record no longer has
-	deleteTestDone chan struct{} // closed when a Delete of that version has returned
+	deleteTestDone chan struct{} // closed when testDelete has returned
 	testErr        error
 
 	// passMu guards pass, which one goroutine advances and another saves.
@@ -97,7 +100,8 @@ func (b *Backend) claimShift(ctx context.Context) (*sweepShift, error) {
 	}
 	ctl.setPass(p, b.opts.Retain)
 	err = c.write(ctx, s)
-	// The other writer may only have been a self-test, so try again soon.
+	// The conflicting write may have come from another client's self-test rather than from a sweep,
+	// so try again soon.
 	if errors.Is(err, ErrConflict) {
 		b.sweeps.delay(saveSlack)
 	}
@@ -132,9 +136,11 @@ func (sh *sweepShift) run(ctx context.Context, closing <-chan time.Time) error {
 	}
 }
 
-// end saves how the shift has ended, and returns the error to report.
+// end saves the final progress of this client's shift, and when another client may continue. It
+// returns the error to report.
 func (sh *sweepShift) end(ctx context.Context, err error, stopped bool) error {
-	// A permanent error completes the pass, so that it occurs only once in each Retain.
+	// By default, mark the pass as complete. That also applies after a permanent error, so that the
+	// error recurs only once per Options.Retain.
 	until := func(controlRecord) time.Time { return time.Time{} }
 	switch {
 	case err != nil && stopped && !errors.Is(err, ErrUnsafe):
@@ -143,7 +149,8 @@ func (sh *sweepShift) end(ctx context.Context, err error, stopped bool) error {
 		until = func(c controlRecord) time.Time { return c.earliest }
 	case isUnavailable(ctx, err):
 		sh.pass.width /= 4 // the next shift doubles it
-		// The cursor may be the cause, as after a restore from a backup.
+		// If an overdue pass has made no progress, restart the scan. The cursor itself may cause
+		// the error, as after a restore from a backup.
 		if sh.scannedCursor == sh.startCursor && sh.overdue {
 			sh.pass.cursor = ""
 		}
@@ -159,7 +166,8 @@ func (sh *sweepShift) end(ctx context.Context, err error, stopped bool) error {
 	return cmp.Or(err, sh.firstSkipErr, ignoreConflict(saveErr))
 }
 
-// save stores the progress, with the time until which no other shift begins.
+// save writes the progress of the sweep to the control record. The function until returns the time
+// before which no other client may continue the sweep.
 func (sh *sweepShift) save(ctx context.Context, until func(controlRecord) time.Time) error {
 	c := sh.newCall("sweep", controlKey)
 	for range maxSaveTries {
@@ -224,7 +232,8 @@ func (sh *sweepShift) testDelete(ctx context.Context) error {
 	return err
 }
 
-// scheduleDeleteIfUnused adds a record to the next round if it is unused.
+// scheduleDeleteIfUnused adds a record to the next round of Deletes if it has not been used for
+// Options.Retain.
 func (sh *sweepShift) scheduleDeleteIfUnused(key string, e Entry) {
 	r, err := parseRecord(e.Data)
 	if err != nil {
@@ -281,7 +290,8 @@ func (sh *sweepShift) deleteRound(ctx context.Context) error {
 	if err != nil && (ctx.Err() != nil || isUnavailable(ctx, err)) {
 		return err
 	}
-	// The test has shown that the client may delete, so a refusal concerns only some records.
+	// testDelete has shown that the client is allowed to delete. So this error concerns only some
+	// records, and the sweep goes on.
 	sh.firstSkipErr = cmp.Or(sh.firstSkipErr, err)
 	sh.passMu.Lock()
 	defer sh.passMu.Unlock()

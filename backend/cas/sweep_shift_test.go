@@ -102,7 +102,8 @@ func TestSweepKeepsUpDespiteHighLatency(t *testing.T) {
 		s := newFakeServer(fineClockResolution)
 		c := newClient(t, s, true, &cas.Options{Retain: time.Minute})
 		c.setRoute(routeWithLatency(time.Second))
-		const perRound = 200 // 40 a second, five times what the first round of a pass deletes
+		// Add 40 records a second, which is five times as fast as a sweep deletes at its start.
+		const perRound = 200
 		for round := range 80 {
 			next := time.After(5 * time.Second)
 			s.addRecords(fmt.Sprint("name ", round, " "), perRound, time.Now())
@@ -140,7 +141,8 @@ func TestShortLivedProcessesCompleteASweepTogether(t *testing.T) {
 	for _, ending := range []string{"Close", "exit"} {
 		runInBubble(t, ending, func(t *testing.T) {
 			s := serverWithSweepDue(t, 200)
-			// No job lives long enough to read past these records.
+			// Add so many records in use that no single process lives long enough to scan past
+			// them.
 			s.addRecords("busy", 400, time.Now().Add(time.Hour))
 			var scans atomic.Int64
 			job := func() {
@@ -297,7 +299,7 @@ func TestSweepGivesUpACursorThatStaysUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serverWithSweepDue(t, 30)
 		c := newPagedClient(t, s, nil)
-		var stale string // the first cursor, until a scan begins anew
+		var stale string // the cursor for which scans fail; cleared when a scan starts over
 		scans := 0
 		c.setRoute(func(_ context.Context, r request) error {
 			if r.op == "scan" {

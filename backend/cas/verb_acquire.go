@@ -34,8 +34,8 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	err = c.update(ctx, func(s *state) (err error) {
 		b.guesser.noteRead(want.Key, s)
 		overtaken.note(s, me)
-		// The callers that overtake a reader may be readers too, so a reader keeps trying for a
-		// while.
+		// A reader keeps trying for a while even if others have taken the key first, since they may
+		// be readers that it can join.
 		persists := want.Reader && time.Since(began) < maxPause && !c.joiner.outOfTime(0)
 		goesOn := overtaken.count < maxOvertakesPerAcquire || persists
 		if goesOn && c.admit(ctx, s, a) {
@@ -52,16 +52,16 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	return got, err
 }
 
-// maxOvertakesPerAcquire is how often other owners may take the key during one Acquire before it returns
-// ErrHeld. A caller with high latency may find a busy key free in each read and conflict in each
-// write. It has to be refused, so that it goes on to Wait and joins the queue.
+// maxOvertakesPerAcquire is how often other owners may take the key during one Acquire before it
+// returns ErrHeld. A caller with high latency may find a busy key free in each read and conflict in
+// each write. It has to be refused, so that it goes on to Wait and joins the queue.
 const maxOvertakesPerAcquire = 3
 
 // overtakeCounter counts how often another owner has taken the key between two reads of one
 // Acquire.
 type overtakeCounter struct {
 	count     int
-	lastToken backend.Token // MaxToken before the first read
+	lastToken backend.Token // the token at the last read; initially MaxToken
 }
 
 func (o *overtakeCounter) note(s *state, me string) {

@@ -14,10 +14,12 @@ import (
 const (
 	maxClockReadingAge = 30 * time.Second // how long a reading of the store's clock is used for guesses
 
-	// guessSlack allows for the time that a request needs to reach the store.
+	// guessSlack is added to the predicted upper bound of the store's clock, to allow for the time
+	// that a request needs to reach the store.
 	guessSlack = 50 * time.Millisecond
 
-	// maxReadTimeForGuess excludes slow reads, which say too little about the store's clock.
+	// maxReadTimeForGuess limits the round trip of a read on which guesses are based. A slower read
+	// says too little about the store's clock.
 	maxReadTimeForGuess = 200 * time.Millisecond
 
 	maxFreedRecords = 1024
@@ -32,8 +34,8 @@ type guesser struct {
 
 	mu sync.Mutex
 
-	// freed has the record that this client's Release left for each key, without the bounds of the
-	// clock.
+	// freed maps each key to the record that this client's Release wrote. The entries have no
+	// Earliest and Latest.
 	freed map[string]Entry
 
 	lastWasRight bool // the last guess was right, or would have been
@@ -128,8 +130,9 @@ func (c *call) grantWithoutRead(ctx context.Context, me string, want backend.Lea
 	return got, true, nil
 }
 
-// guessState returns the likely state of a free key, or nil if the caller has to read. Its bounds
-// of the store's clock include only times at which a read would lead straight to a grant.
+// guessState returns the likely state of a free key, or nil if the caller has to read. It narrows
+// the state's earliest and latest, so that the store accepts the write only at a time when a real
+// read would also have led straight to a grant.
 func (c *call) guessState(me string, want backend.Lease) *state {
 	// Don't guess if the tracker knows the key: it was last seen taken, or a write to it may be in
 	// flight.
@@ -149,8 +152,8 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 	s.guessed = true
 	s.askedAt = time.Now()
 
-	// The store fills in its time as the token. That is right only once its time has reached the
-	// counter and the floor.
+	// The store uses its current time as the token. So it may accept the write only if that time is
+	// above the record's last token, and at least want.Token.
 	s.clockToken = max(s.clockToken, s.Token+1, want.Token)
 	s.earliest = time.UnixMicro(int64(s.clockToken))
 	s.latest = e.Latest
@@ -178,9 +181,10 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 	return s
 }
 
-// pendingToken stands for the token until the store has filled it in. An estimate of the store's
-// clock would break the order of tokens when a record is lost: a low estimate is below the last
-// token, and a high one is above the next.
+// pendingToken is a placeholder, which the store replaces by its current time to make the token.
+// The client can't estimate that time instead, since tokens could then get out of order when a
+// record is lost: a low estimate may be below the previous token, and a high estimate above the
+// next token.
 const pendingToken = backend.MaxToken
 
 var pendingTokenText = strconv.AppendInt(nil, int64(pendingToken), 10)
@@ -188,7 +192,8 @@ var pendingTokenText = strconv.AppendInt(nil, int64(pendingToken), 10)
 // swapGuessed writes data, which encode s, and gives s the token that the store has filled in. It
 // returns the new version and data.
 func (c *call) swapGuessed(ctx context.Context, s *state, data []byte) (string, []byte, error) {
-	// A new lease contains no text from the user, so only tokens can match.
+	// Split the data at the placeholders for the token. Nothing else can match, since a new lease
+	// contains no text from the user.
 	parts := bytes.Split(data, pendingTokenText)
 	guess := Entry{Data: s.data, Version: s.version, Earliest: s.earliest, Latest: s.latest}
 	e, err := c.guesser.store.SwapEntry(ctx, c.key, guess, parts)

@@ -111,8 +111,8 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	})
 }
 
-// Revoke implements [backend.Revoker]. The revoked owner is refused for as long as the key
-// remembers it: see [Backend.Transfer].
+// Revoke implements [backend.Revoker]. The revoked owner can't acquire the key again while the
+// key's record lists it as a former owner. [Backend.Transfer] says how long that lasts.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return 0, err

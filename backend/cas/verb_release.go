@@ -74,7 +74,7 @@ func (r *releaseCall) freeWithoutRead(ctx context.Context) (done bool, err error
 	return true, r.wrapError(ctx, err)
 }
 
-// decide takes the owner out of s, and returns the answer of Release.
+// decide removes the caller's lease from s, and returns the error that Release should return.
 func (r *releaseCall) decide(ctx context.Context, s *state) error {
 	// Write even if nothing changes, to cancel any Swap of this owner that is still on its way. But
 	// a write would disturb a holder, or a waiter whose turn it is. So if the key is held or
@@ -110,16 +110,18 @@ func (r *releaseCall) decide(ctx context.Context, s *state) error {
 	return answer
 }
 
-// freeForNextWaiter frees the key, and reserves it for the next waiter. It does not grant it, since a dead
-// waiter would then block the key for a whole term.
+// freeForNextWaiter frees the key, and reserves it for the next waiter. It does not grant the key,
+// since a dead waiter would then block it for a whole term.
 //
-// The mark has the next waiter's number already, so freeForNextWaiter can usually skip the read of the queue,
-// and confirmTurn reads it afterwards. That costs a second write if the waiter has left. So where
-// writes are slow, freeForNextWaiter reads first.
+// The lock's record already has the next waiter's number, in the queue mark. So the queue usually
+// need not be read before the write, and confirmTurn reads it afterwards. That costs a second write
+// if the waiter has left. So if writes are slow, freeForNextWaiter reads the queue first.
 func (r *releaseCall) freeForNextWaiter(ctx context.Context, s *state) {
 	s.free()
 	readIsCheap := r.writeTimes.estimateNext(s.roundTrip) > 4*s.roundTrip
-	unconfirmed := !s.queueHasTurn() // a client that predates the queue record comes first
+	// confirmTurn won't check the queue if the next waiter is a client that predates the queue
+	// record.
+	unconfirmed := !s.queueHasTurn()
 	if s.hasQueueMark() && (readIsCheap || unconfirmed) {
 		r.startNextTurn(ctx, s)
 	}

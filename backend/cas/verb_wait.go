@@ -20,8 +20,8 @@ type waiter struct {
 	want        backend.Lease
 	ownerDigest string
 
-	contended bool   // another owner was seen
-	lastState *state // the result of the last step
+	contended bool   // another owner was seen holding or reserving the key
+	lastState *state // the state of the lock after the previous call of step
 
 	// changedHandsAt is when the waiter last saw a new hold or turn: see hasChangedHands.
 	changedHandsAt time.Time
@@ -85,7 +85,9 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 		w.arrived = s.now
 	}
 	if s.isRetired(w.ownerDigest) {
-		return &backend.Lease{}, nil // a hint: the Acquire that follows is refused
+		// Return a hint instead of a grant. The caller then calls Acquire, which refuses this
+		// owner.
+		return &backend.Lease{}, nil
 	}
 	if w.admit(ctx, s, w.applicant()) {
 		return w.take(ctx, s)
@@ -104,12 +106,15 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 
 	err = w.announceWaiting(ctx, s)
 	conflict := errors.Is(err, ErrConflict)
-	// The waiter can do without the mark, but a new turn has to be written.
+	// Ignore a failed write that only added the queue mark. But a new reservation of the key has to
+	// be stored.
 	if err != nil && !conflict && s.newTurn {
 		return nil, err
 	}
 	joined := w.ensureEntry(ctx, s)
-	owesMark := joined && !s.hasQueueMark() // the next step sets it
+	// If the waiter has just joined the queue and the lock's record does not show that yet, skip
+	// the pause, so that the next step adds the queue mark at once.
+	owesMark := joined && !s.hasQueueMark()
 	if !conflict && !owesMark {
 		w.pause(ctx, s, joined, unchanged)
 	}
@@ -130,9 +135,9 @@ func (w *waiter) classOfRead() limit.Class {
 	return limit.Ordinary
 }
 
-// hasChangedHands reports whether the key was granted or reserved anew between two reads. If the waiter is
-// a reader, it also counts when another reader has joined the holders, since the waiter may be
-// next.
+// hasChangedHands reports whether the key was granted or reserved anew between two reads. If the
+// waiter is a reader, it also counts when another reader has joined the holders, since the waiter
+// may be next.
 func (w *waiter) hasChangedHands(before, after *state) bool {
 	readerEntered := w.want.Reader && after.shared() && before.next != after.next
 	return before.First != after.First || before.Turn != after.Turn || readerEntered
@@ -155,7 +160,9 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 	if w.number == 0 && w.needsEntry() {
 		w.ensureEntry(ctx, s)
 	}
-	if s.wasShared && w.number == 0 { // renewals and releases don't pause, and so get ahead
+	// Back off if readers hold the key. Their renewals and releases don't pause, and so get to
+	// write first.
+	if s.wasShared && w.number == 0 {
 		sleep.For(ctx, backOff(s.roundTrip, min(w.keyRaces.losses, 5)))
 	}
 	return nil, nil
@@ -165,18 +172,18 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 // queue. A waiter with high latency may find the key free in every read, and would otherwise never
 // join.
 func (w *waiter) needsEntry() bool {
-	// A reader tries the barrier first, since its entry would send all later readers through the
-	// queue.
+	// A reader first tries for a while to get in by closing the barrier. Once it joins the queue,
+	// all later readers have to queue too.
 	if w.want.Reader {
 		return time.Since(w.keyRaces.firstLossAt) > maxPause
 	}
 	return w.keyRaces.losses > 1 // the first conflict may be with a copy of its own Swap
 }
 
-// announceWaiting writes what admit has changed, and adds the queue mark, which tells the holder that
-// somebody waits. Waiters write nothing else to the record of a held key, and one mark serves them
-// all. A waiter that can't write the queue sets the mark too, so that Inspect sees it. If that
-// waiter is a writer, its mark also stops new readers.
+// announceWaiting adds the queue mark to the lock's record, which tells the holder that somebody
+// waits. It also writes any change that call.admit has made to s. Waiters write nothing else to the
+// record of a held key, and one mark serves them all. A waiter that can't write the queue sets the
+// mark too, so that Inspect counts that waiter. If it is a writer, its mark also stops new readers.
 func (w *waiter) announceWaiting(ctx context.Context, s *state) error {
 	changed := *s // s stays as it is stored, unless the write succeeds
 	queued := w.firstNumber > 0 && w.number >= max(s.next, 1)
@@ -220,8 +227,8 @@ func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 	if s.reserved() {
 		limit = min(limit, maxPauseDuringTurn(s.Turn.length()))
 	}
-	// After joining, read again soon: the holder may have just found the queue empty, and be
-	// removing the mark.
+	// After joining the queue, read again soon. The holder may have found the queue empty just
+	// before, and may now be removing the queue mark from the lock's record.
 	if joined {
 		limit = min(limit, max(w.opts.Poll, 2*s.roundTrip))
 	}
@@ -264,10 +271,11 @@ func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
 	switch {
 	case w.number > 0:
 		ahead = int(min(int64(w.ahead), w.number-s.next))
-	case s.next > 0 && len(s.TurnList) > 0: // others have entries, and all of them go first
+	case s.next > 0 && len(s.TurnList) > 0: // not queued, so all queued waiters go first
 		ahead = maxQueueEntries
 	}
-	// All waiters of a client together read no more often than this number of waiters would.
+	// If a client has more than crowd waiters, their longest pause grows, so that together they
+	// read no more often than crowd waiters would.
 	const crowd = 50
 	longest := w.opts.MaxPoll * time.Duration(max(w.waiters.Load(), crowd)) / crowd
 	ofFirst := min(w.opts.Poll+age/8, longest)

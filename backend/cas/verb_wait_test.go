@@ -291,7 +291,7 @@ func TestDeadWaitersInARow(t *testing.T) {
 		s.releaseHolder()
 		got := wantServed(s.T, near, 3*time.Second)
 
-		time.Sleep(3 * time.Second) // the far waiter joins again
+		time.Sleep(3 * time.Second) // let the slow waiter rejoin the queue
 		s.startWaiter("next")
 		s.mustRelease(got)
 		wantServed(s.T, far, 5*time.Second)

@@ -28,7 +28,7 @@ type attempt struct {
 	// grantedRevision is the create revision of the entry whose token was returned to the caller.
 	grantedRevision int64
 
-	// readerGrant describes that grant if the owner is a reader.
+	// readerGrant describes the grant that was returned to the caller, if the owner is a reader.
 	readerGrant *readerGrant
 
 	// clockFloor is a lower bound for the next new token: the time in µs just before the entry was
@@ -127,8 +127,9 @@ func (a *attempt) markLeaseForRevocation() {
 	}
 }
 
-// cleanUp cleans up after an owner that has no entry any more, before its caller is told so. holder
-// is the lock's first entry, if that is known.
+// cleanUp revokes or recycles the etcd leases and the slot of an owner whose entry is gone. It has
+// to run before the caller learns that the entry is gone. holder is the lock's first entry, if that
+// is known.
 func (a *attempt) cleanUp(ctx context.Context, holder *entry) error {
 	left := a.planCleanup(holder)
 	a.entry = nil

@@ -218,7 +218,9 @@ func (c *cluster) grantLease(ctx context.Context, ttl seconds) (id leaseID, err 
 		return err
 	})
 	if errors.Is(err, backend.ErrFull) {
-		c.stall.reset() // only keep-alives can renew now
+		// A full cluster grants no new etcd leases, so keep-alives are the only way to renew. Stop
+		// blocking them.
+		c.stall.reset()
 	}
 	return id, err
 }
@@ -292,8 +294,8 @@ func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (a
 // keepAliveConn wraps a gRPC channel for sending keep-alives.
 type keepAliveConn struct{ grpc.ClientConnInterface }
 
-// Invoke returns errNoKeepAlive if the request fails in the way that is typical of the gRPC proxy.
-// It keeps the client from repeating such a request.
+// Invoke sends a keep-alive. If the other side cancels it, as etcd's gRPC proxy does, Invoke keeps
+// the client from repeating the request, and returns errNoKeepAlive.
 func (c keepAliveConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	call, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// This file has the decisions on which exclusion and the order of tokens rest. They send nothing
-// and read no clock.
+// This file contains the logic that ensures mutual exclusion and the order of tokens. Its functions
+// send no requests and read no clock.
 
 // maxClockToken is a time in the year 2112. A clock beyond it is wrong, and would use up the
 // tokens.

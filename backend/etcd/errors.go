@@ -41,7 +41,8 @@ func classifyError(err error) error {
 	case rpctypes.ErrUserEmpty:
 		return fmt.Errorf("%w; set the client's Username and Password", known)
 	case rpctypes.ErrTooManyRequests, rpctypes.ErrNotLeader,
-		// After these two errors the next request gets a new token, but see fixedTokenError.
+		// These two errors are temporary, since the next request gets a new auth token.
+		// fixedTokenError handles a configured token, which is never replaced.
 		rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision:
 		return backend.Unavailable(known)
 	}

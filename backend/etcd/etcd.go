@@ -69,7 +69,9 @@ type Backend struct {
 	attempts attemptTable
 	offset   lastOffset
 
-	needsClockFloor atomic.Bool // the tokens have yet to be raised to the clock
+	// needsClockFloor is true while the tokens have yet to be raised to the current time in µs. See
+	// Options.NoClockTokens.
+	needsClockFloor atomic.Bool
 }
 
 var (

@@ -22,7 +22,8 @@ import (
 	"github.com/distmutex/distmutex/internal/repair"
 )
 
-// These tests need no etcd. Those that do are in test/stores/etcd.
+// The tests in this package need no etcd server. Tests against a real server are in
+// test/stores/etcd.
 
 // clientOfUntrustedServer returns a client of a TLS server whose certificate it does not accept.
 func clientOfUntrustedServer(t *testing.T) *clientv3.Client {

@@ -57,8 +57,8 @@ func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any,
 	return status.FromContextError(ctx.Err()).Err()
 }
 
-// admitOverdueRequest reports whether there is room for another overdue request. If so, the request counts
-// until its context ends.
+// admitOverdueRequest reports whether there is room for another overdue request. If so, the request
+// counts until its context ends.
 func (c *cluster) admitOverdueRequest(request context.Context) bool {
 	select {
 	case c.overdueSlots <- struct{}{}:

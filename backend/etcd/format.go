@@ -27,7 +27,7 @@ const formatVersion = 1
 // version wrote it, or another program uses the prefix.
 var ErrFormat = errors.New("unknown format")
 
-// keyLayout names the keys below a prefix.
+// keyLayout is the prefix of all of a backend's etcd keys. Its methods build the keys below it.
 type keyLayout string
 
 // offset is the key of the number that is added to revisions to make tokens.
@@ -46,7 +46,7 @@ func (l keyLayout) lockOf(key string) (string, bool) {
 	return name, err == nil && strings.HasPrefix(rest, "queue/")
 }
 
-// lockKeys names the keys of one lock.
+// lockKeys is the common prefix of the etcd keys of one lock. Its methods build those keys.
 type lockKeys string
 
 func (k lockKeys) queue() string       { return string(k) + "queue/" }
@@ -114,7 +114,7 @@ func (s seconds) duration() time.Duration { return time.Duration(s) * time.Secon
 type record struct {
 	Format int         `json:"v"`
 	Owner  ownerDigest `json:"owner"`
-	TTL    seconds     `json:"ttl"`           // the length of the etcd lease Term
+	TTL    seconds     `json:"ttl"`           // the TTL of the etcd lease whose ID is in Term
 	Term   leaseID     `json:"term"`          // the etcd lease that expires with the owner's term
 	Park   leaseID     `json:"park,omitzero"` // the etcd lease that expires with the park
 
@@ -158,10 +158,12 @@ type entry struct {
 	// lease is the etcd lease that the entry is bound to: Term or Park, whichever lasts longer.
 	lease leaseID
 
-	// createRevision orders the queue.
+	// createRevision is the etcd revision at which the entry was created. The queue is ordered by
+	// it.
 	createRevision int64
 
-	// Every write of the entry is conditional on modRevision.
+	// modRevision is the etcd revision of the entry's last change. Every write of the entry is
+	// conditional on it.
 	modRevision int64
 }
 

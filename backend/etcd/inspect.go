@@ -98,8 +98,9 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	return b.wrapError(ctx, "describe", held.Key, b.lock(held.Key, digestOf(held)).describe(ctx, held, by))
 }
 
-// describe stores by in the holder's entry. It may overlap the owner's other calls, so it can't use
-// their attempt, which knows a reader's entry key. It therefore sees only the lock's oldest entry.
+// describe stores a description in the holder's entry. It sees only the lock's oldest entry. The
+// key of a later reader's entry is kept in the owner's attempt, which describe can't use because it
+// may run concurrently with the owner's other calls.
 func (l lock) describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	v, err := l.read(ctx)
 	if err != nil {
@@ -148,7 +149,8 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	return all, nil
 }
 
-// pageSize keeps an answer below gRPC's limit of 4 MiB, with the longest keys and descriptions.
+// pageSize is the number of keys that scan reads per request. It keeps an answer below gRPC's limit
+// of 4 MiB, even with the longest keys and descriptions.
 const pageSize = 256
 
 // scanResult is the result of scan.

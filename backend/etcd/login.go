@@ -21,7 +21,7 @@ type login struct {
 	begun atomic.Bool
 	done  chan struct{}
 
-	// err is the error of the request that has logged in. It is set before done is closed.
+	// err is the result of the request that triggered this login. It is set before done is closed.
 	err error
 }
 

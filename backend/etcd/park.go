@@ -38,7 +38,7 @@ func (a *attempt) park(ctx context.Context, held backend.Lease, d seconds, by ba
 		if err != nil || parkSuffices {
 			return err
 		}
-		if left >= d && e.Park != 0 { // the term outlasts both parks
+		if left >= d && e.Park != 0 { // the term outlasts both the old park and the new one
 			if rest, err := a.b.cluster.timeToLive(ctx, e.Park, raftTerm); err != nil || rest >= d {
 				return err
 			}

@@ -12,7 +12,7 @@ import (
 type readerGrant struct {
 	key     string // the key of the reader's entry
 	created int64  // the entry's create revision
-	since   int64  // the revision at which it was seen to hold the lock
+	since   int64  // a revision at which the reader was seen holding the lock
 	token   backend.Token
 }
 

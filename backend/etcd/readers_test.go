@@ -162,7 +162,7 @@ func TestRevokeEndsOnlyTheReadersThatItIsMeantFor(t *testing.T) {
 		{letters: "rrwr", token: 3, begun: false, want: 0}, // the token of a waiter
 		{letters: "rrwr", token: 4, begun: false, want: 0},
 		{letters: "wr", token: 1, begun: false, want: 0},
-		{letters: "xrb", token: 1, begun: false, want: 2}, // an interrupted call is repeated
+		{letters: "xrb", token: 1, begun: false, want: 2}, // a retry of an interrupted Revoke
 		{letters: "xrb", token: 9, begun: false, want: 0},
 		{letters: "xrb", token: 9, begun: true, want: 2},
 		{letters: "rr", token: 9, begun: true, want: 0}, // readers of a later hold

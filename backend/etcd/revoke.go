@@ -166,10 +166,10 @@ func (a *attempt) read(ctx context.Context) (*view, error) {
 	return nil, errEntryKeepsChanging
 }
 
-// revokeReadersTxn returns a transaction that revokes each reader whose entry is unchanged, and
-// bars its owner from acquiring again until the etcd lease spent expires. New readers don't see
-// that other readers were revoked, so it also adds a barrier entry for each revoked reader, which
-// keeps new readers out until that reader's entry expires.
+// revokeReadersTxn returns a transaction that revokes each reader whose entry is unchanged. The
+// argument spent is an etcd lease: until it expires, those owners can't acquire again. New readers
+// don't see that other readers were revoked. So the transaction also adds a barrier entry for each
+// revoked reader, which keeps new readers out until that reader's entry expires.
 func (l lock) revokeReadersTxn(readers queue, spent leaseID) *pb.TxnRequest {
 	all := new(pb.TxnRequest)
 	for _, e := range readers {

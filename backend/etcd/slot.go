@@ -10,7 +10,8 @@ import (
 // visits every deleted key of a queue whenever it reads that queue.
 type slot string
 
-// firstSlot is for an entry that is made only if the queue is empty.
+// firstSlot is the slot of a writer that does not wait: its entry is created only if the queue is
+// empty.
 const firstSlot slot = "first"
 
 // slotPool hands out the slots of one backend's waiters and readers. No other backend has the same

@@ -30,7 +30,8 @@ type spareLeases struct {
 
 const maxSpareLeases = 256
 
-// isStale reports whether l may be about to expire. The leader would then delay a keep-alive.
+// isStale reports whether l may be too close to its expiry to be reused. etcd's leader would delay
+// a keep-alive for such a lease.
 func (l lease) isStale() bool { return l.age(time.Now()) > l.ttl.duration()*9/10 }
 
 // take removes and returns the usable lease for ttl that was added last. It returns the zero lease

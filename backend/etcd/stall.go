@@ -20,7 +20,8 @@ type leaderStall struct {
 // The limit leaves the caller time to renew with a new etcd lease instead. It is longer if all
 // answers are slow, since those writes would then only add to the load.
 func (s *leaderStall) silenceLimit(ctx context.Context, roundTrip time.Duration) time.Duration {
-	// Allow two tries of askMembers, since one frozen member is not a stall.
+	// Leave time for two tries of askMembers. The first may go to a frozen member, which does not
+	// mean that the leader is stalled.
 	patience := s.timeout / 4
 	if deadline, ok := ctx.Deadline(); ok {
 		patience = min(patience, time.Until(deadline)/2)

@@ -31,7 +31,9 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 	for range maxConflictRounds {
 		e := v.first
 		if !e.belongsTo(digestOf(from)) {
-			return a.extend(ctx, v, to, false) // ErrLost, unless the call is repeated
+			// The old owner no longer holds the lock. extend succeeds if an earlier try of this
+			// Transfer has taken effect, and otherwise returns ErrLost.
+			return a.extend(ctx, v, to, false)
 		}
 		token := v.transferToken(from, to)
 		if token > backend.MaxToken {

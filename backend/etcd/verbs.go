@@ -153,14 +153,17 @@ func (a *attempt) create(ctx context.Context, join bool) (queueView, error) {
 	}
 	qv, err := a.decodeQueueView(resp, join)
 	if err != nil {
-		// Undo the write here, since a Release could not read the lock either.
+		// Undo the write here. A later Release could not, since it would fail to decode the lock
+		// too.
 		if resp.Succeeded {
 			a.markLeaseForRevocation()
 			_ = a.cleanUp(ctx, nil)
 		}
 		return queueView{}, err
 	}
-	if resp.Succeeded && qv.own != nil && qv.own.key != key { // the holder has joined its own queue
+	// If the owner already held the lock, this write has given it a second entry, which has to be
+	// removed later.
+	if resp.Succeeded && qv.own != nil && qv.own.key != key {
 		a.markLeaseForRevocation()
 	}
 	// The new reader holds the lock, but did not get the older reader's token. So the older reader
@@ -395,7 +398,8 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	}
 	err = backend.ReleaseAnswer(held, d.heldByOtherOrRevoked)
 	if err != nil && d.perhapsDeleted {
-		// Package mutex knows until when the lease was valid, and so whether it was lost.
+		// An unanswered request of this call may have freed the lock. Let package mutex decide
+		// whether the lock was lost, since it knows how long the lease was valid.
 		return backend.Repeated(err)
 	}
 	return err
@@ -403,7 +407,7 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 
 // leaveResult is the result of leave.
 type leaveResult struct {
-	deleted              bool // the answered request has deleted the entry
+	deleted              bool // etcd has confirmed the deletion of the entry
 	perhapsDeleted       bool // the entry is gone after a delete that got no reply
 	heldByOtherOrRevoked bool // another owner has the lock, or it is revoked; false if deleted
 }
@@ -444,7 +448,8 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d leaveResult, 
 	}
 	a.b.discardLease(ctx, park)
 	d.heldByOtherOrRevoked = first != nil
-	// Compare the revisions, since Revoke and Transfer keep the entry.
+	// After a Revoke or a Transfer the entry still exists, but is no longer the owner's. So compare
+	// the create revisions to see whether it is really gone.
 	d.perhapsDeleted = unanswered != 0 && (first == nil || first.createRevision != unanswered)
 	return d, nil
 }

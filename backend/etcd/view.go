@@ -8,15 +8,15 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// lock reads and writes the keys of one lock, for one owner or for none.
+// lock reads and writes the etcd keys of one lock, usually on behalf of one owner.
 //
 // A token is the revision at which the holder's entry was created, plus an offset. A write that
 // gives an entry a larger token raises the offset in the same step. Later entries have larger
 // revisions and read the offset before their grant, so their tokens are larger. All locks of a
 // prefix share the offset, so that a free lock needs no key.
 //
-// A reader does not see the other readers. So the rules are the same for every owner: it holds the
-// lock if its entry is the oldest that it sees.
+// When a reader reads the queue, it skips the entries of other readers. So one rule serves readers
+// and writers: an owner holds the lock if its entry is the oldest that it sees.
 type lock struct {
 	b     *Backend
 	keys  lockKeys
@@ -121,7 +121,8 @@ type writeResult struct {
 	inFlight bool // see cluster.txn; set even after an error
 }
 
-// write makes changes if e is unchanged.
+// write runs the operations in changes, provided that the entry e has not been modified since it
+// was read.
 func (l lock) write(ctx context.Context, e *entry, changes ...*pb.RequestOp) (writeResult, error) {
 	resp, inFlight, err := l.b.cluster.txn(ctx, &pb.TxnRequest{
 		Compare: entryUnchanged(e), Success: append(changes, l.viewOps()...), Failure: l.viewOps(),

@@ -24,8 +24,8 @@ const queueFrontSize = 8
 type queueView struct {
 	*view
 
-	// ahead has the keys of at most queueFrontSize+2 of those entries, the nearest first. It is nil
-	// if they were not read.
+	// ahead lists the keys of the entries that the owner waits for, the nearest first, up to
+	// queueFrontSize+2 of them. It is nil if they were not read.
 	ahead []string
 
 	offsetIsStale bool // an entry that was ahead has raised the offset since the view was read
@@ -83,8 +83,8 @@ func (a *attempt) wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		}
 	}
 
-	// The etcd lease has been running since the waiter's last renewal. But a hold's time limits
-	// count from Start, so set Start to now, and shorten the granted TTL instead.
+	// Set Start to now, since a hold's time limits count from Start. The etcd lease has been
+	// running since the waiter's last renewal, so the granted TTL is shortened to make up for that.
 	want.Start = time.Now()
 	v := w.position.view
 	if want.Start.Sub(w.renewed) >= want.TTL/8 || v.own.TTL != roundUpToSeconds(want.TTL) {
@@ -116,7 +116,8 @@ type waiter struct {
 // retryPause is the pause after a request or a watch has failed.
 const retryPause = 100 * time.Millisecond
 
-// awaitTurn returns nil when the owner is the holder or has lost its entry.
+// awaitTurn blocks until the owner holds the lock or has lost its queue entry. It returns nil in
+// both cases.
 func (w *waiter) awaitTurn(ctx context.Context) error {
 	defer w.stopWatch()
 	var failingSince time.Time
@@ -156,7 +157,9 @@ func (w *waiter) step(ctx context.Context) error {
 	if due <= 0 {
 		return w.renew(ctx)
 	}
-	if len(w.position.ahead) == 0 { // a repeated Wait has found the entry, but not those before it
+	// A repeated Wait finds its existing entry without reading the entries ahead of it. Read them
+	// now.
+	if len(w.position.ahead) == 0 {
 		return w.refresh(ctx)
 	}
 	if key, isPrefix := w.watchTarget(); w.watch == nil || w.watch.key != key {
@@ -240,7 +243,7 @@ func (w *waiter) refreshOps() []*pb.RequestOp {
 	return append(ops(w.listAheadOp(w.position.own.createRevision)), look...)
 }
 
-// updatePosition takes the view from a response that ends with the answers to refreshOps.
+// updatePosition sets w.position from resp, which must end with the answers to refreshOps.
 func (w *waiter) updatePosition(resp *pb.TxnResponse) error {
 	qv, err := w.decodeQueueView(resp, true)
 	switch {
@@ -263,8 +266,8 @@ func (w *waiter) renew(ctx context.Context) error {
 		return err
 	}
 	if !slices.Equal(before, w.position.ahead) {
-		// The watch has not reported this change yet. A new watch shows whether the stream has gone
-		// silent.
+		// The queue has changed, but the watch has not reported it yet, so the stream may be dead.
+		// Replace the watch: creating a new one tests the stream.
 		w.stopWatch()
 	}
 	// Send no keep-alive while an earlier rebind may be in flight, since that write would move the
@@ -278,7 +281,9 @@ func (w *waiter) renew(ctx context.Context) error {
 	}
 	switch {
 	case isLeaseGone(err):
-		return errEntryKeepsChanging // the next read finds no entry, or the next rebind has another lease
+		// Make the caller retry. Either its next read finds that the entry is gone, or the next
+		// rebind uses another etcd lease.
+		return errEntryKeepsChanging
 	case err != nil:
 		return err
 	}

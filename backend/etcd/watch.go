@@ -10,8 +10,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// watch reports the deletions of a key, or of all keys with a prefix. In the second case an event
-// has the last value, unless that was compacted.
+// watch is a subscription to the deletions of a key, or of all keys with a prefix. For a prefix,
+// each event includes the deleted value, unless etcd has compacted it.
 type watch struct {
 	key      string
 	isPrefix bool

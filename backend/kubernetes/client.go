@@ -47,8 +47,9 @@ type client struct {
 	lastReply time.Time
 }
 
-// maxInFlight keeps the requests and the watches within the 100 streams of one HTTP/2 connection.
-// net/http dials for each request that finds no free stream, so a burst would open hundreds.
+// maxInFlight limits the number of concurrent requests, so that they and the watches fit into the
+// 100 streams of one HTTP/2 connection. net/http dials for each request that finds no free stream,
+// so a burst would otherwise open hundreds of connections.
 const maxInFlight = 64
 
 // abandonedRequestTimeout is how long a request may run, counted from its start, if its caller has

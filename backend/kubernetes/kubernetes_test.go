@@ -243,7 +243,9 @@ func TestRequestsPauseAfterA429(t *testing.T) {
 		b := mustOpen(t, f.config(), nil)
 		held := mustAcquire(t, b, "held")
 		f.setIntercept(refuseWith429("", 1, "30"))
-		for range 9 { // a call in the last Timeout of the pause would wait for its end
+		// Stop before the 30 s pause is nearly over. With less than Options.Timeout left, a call
+		// would wait for the pause to end instead of failing.
+		for range 9 {
 			_, err := b.Acquire(t.Context(), newLease("other", "a"))
 			if wantErrorIs(t, err, backend.ErrUnavailable); !apierrors.IsTooManyRequests(err) {
 				t.Errorf("%v does not wrap the server's reply", err)
@@ -289,7 +291,7 @@ func TestErrorsAreClassified(t *testing.T) {
 		name     string
 		response *http.Response
 		err      error
-		want     error // nil if the error must have no mark
+		want     error // the error that the result must match; nil if it stays unclassified
 	}{
 		{"400", errorResponse(apierrors.NewBadRequest("bad")), nil, nil},
 		{"404 of a proxy is no missing Lease", proxy(404), nil, nil},

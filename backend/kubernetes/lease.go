@@ -66,7 +66,8 @@ func keyOf(l *coordinationv1.Lease) (string, bool) {
 // leaseVersion identifies one state of a Lease, and has what a write needs to know about that
 // state. Package cas passes it from the read to the write as text, so the store needs no cache.
 type leaseVersion struct {
-	// UID is needed because a restored cluster can repeat a ResourceVersion.
+	// UID identifies the Lease object. ResourceVersion alone is not enough, because a restored
+	// cluster can repeat it.
 	UID types.UID
 
 	ResourceVersion string
@@ -74,7 +75,10 @@ type leaseVersion struct {
 	Stamp       string // the stamp of the record's term
 	Shown       string // the record's owner, if the spec shows it as the holder
 	Transitions int32
-	Shared      bool // another program has created, holds or has added metadata to the Lease
+
+	// Shared is true if another program has created the Lease, holds it, or has added metadata to
+	// it.
+	Shared bool
 }
 
 func (v leaseVersion) String() string {
@@ -90,7 +94,7 @@ func parseVersion(text string) (v leaseVersion, err error) {
 	return v, err
 }
 
-// entryOf returns a Lease as an entry without a clock.
+// entryOf converts a Lease to a cas.Entry. It leaves the server's clock reading unset.
 func entryOf(l *coordinationv1.Lease) (cas.Entry, error) {
 	if f, ok := l.Labels[formatLabel]; ok && f != formatVersion {
 		return cas.Entry{}, fmt.Errorf("%w: the Lease %s has format %q, and this version of distmutex knows format %s; upgrade this program",

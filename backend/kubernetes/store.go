@@ -76,7 +76,9 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	}
 	l, err := s.write(ctx, key, version != "", body)
 	if isConflict(err) || isMissing(err) {
-		return "", cas.Conflict(false) // only a request that the server has refused is sent again
+		// The write can't have conflicted with a copy of itself, since the client resends only
+		// requests that the server has refused.
+		return "", cas.Conflict(false)
 	}
 	if err = s.denials.classifyError(err); err != nil {
 		// Report a conflict if the Lease exists already: the server checks the quota before it

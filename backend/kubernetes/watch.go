@@ -40,7 +40,7 @@ type leaseWatch struct {
 // leaseState is what a watch has seen of a Lease.
 type leaseState struct {
 	last    leaseEvent
-	changed chan struct{} // closed and replaced when last changes
+	changed chan struct{} // closed and replaced whenever the last field changes
 }
 
 func (w *leaseWatch) stateOf(name string) *leaseState {

@@ -33,7 +33,7 @@ func TestAMillionKeysLeaveNoMemoryBehind(t *testing.T) {
 			t.Fatalf("name %d: token %d, %v", i, held.Token, err)
 		}
 		if i%10 == 0 {
-			continue // its holder dies
+			continue // let the lease expire, as if its holder had died
 		}
 		if err := b.Release(t.Context(), held); err != nil {
 			t.Fatal(err)

@@ -84,7 +84,7 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	return decisiveError(b.callBoth(func(_ int, s memberStore) error { return s.Describe(ctx, s.withOwnTicket(held), by) }))
 }
 
-// Revoke implements [backend.Revoker]. It takes the key from the hold in each store that has it.
+// Revoke implements [backend.Revoker]. It revokes the hold in each store where that hold exists.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
 	var left [2]time.Duration
 	errs := b.callBoth(func(i int, s memberStore) (err error) {

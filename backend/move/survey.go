@@ -30,8 +30,8 @@ type storeView struct {
 
 func (v storeView) busy() bool { return v.taken || v.waiting > 0 }
 
-// surveyKey inspects key in both stores. While one store stays down, it does not ask the other,
-// whose answer would not change the result.
+// surveyKey inspects key in both stores. If a store was down the last time and is still down,
+// surveyKey skips the other store, whose answer would not change the result.
 func (b *Backend) surveyKey(ctx context.Context, key string) (s keySurvey) {
 	for i := range b.stores {
 		if b.wasDown[i].Load() && b.viewStore(ctx, i, key).down {

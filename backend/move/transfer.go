@@ -127,7 +127,8 @@ func (b *Backend) acquireForTransfer(ctx context.Context, store int, to backend.
 	got, err := b.stores[store].Acquire(ctx, to)
 	switch {
 	case errors.Is(err, backend.ErrHeld):
-		// The holder may be another importer, so make the next call look again.
+		// The holder may be another process that is importing the same lease. Remove the note, so
+		// that a retry checks again which store lacks the lease.
 		b.storeAcquiredForTransfer.remove(to)
 		return backend.Lease{}, backend.WrapError(ctx, "transfer", to.Key, "", errHeldInOtherStore)
 	case err != nil:

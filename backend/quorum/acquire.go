@@ -95,8 +95,9 @@ func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *
 		b.token = before.token
 		b.shared = before.shared
 	case want.Start.Before(before.parkEnds):
-		// Prefer the token of the parked lease, but allow another token if no majority can still
-		// reach it. The nodes may have lost the lease, and nobody relies on it while it is parked.
+		// Ask for the token of the parked lease, but accept another token if a majority can no
+		// longer agree on it. The nodes may have lost the lease, and nobody relies on a lease while
+		// it is parked.
 		b.choice = tokenChosen
 		b.token = max(before.token, want.Token)
 	}

@@ -19,10 +19,13 @@ type ballot struct {
 	// want is the requested lease, with the ticket that is sent to the nodes.
 	want backend.Lease
 
-	ticket        string // the caller's ticket, which the grant returns unchanged
-	votes         *votes[backend.Lease]
-	held          backend.Lease // the grant; set before the round is won
-	anyNodeMissed atomic.Bool   // a node has failed or refused; any goroutine may set it
+	ticket string // the caller's ticket, which the grant returns unchanged
+	votes  *votes[backend.Lease]
+
+	// held is the granted lease. It is set before the round is closed as successful.
+	held backend.Lease
+
+	anyNodeMissed atomic.Bool // a node has failed or refused; any goroutine may set it
 	acquireTally
 }
 
@@ -31,7 +34,8 @@ func (b *ballot) finish() (backend.Lease, error) {
 	return b.end(b.votes.collect(b.ctx, b.advance))
 }
 
-// advance sends the requests that the votes so far call for, and reports whether they are decisive.
+// advance examines the votes so far, and asks nodes to raise their tokens where needed. It reports
+// whether the votes decide the attempt.
 func (b *ballot) advance() bool {
 	if b.count(isOK) >= b.need {
 		b.dropSkewedGrants()
@@ -67,8 +71,8 @@ func (b *ballot) raiseTokens() {
 	}
 }
 
-// end acts on the verdict, unless collecting has failed with err, and returns the result of
-// Acquire.
+// end finishes the attempt and returns the result of Acquire. err is the error from collecting the
+// votes. If err is nil, the verdict decides the result.
 func (b *ballot) end(err error) (backend.Lease, error) {
 	defer b.call.end()
 	if v := b.verdict(); err == nil && v != agreed {

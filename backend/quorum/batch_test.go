@@ -391,7 +391,8 @@ func TestProbeDoesNotDependOnTheOrderOfReplies(t *testing.T) {
 	}
 }
 
-// A silent minority costs no time unless a key depends on it, and then only once.
+// Probe waits for a minority of silent nodes only if it needs their answers to decide a key. After
+// it has waited once, it does not wait for them again.
 func TestProbeWaitsForSilentNodesAtMostOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newBatchNodes(5)

@@ -118,7 +118,8 @@ func ExampleUncountedError() {
 	// true recovering
 }
 
-// During its quarantine, a node stores only repairs. No answer of its Acquire counts.
+// A quarantined node stores a lease only if the Acquire is a repair. It returns an UncountedError
+// either way, so that its answer does not count toward a majority.
 func ExampleIsRepair() {
 	ctx, store := context.Background(), memory.New(nil)
 	acquire := func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

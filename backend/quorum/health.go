@@ -57,7 +57,7 @@ type health struct {
 	reportedQuarantine bool // OnNode was told of a quarantine since the node was last in use
 
 	quarantine     error     // why the node is quarantined; nil if it is not
-	quarantineEnds time.Time // the end of that quarantine; in the past if it is unknown
+	quarantineEnds time.Time // when the quarantine ends; in the past if unknown
 
 	// needsRecheck is set if the node is a Guard and has failed since setQuarantine, so that it may
 	// have restarted.
@@ -66,7 +66,7 @@ type health struct {
 	checkedAt time.Time // when the last recheck began
 
 	identityFailures int   // failures of Identity in a row
-	identityErr      error // the last such failure
+	identityErr      error // the last error from Identity
 }
 
 func (h *health) isSetAsideLocked(now time.Time) bool {
@@ -184,8 +184,9 @@ func (h *health) untilPingLocked(now time.Time) time.Duration {
 	return h.pingedAt.Add(pause).Sub(now)
 }
 
-// paceResend returns how long the caller has to wait before it resends requests to the node. Zero
-// means that it sends them now. If the node is set aside, they then count as its next ping.
+// paceResend returns how long the caller has to wait before it resends requests to the node. If the
+// result is zero, the caller resends them now. For a node that is set aside, paceResend records
+// that resend as a ping, which delays the next ping.
 func (h *health) paceResend(now time.Time) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -215,8 +216,8 @@ func (h *health) beginRequest(now time.Time) {
 	}
 }
 
-// cancel undoes begin for a request that may not have been sent, and so says nothing about the
-// node's health.
+// cancel undoes beginRequest for a request that may not have been sent. Such a request says nothing
+// about the node's health.
 func (h *health) cancel(begun time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

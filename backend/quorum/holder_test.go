@@ -38,8 +38,9 @@ func lockForRival(c cluster) {
 	}
 }
 
-// A rival has the key on a minority, and one more node loses its reply. That is not a majority
-// against the holder, so the holder's second Acquire has an unknown outcome, and releases nothing.
+// The holder repeats its Acquire. A minority of the nodes refuses, since a rival has the key there,
+// and one more node's reply is lost. No majority has refused, so Acquire must report an unknown
+// outcome and release nothing.
 func TestHolderIsRefusedByAMajorityOnly(t *testing.T) {
 	for name, floor := range map[string]backend.Token{"repeat": 0, "raise": 1000} {
 		t.Run(name, func(t *testing.T) {
@@ -174,8 +175,8 @@ func TestRetryAfterShortenedTTLExpiresGetsNewToken(t *testing.T) {
 	})
 }
 
-// A renewal that reaches the servers in time keeps the hold, even if the quorum had already
-// forgotten the owner.
+// The holder renews so late that the quorum has already forgotten it, but before the lease has
+// expired on the servers. The quorum must treat it as the holder again.
 func TestHolderWhoRenewedLateIsRefusedByAMajorityOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

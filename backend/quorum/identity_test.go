@@ -93,8 +93,9 @@ func TestDuplicateServerDetectedLateDoesNotCount(t *testing.T) {
 	})
 }
 
-// OnNode reports a node whose Identity fails, with the reason, even if the node answers releases. A
-// replica does that when it has nothing to release.
+// OnNode must report a node whose Identity call fails, with the error, even if the node still
+// answers Release calls. A replica is such a node: it answers a Release when it has nothing to
+// release.
 func TestOnNodeReportsIdentityFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, c := newIdentityDouble("x", memory.New(nil)), newIdentityDouble("y", memory.New(nil)), newIdentityDouble("z", memory.New(nil))

@@ -140,7 +140,8 @@ func (v keyView) decide() (seen backend.Inspection, known bool) {
 	switch {
 	case len(held)+undecided+unanswered < v.need: // the key is free, whatever the other nodes say
 		return v.describeFree(leftovers), true
-	case v.pendingReplies == 0 && len(held) >= v.need: // locked, but not with one token
+	// A majority of the nodes has the key locked, but no majority agrees on a token.
+	case v.pendingReplies == 0 && len(held) >= v.need:
 		return v.describeHold(0, held), true
 	}
 	return backend.Inspection{}, false

@@ -60,8 +60,8 @@ func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	return nil
 }
 
-// refusalSuggestsPark reports whether the node has refused and keeps the key locked for longer than the
-// caller's term, which suggests a park.
+// refusalSuggestsPark reports whether the node has refused and keeps the key locked for longer than
+// the caller's term, which suggests a park.
 func (b *ballot) refusalSuggestsPark(r *acquireReply) bool {
 	return r.has(isHeld) && r.value.TTL > b.want.TTL
 }

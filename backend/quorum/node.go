@@ -19,11 +19,15 @@ type node struct {
 	index   int
 	name    string
 	backend backend.Backend
-	stack   *backend.Stack // makes the optional calls, and checks those that may bypass a layer
-	waiter  backend.Waiter // nil if the node has no Wait
-	guard   Guard          // nil if only the node's Acquire tells of a quarantine
-	clock   Clock          // nil if the node does not report its clock
-	queuer  Queuer         // nil if the node wakes all waiters
+
+	// stack calls the backend's optional methods, such as Inspect and Park. It also checks the
+	// calls that may bypass a middleware layer.
+	stack *backend.Stack
+
+	waiter backend.Waiter // nil if the node has no Wait
+	guard  Guard          // nil if only the node's Acquire tells of a quarantine
+	clock  Clock          // nil if the node does not report its clock
+	queuer Queuer         // nil if the node wakes all waiters
 
 	slots   chan struct{} // one element for each request in flight
 	health  health
@@ -198,13 +202,13 @@ func (nr nodeRequest) takeInFlightSlot() bool {
 	}
 }
 
-// runAndNoteOutcome runs an operation that can give the owner the key or extend its term, and records the
-// outcome in the owner's state. The caller must already have counted the request there.
+// runAndNoteOutcome runs an operation that can give the owner the key or extend its term, and
+// records the outcome in the owner's state. The caller must already have counted the request there.
 func (nr nodeRequest) runAndNoteOutcome(ctx context.Context, c *call, verb func(ctx context.Context) error) error {
 	sent := false
 	err := nr.run(ctx, func(ctx context.Context) error {
 		err := verb(ctx)
-		// Set sent here, since run replaces the error of a time-out.
+		// Examine err inside the callback, since after a time-out run returns a different error.
 		sent = isAnswer(err) || !backend.Unsent(err)
 		return err
 	})

@@ -28,8 +28,8 @@ type keyOrder struct {
 	last []lastRequestsDone
 }
 
-// lastRequestsDone has the channels that are closed when the last requests to a node are done: one for
-// holders, and one for all other owners. A channel is nil if its request is done.
+// lastRequestsDone has the channels that are closed when the last requests to a node are done: one
+// for holders, and one for all other owners. A channel is nil if its request is done.
 type lastRequestsDone struct{ other, holder chan struct{} }
 
 // call is one operation in progress, such as an Acquire, for one key and one owner. Its methods
@@ -82,9 +82,9 @@ type queuedRequest struct {
 	finished chan struct{}    // closed when this request is done
 }
 
-// enqueueRequest puts a request behind all earlier requests to the node. If isHolder is set, the owner has
-// the lock and keeps it, and the request waits only for that owner's earlier requests. The caller
-// must call done on the result.
+// enqueueRequest puts a request behind all earlier requests to the node. If isHolder is set, the
+// owner has the lock and keeps it, and the request waits only for that owner's earlier requests.
+// The caller must call done on the result.
 func (c *call) enqueueRequest(node int, isHolder bool) *queuedRequest {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()

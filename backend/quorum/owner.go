@@ -21,18 +21,24 @@ type ownerState struct {
 	released bool   // Release was called, so nothing else is sent
 	ticket   string // the ticket of the queue entry that Wait made
 
-	askedAt   time.Time     // when the lease was first requested; zero if it never was
-	granted   bool          // the caller was told of a grant
-	token     backend.Token // the token of that grant
-	shared    bool          // whether that grant was shared
-	leaseEnds time.Time     // the end of that grant, or of a grant whose reply may have been lost
+	askedAt time.Time     // when the lease was first requested; zero if it never was
+	granted bool          // the caller was told of a grant
+	token   backend.Token // the token that the caller was granted
+	shared  bool          // whether that grant was shared
+
+	// leaseEnds is when the caller's lease expires. It also covers a lease that may have been
+	// granted although the reply was lost.
+	leaseEnds time.Time
 
 	requestedExpiry time.Time // the latest end of any term that an Acquire or a Renew has asked for
 
 	description *description // the last description that a majority has stored
 
-	parkEnds        time.Time // when the last park that a node may have is over; zero if there was no Park
-	parkedLeaseLost bool      // a park was lost, and the owner has not asked for the lease since
+	parkEnds time.Time // when the last park that a node may have is over; zero if there was no Park
+
+	// parkedLeaseLost is set when Park finds that too few nodes still have the lease. The owner's
+	// next Acquire clears it.
+	parkedLeaseLost bool
 
 	repair *repair // nil if none is planned or running
 
@@ -66,7 +72,8 @@ type ownerOnNode struct {
 
 	described *description // what the node last stored; nil after it lost the lease
 
-	// repairTries counts the attempts to repair this node since it last extended its promise.
+	// repairTries counts the attempts to repair this node. It is reset whenever the promise field
+	// is extended.
 	repairTries int
 
 	lastRequestDone chan struct{} // closed when the last request ends; nil if none is in progress
@@ -150,8 +157,9 @@ func (s *ownerState) isUntouched(node int) bool {
 	return s.hasFullHistory && s.nodes[node].requests == 0
 }
 
-// noteAcquire records that the lease is requested. It returns the earlier state, and whether the
-// owner may hold the lease already. isNew means that the call shows no sign of an earlier one.
+// noteAcquire records that the owner has called Acquire. It returns the owner's state before the
+// call, and whether the owner may hold the lease already. isNew is true if this appears to be the
+// owner's first call.
 func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, again bool) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -170,7 +178,9 @@ func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, a
 	ends := want.Start.Add(want.TTL)
 	s.granted = again && s.granted
 	if s.granted {
-		s.keepUntil(ends) // the caller's grant ends as before, unless this call succeeds
+		// Keep the state for the requested term, but leave the lease's expiry unchanged until this
+		// call has succeeded.
+		s.keepUntil(ends)
 	} else {
 		s.extend(ends)
 	}
@@ -260,14 +270,14 @@ func (c *call) notePark(held backend.Lease, d time.Duration) (repeated bool) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
-	s.cancelRepairs() // Park repairs the nodes itself
+	s.cancelRepairs() // Park itself gives the lease to the nodes that lack it
 	repeated = !s.parkEnds.IsZero()
 	s.askedAt = cmp.Or(s.askedAt, held.Start)
 	s.keepParked(held.Start.Add(d))
 	return repeated
 }
 
-// keepParked records that a node may have the key parked until then.
+// keepParked records that the key may stay parked on some node until the given time.
 func (c *call) keepParked(until time.Time) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -281,9 +291,9 @@ func (c *call) noteParkedLeaseLost() {
 	c.owner.parkedLeaseLost = true
 }
 
-// markReleasedIfStillLost marks the owner of a lost parked lease as released, so that it is granted nothing
-// until the release is done. It does nothing and reports false if the owner has asked for the lease
-// again since the loss.
+// markReleasedIfStillLost marks the owner as released after its parked lease was lost, so that the
+// owner is granted nothing until the release is done. If the owner has called Acquire since the
+// loss, it does nothing and reports false.
 func (c *call) markReleasedIfStillLost() bool {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -434,8 +444,9 @@ func (c *call) undoSend(node int) {
 	n.unanswered = max(n.unanswered-1, 0) // noteAnswer may have reset the count
 }
 
-// noteRequestSent counts the request of a Wait or a Transfer, which is sent even if the owner is released.
-// The node may give the owner an entry in its queue, or the lease, which a Release has to undo.
+// noteRequestSent counts the request of a Wait or a Transfer, which is sent even if the owner is
+// released. The node may give the owner an entry in its queue, or the lease, which a Release has to
+// undo.
 func (c *call) noteRequestSent(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()

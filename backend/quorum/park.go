@@ -71,7 +71,7 @@ func (q *Backend) releaseLater(ctx context.Context, held backend.Lease) {
 	time.AfterFunc(q.opts.NodeTimeout, func() {
 		defer c.end()
 		if c.markReleasedIfStillLost() {
-			_ = q.Release(ctx, held) // a node that misses it gets it later
+			_ = q.Release(ctx, held) // the release is resent to any node that misses it
 		}
 	})
 }
@@ -107,8 +107,9 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 	return err
 }
 
-// awaitRequests waits until each node has answered all requests of the owner, or is set aside. A
-// node that misses a Park or its Release would otherwise be wrong for as long as the park.
+// awaitRequests waits until each node has answered all requests of the owner, or is set aside.
+// Otherwise a node could miss a Park, or the Release of a parked lease, and keep the wrong state
+// for the whole duration of the park.
 func (q *Backend) awaitRequests(ctx context.Context, c *call) {
 	for i, n := range q.nodes {
 		for last := c.ownerStateOn(i).lastRequestDone; last != nil; {

@@ -34,13 +34,16 @@ type pendingReleases struct {
 	mu      sync.Mutex
 	queue   releaseQueue
 	byOwner map[string]*pendingRelease // indexes the releases in queue
-	timer   *time.Timer                // the next attempt to send them; nil if none is planned
+
+	// timer starts the next attempt to send the releases. It is nil if no attempt is planned.
+	timer *time.Timer
+
 	sending bool
 	closed  bool
 }
 
-// pendingRelease is a release that has yet to reach a node. It keeps its call open, so that the
-// owner is known to be released until the release is sent or forgotten.
+// pendingRelease is a release that has yet to reach a node. It holds a reference to its call until
+// it is sent or dropped, so that the quorum still remembers that the owner was released.
 type pendingRelease struct {
 	lease backend.Lease
 	call  *call

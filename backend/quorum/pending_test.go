@@ -196,7 +196,8 @@ func TestPendingReleasesAreSentOldestFirst(t *testing.T) {
 		if err := q.Release(t.Context(), newer); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(20 * ms) // the renewal times out, and neither release is tried again yet
+		// Wait until the renewal has timed out, but not so long that either release is retried.
+		time.Sleep(20 * ms)
 		nodes[2].thaw()
 		nodes[2].setDown(false)
 		time.Sleep(2 * time.Second)

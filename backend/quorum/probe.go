@@ -89,7 +89,9 @@ func stampOf(s *tally[[]backend.Stamp], key int) (stamp backend.Stamp, decided b
 	nodesWith := func(stamp backend.Stamp) int {
 		return s.countFunc(func(r *reply[[]backend.Stamp]) bool {
 			reportsIt := r.value != nil && r.value[key] == stamp
-			credible := stamp != 0 || r.has(isOK) // see node.probe
+			// Believe that a key is free only if the node returned no error, since the node may
+			// otherwise have lost the lease. See node.probe.
+			credible := stamp != 0 || r.has(isOK)
 			return reportsIt && credible
 		})
 	}

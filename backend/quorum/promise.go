@@ -18,7 +18,8 @@ type promise struct {
 	start, until time.Time
 }
 
-// promiseOf returns the promise of a grant. A node may shorten the term, or count it from earlier.
+// promiseOf returns the period for which a node's grant is valid. The granted lease may have a
+// shorter TTL or an earlier Start than the requested lease.
 func promiseOf(want, got backend.Lease) promise {
 	if got.Start.IsZero() || got.Start.After(want.Start) {
 		got.Start = want.Start

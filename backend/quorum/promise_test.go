@@ -169,7 +169,9 @@ func TestHoldOutlivesSlowRestartsThatWaitForTheQuarantine(t *testing.T) {
 			n.restart()
 			renewFor(t, q, held, 10*time.Second)
 			if !guards {
-				renewFor(t, q, held, time.Second) // its repair shows that the quarantine is over
+				// Without a Guard, only an Acquire shows that the quarantine is over. Keep
+				// renewing, so that the quorum sends the node an Acquire as a repair.
+				renewFor(t, q, held, time.Second)
 			}
 		}
 	})
@@ -223,8 +225,9 @@ func TestRenewalIgnoresNodeWhoseClockIsAhead(t *testing.T) {
 	})
 }
 
-// A restarting node is set aside after it has missed several renewals, and would normally get only
-// a single request as a health check. All holds must still survive a rolling restart.
+// Several holds must all survive a rolling restart. That is harder than for one hold: a restarting
+// node misses several renewals and is set aside, and such a node normally gets only a single
+// request, as a health check.
 func TestManyHoldsOutliveQuickRestartsOfAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newGuardedNodes(3)

@@ -125,7 +125,9 @@ func TestQuarantinedMinorityFailsNoCall(t *testing.T) {
 		nodes[1].setErrAndClock(errRecovering, 0)
 		for i := range 5 {
 			held := mustAcquire(t, q, fmt.Sprint(i))
-			synctest.Wait() // a release would keep the last node from being asked
+			// Wait until the Acquire has reached all nodes. An earlier Release would cancel the
+			// request to the last node.
+			synctest.Wait()
 			if err := errors.Join(q.Renew(t.Context(), held), q.Release(t.Context(), held)); err != nil {
 				t.Error(err)
 			}

@@ -20,10 +20,10 @@ var (
 	scheduleCount = flag.Int64("schedules", effort.Rounds[int64](200), "how many seeds TestRandomSchedules runs")
 )
 
-// TestRandomSchedules runs clients against nodes whose messages are late, lost,
-// or applied without an answer, and whose clocks are off by less than the drift
-// allowance. One minority of the nodes is silent or forgets its counters, never
-// a lock.
+// TestRandomSchedules runs clients against nodes whose messages are late, lost, or applied without
+// an answer, and whose clocks are off by less than the drift allowance. A fixed minority of the
+// nodes is often silent, and the nodes start with different token counters. No node ever loses a
+// lock.
 func TestRandomSchedules(t *testing.T) {
 	holds := 0
 	for seed := *firstSeed; seed < *firstSeed+*scheduleCount && !t.Failed(); seed++ {

@@ -30,7 +30,8 @@ func acquireReaderOnAllNodes(t *testing.T) (nodes []*remoteNode, q *quorum.Backe
 			t.Fatal(err)
 		}
 	}
-	nodes[1].setDelay(5 * ms) // let the largest and the smallest token decide
+	// Delay node 1, so that the nodes with the largest and the smallest token form the majority.
+	nodes[1].setDelay(5 * ms)
 	defer nodes[1].setDelay(0)
 	q = quorumOf(t, nodes...)
 	if held = mustAcquireOnAllNodes(t, q, readerLease("a")); !held.Shared {

@@ -59,8 +59,9 @@ func TestNodeIsNotRepairedAfterItsRelease(t *testing.T) {
 	})
 }
 
-// Once a late repair is being released on a node, a renewal on that node does not count, since the
-// release frees the key when it arrives.
+// If a repair reaches a node too late, the quorum sends that node a release. From then on the
+// node's renewals must not count toward a majority, since the release frees the key whenever it
+// arrives.
 func TestNodeDoesNotCountWhileItsReleaseMayComeLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const slow, often = 240 * ms, 120 * ms // the calls to node 2 fall ever further behind

@@ -21,7 +21,7 @@ type remoteNode struct {
 	store        *memory.Backend
 	delay        time.Duration // added to each request
 	down         bool          // it refuses connections
-	frozen       bool          // it keeps requests in backlog
+	frozen       bool          // requests wait in backlog until the node thaws
 	backlog      []func()
 	inFlight     int
 	peakInFlight int

@@ -34,7 +34,8 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	return err
 }
 
-// renew renews the lease on one node, and returns nil if that counts.
+// renew renews the lease on one node. It returns nil if the renewal succeeds and counts toward a
+// majority.
 func (nr nodeRequest) renew(ctx context.Context, c *call, held backend.Lease) error {
 	if nr.round.failed() || !c.trySend(nr.index) {
 		return nr.wrap(backend.ErrLost)
@@ -108,9 +109,9 @@ func (n *node) admitHolder(op string, c *call, r *round) (nodeRequest, error) {
 }
 
 // reacquire sends an Acquire to a node that lacks the key, and reports whether the node may have
-// the key now. It sends the Acquire only after a majority has confirmed the lease, before until,
-// and if the owner is not released. It runs as a part of a queued request, so that a release queues
-// behind it.
+// the key now. It sends the Acquire only if a majority has confirmed the lease, the deadline
+// (until) has not passed, and the owner is not released. It runs as a part of a queued request, so
+// that a release queues behind it.
 func (n *node) reacquire(ctx context.Context, held backend.Lease, until time.Time, c *call, r *round) bool {
 	select {
 	case <-r.closed:
@@ -136,8 +137,8 @@ func (n *node) reacquire(ctx context.Context, held backend.Lease, until time.Tim
 		return err == nil || isQuarantined(err)
 	}
 
-	// Release the lease on this node, and ask the node no more. Its grant may have come after the
-	// majority's lease was over.
+	// This node may have granted the lease after it had expired on the majority. So release the
+	// lease on this node, and send the node no further requests for this owner.
 	c.noteReleaseOn(n.index)
 	_ = nr.release(ctx, held, c)
 	return false

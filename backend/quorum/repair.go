@@ -88,10 +88,11 @@ func (rs *repairScheduler) plan(ctx context.Context, c *call, held backend.Lease
 	}
 }
 
-// needsRepair reports whether the node lacks the lease, and an early renewal can change that. A
-// node that has missed one renewal keeps the lease until the next renewal, so a node lacks the
-// lease only if its promise ends more than half a term before the lease does. A quarantined node
-// gets no repair, since its grant would not count.
+// needsRepair reports whether the node lacks the lease and an early renewal could restore it. The
+// node counts as lacking the lease only if its last counted term (its promise) ends more than half
+// a TTL before the lease does. That excludes a node that has merely missed one renewal, and so
+// keeps the lease until the next renewal. A quarantined node gets no repair, since its grant would
+// not count.
 func (n *node) needsRepair(c *call, held backend.Lease) bool {
 	owner := c.ownerStateOn(n.index)
 	halfway := owner.leaseEnds.Add(-held.TTL / 2)

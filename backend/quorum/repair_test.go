@@ -25,8 +25,9 @@ type racedQuorum struct {
 	repairs     atomic.Int64
 }
 
-// newRacedQuorum returns a quorum whose last node is held by the loser for loserStays, and has the
-// given latency. The other nodes answer after 2 ms.
+// newRacedQuorum returns a quorum of three nodes. On the last node, the loser of a race holds the
+// key for the duration loserStays. That node answers after the given latency, and the others after
+// 2 ms.
 func newRacedQuorum(t *testing.T, loserStays, latency time.Duration) *racedQuorum {
 	r := new(racedQuorum)
 	var nodes []backend.Backend
@@ -124,7 +125,7 @@ func TestRepairTriesAreLimitedByCountAndTTL(t *testing.T) {
 func TestEndOfAHoldCancelsItsRepair(t *testing.T) {
 	for name, c := range map[string]struct {
 		end     func(*testing.T, *racedQuorum, backend.Lease) error
-		repairs int64 // how many repairs the end function causes
+		repairs int64 // the number of repairs that ending the hold causes
 	}{
 		"Release": {end: func(t *testing.T, q *racedQuorum, held backend.Lease) error { return q.Release(t.Context(), held) }},
 		"Close":   {end: func(t *testing.T, q *racedQuorum, _ backend.Lease) error { return q.Close(t.Context()) }},

@@ -40,7 +40,7 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	// current readers, so on a node with readers the revocation waits until the inspections have
 	// been compared.
 	inspections := newSurvey[backend.Inspection](q, "revoke", key)
-	compared := make(chan struct{}) // closed when mismatch is set
+	compared := make(chan struct{}) // closed when checkReadersToken has returned
 	var mismatch error
 	q.spawn(func() {
 		defer close(compared)
@@ -52,7 +52,9 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 			inspections.cast(n.index, before, err)
 			own := token
 			switch {
-			case err != nil: // a writer or a leftover can be revoked without the inspection
+			// Revoke even though the inspection has failed. Only readers need the inspection; a
+			// writer or a leftover does not.
+			case err != nil:
 			case before.Readers > 0:
 				<-compared
 				if mismatch != nil {
@@ -93,13 +95,15 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 // node's current readers.
 var errReadersTokenUnverified = errors.New("too few nodes answer to tell whether the token is that of its readers: inspect the key again")
 
-// checkReadersToken returns nil if the token names the present readers: at least one node has
-// readers with this token, and a majority has readers whose token is not token+1. It returns
-// ErrLost if the missing nodes can't make that true.
+// checkReadersToken returns nil if token belongs to the key's current readers. That requires two
+// things: at least one node has readers with this token, and a majority of the nodes has readers
+// with a token other than token+1. It returns ErrLost if the nodes that have not answered are too
+// few to meet these conditions.
 //
-// One node with the token is not enough. A node that has missed a writer may give that writer's
-// token to later readers, while the writer's own majority gives those readers token+1. Other
-// differences between the nodes' tokens are normal, for example because their clocks differ.
+// The second condition rules out the token of the previous writer. A node that missed that writer
+// may reuse the writer's token for later readers, while the majority that saw the writer gives
+// those readers token+1. Other differences between the nodes' tokens are normal, for example
+// because their clocks differ.
 func checkReadersToken(ctx context.Context, inspections *votes[backend.Inspection], token backend.Token) error {
 	isAt := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token == token }
 	isNotNext := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token != token+1 }

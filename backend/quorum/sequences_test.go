@@ -15,10 +15,11 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// TestRandomSequences makes all sequences of calls that the contract allows, of which package mutex
-// makes only a few. A call is repeated after any answer, after its term, and after a refusal.
-// Raises, waits and releases come in between, and processes close their quorum and start again. Now
-// and then a minority of the nodes is unhealthy.
+// TestRandomSequences picks at random among all call sequences that the backend contract allows.
+// Package mutex uses only a few of them. The test repeats calls after any answer, including a
+// refusal, and after the lease has expired. In between, owners raise their tokens, wait and
+// release, and processes close their quorum and start again. Now and then a minority of the nodes
+// is unhealthy.
 func TestRandomSequences(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+effort.Rounds(*scheduleCount/4) && !t.Failed(); seed++ {
 		synctest.Test(t, func(t *testing.T) {

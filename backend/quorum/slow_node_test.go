@@ -149,7 +149,8 @@ func TestRepairOfUnaskedNodeIsReleased(t *testing.T) {
 			got = mustAcquire(t, q, fmt.Sprint(i))
 			time.Sleep(3 * ms) // give the quorum time to ask all nodes that are not set aside
 		}
-		time.Sleep(got.TTL / 2) // after that there is no early renewal
+		// Wait for the second half of the term, in which the quorum makes no background repairs.
+		time.Sleep(got.TTL / 2)
 		sick.Store(false)
 		time.Sleep(2 * time.Second)
 		if c[0].holder() != "" {

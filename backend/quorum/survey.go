@@ -32,7 +32,7 @@ func (v *votes[T]) ask(ctx context.Context, n *node, timeout time.Duration, f fu
 	})
 }
 
-// skip casts an error for a node that is not asked.
+// skip records the given error as the node's vote, without asking the node.
 func (v *votes[T]) skip(n *node, why error) {
 	var none T
 	v.cast(n.index, none, n.wrap(v.op, v.key, why))

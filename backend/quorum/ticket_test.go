@@ -181,7 +181,8 @@ func TestTicketIsKeptAcrossAttempts(t *testing.T) {
 		if len(waits) != 3 || waits[0] == "" || waits[0] != waits[1] || waits[2] == waits[0] || waits[2] == "" {
 			t.Fatalf("Wait showed %q", waits)
 		}
-		// The refusals of these two nodes decide the attempt, so the third node may not be asked.
+		// Check only the first two nodes. Their refusals decide the attempt, so the Acquire might
+		// never be sent to the third node.
 		for i, n := range nodes[:2] {
 			if asked := n.tickets("acquire"); !slices.Equal(asked, waits[:1]) {
 				t.Errorf("Acquire showed node %d %q, Wait %q", i, asked, waits)

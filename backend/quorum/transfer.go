@@ -112,11 +112,13 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 	return s, s.collect(ctx, s.definite)
 }
 
-// chooseArbiter returns the node that decides between two transfers of a lease, or nil if none
-// qualifies. It is the first node that answers promptly and has the key, for this lease or a later
-// one. Nodes are ordered by their servers' identities, since processes may list them differently.
+// chooseArbiter returns the node that picks the winner if two callers transfer the same lease, or
+// nil if no node qualifies. A node qualifies if it answers promptly and has the key locked, for
+// this lease or a later one. The arbiter is the first such node in the order of the servers'
+// identities, since processes may list the nodes differently.
 //
-// Where a bare majority has the key, all callers wait for the same nodes and choose the same one.
+// If the key is on just enough nodes for a majority, all callers wait for those same nodes, and so
+// choose the same arbiter.
 func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	begun := time.Now()
 	s := newSurvey[bool](q, "transfer", from.Key)

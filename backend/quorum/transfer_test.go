@@ -129,8 +129,8 @@ func TestLateRepairDoesNotFreeATransferredKey(t *testing.T) {
 	})
 }
 
-// Two importers use the same credential at the same moment. At most one gets the key, and if
-// neither does, the key is free again.
+// Two processes call Transfer for the same lease at the same moment. At most one gets the key, and
+// if neither does, the key is free again.
 func TestOneOfTwoTransfersGetsTheKey(t *testing.T) {
 	won := 0
 	for seed := range uint64(200) {
@@ -198,8 +198,8 @@ func TestTransferNeedsAMajorityThatHadTheOldOwner(t *testing.T) {
 			nodes := newRemoteNodes(n)
 			held := mustAcquireOnAllNodes(t, quorumOf(t, nodes...), leaseFor("giver"))
 			for _, node := range nodes[n/2:] {
-				// The restarted nodes would grant an Acquire, and the others are one short of a
-				// majority.
+				// Wipe enough nodes to leave the lease one node short of a majority. Transfer must
+				// then fail, although the wiped nodes would grant an Acquire.
 				node.restartEmpty()
 			}
 			q := quorumOf(t, nodes...)
@@ -247,7 +247,7 @@ func TestTransferDoesNotWaitForASickNode(t *testing.T) {
 				if took := time.Since(begun); err != nil || took > 5*ms {
 					t.Fatalf("node %d is %s: got %v after %v", sick, name, err, took)
 				}
-				// The release must not overtake the transfer on the sick node.
+				// On the faulty node, the release must not arrive before the transfer.
 				if err := q.Release(t.Context(), got); err != nil {
 					t.Fatal(err)
 				}

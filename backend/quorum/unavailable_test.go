@@ -79,7 +79,7 @@ func TestReleaseSkipsNodesThatNeverGotTheAcquire(t *testing.T) {
 			dead := func() backend.Backend {
 				d := backendtest.New(memory.New(nil))
 				d.OnRequest(func(context.Context, backendtest.Call) error {
-					time.Sleep(5 * ms) // the one that is alive grants first
+					time.Sleep(5 * ms) // let the live node grant the lease first
 					return down
 				})
 				return d

@@ -47,8 +47,8 @@ func kindOf(err error) replyKind {
 	return isFailed
 }
 
-// discard turns a reply into a failure. If the node was asked for a larger token, its next reply
-// still replaces this one.
+// discard turns a reply into a failure. It keeps the isRaising flag, so that if the node was asked
+// for a larger token, the answer to that request still replaces this reply.
 func (r *reply[T]) discard(why error) {
 	r.replyKind &= isRaising
 	r.replyKind |= isFailed
@@ -131,10 +131,14 @@ func isRefusalByReaders(r *acquireReply) bool { return r.has(isHeld) && r.value.
 // shared lease, any majority will do.
 type acquireTally struct {
 	*tally[backend.Lease]
-	aside         []int // the nodes that are set aside
-	grantedBefore bool  // the call is repeated, and its caller was told of a grant
-	choice        tokenChoice
-	token         backend.Token // the token that a majority must reach
+	aside []int // the nodes that are set aside
+
+	// grantedBefore is true if this call is a repeat, and an earlier call has already returned the
+	// lease to the caller.
+	grantedBefore bool
+
+	choice tokenChoice
+	token  backend.Token // the token that a majority must reach
 
 	// proposed is the token that a node with time-based tokens derives from the attempt's Start.
 	proposed backend.Token

@@ -51,7 +51,7 @@ func TestVerdictOnAHeldLease(t *testing.T) {
 		{"+ l +", nil, agreed},
 		{"+ ? ?", nil, undecided},
 		{"+ l ?", nil, undecided},
-		{"! l ?", nil, undecided}, // it can't succeed, but may still be lost
+		{"! l ?", nil, undecided}, // success is impossible, but ErrLost is still possible
 		{"l l ?", nil, refused},
 		{"l l ? ?", nil, refused},
 		{"+ + ! !", nil, outcomeUnknown},
@@ -131,7 +131,7 @@ func TestGrantedTTLComesFromNodesWithTheChosenToken(t *testing.T) {
 	for i, l := range []backend.Lease{
 		{TTL: time.Second, First: 2},
 		{TTL: 9 * time.Second, First: 4, Start: start.Add(-6 * time.Second)}, // it ends after 3 s
-		// A later Start gains nothing.
+		// A Start later than the request's Start does not lengthen the lease.
 		{TTL: 5 * time.Second, First: 3, Start: start.Add(time.Hour)},
 		{TTL: 7 * time.Second, First: 1},
 		{TTL: time.Hour, First: 6}, // this grant has a larger token, so it does not count

@@ -56,8 +56,8 @@ func (v *votes[T]) cast(node int, value T, err error) {
 	}
 }
 
-// castWithoutWaking delivers a node's reply without waking the collecting goroutine. It reports whether
-// that goroutine needs to be woken.
+// castWithoutWaking delivers a node's reply without waking the collecting goroutine. It reports
+// whether that goroutine needs to be woken.
 func (v *votes[T]) castWithoutWaking(node int, value T, err error) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -76,8 +76,8 @@ func (v *votes[T]) collect(ctx context.Context, enough func() bool) error {
 	return v.q.wrap(v.op, v.key, err)
 }
 
-// drain counts the votes that have arrived, one at a time, and never waits. It reports whether
-// collecting is over, because enough has reported true or no node is left to answer.
+// drain counts the votes that have arrived, one at a time, and never waits. It returns true if
+// collecting is over: either enough() has returned true, or no node is left to answer.
 func (v *votes[T]) drain(enough func() bool) bool {
 	for !enough() && v.count(isReplyPending) > 0 {
 		if !v.hasUnread() {
@@ -98,8 +98,8 @@ func (v *votes[T]) hasUnread() bool {
 	return len(v.unread) > 0
 }
 
-// awaitVerdict collects the votes on a Renew, a Park or a Release, and ends the round. It returns nil if
-// a majority agreed.
+// awaitVerdict collects the votes on a Renew, a Park or a Release, and ends the round. It returns
+// nil if a majority agreed.
 func (v *votes[T]) awaitVerdict(ctx context.Context) (err error) {
 	defer func() { v.close(err == nil) }()
 	if err := ctx.Err(); err != nil {

@@ -181,8 +181,9 @@ func (abandoningHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook 
 	}
 }
 
-// If an abandoned request still has no connection when its grace period ends, it is not sent once
-// it gets a connection. That holds whatever hooks the client of New has.
+// A caller gives up while its request is waiting for a connection. If the connection is ready only
+// after the request's grace period, the request must not be sent. That must hold whatever hooks
+// were added to the client that New gets.
 func TestHookMayDeriveItsContext(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var hold atomic.Bool

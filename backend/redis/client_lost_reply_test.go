@@ -192,9 +192,9 @@ func TestBackendReleasesARefusedAttemptThatWasSentTwice(t *testing.T) {
 	})
 }
 
-// An attempt is refused, and the release that cleans up after it is lost too. That release frees
-// the key whenever it arrives, so the owner must not use a grant that its earlier request wins in
-// the meantime.
+// An Acquire is refused, and the backend's clean-up release gets no answer. Meanwhile an earlier
+// request of the same owner may still take the key. The backend must not report that as a grant,
+// since the release would free the key whenever it arrived.
 func TestOwnerIsRefusedWhileItsCleanUpMayArrive(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		// Once this channel is closed, the backend can't repeat the clean-up.
@@ -265,7 +265,9 @@ func TestRepeatedReleaseReportsThatItWasSentAgain(t *testing.T) {
 		b, other, ctx := newBackend(t, defaultClient(t, p.Addr)), newBackend(t, direct), t.Context()
 		warmUp(t, b)
 		held, granted := mustAcquire(t, b, newLease("k", queueTestTTL)), make(chan error, 1)
-		held.Start = time.Now() // mimic a renewal, so that the script is the only request
+		// Change Start, as a renewal does. Release then runs its script at once, and sends no other
+		// request.
+		held.Start = time.Now()
 		_ = b.Release(ctx, newLease("loads the script", queueTestTTL))
 		next := newLease("k", queueTestTTL)
 		go func() {
@@ -276,7 +278,8 @@ func TestRepeatedReleaseReportsThatItWasSentAgain(t *testing.T) {
 		lost := p.LoseReply(1, held.Owner)
 		err := b.Release(ctx, held)
 		<-lost
-		// The error is nil if a stall has outlasted the waiter's first term.
+		// Accept a nil error too: if the machine stalls, the waiter's first term may expire before
+		// the retry.
 		if err != nil && !backend.SentAgain(err) {
 			t.Errorf("got %v, which does not say that it was sent again", err)
 		}

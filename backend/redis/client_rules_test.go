@@ -36,7 +36,7 @@ type clientKind struct {
 	client func(addr string) goredis.UniversalClient
 }
 
-// serverSet are the servers of a clientKind.
+// serverSet holds the servers that were started for a clientKind.
 type serverSet struct {
 	primaries []*redistest.Server
 	sentinel  *redistest.Server // nil unless clients ask it for the primary
@@ -102,7 +102,7 @@ func quietLongTTLOptions() *redis.Options {
 type faultyLinkRig struct {
 	*testing.T
 	store  redis.Closer
-	stack  backend.Backend // store, possibly behind a layer
+	stack  backend.Backend // the store field, possibly wrapped in middleware
 	link   *redistest.Proxy
 	direct *goredis.Client // reaches the first primary without the link
 	key    string
@@ -152,7 +152,7 @@ func (k clientKind) connect(t *testing.T, addrs []string, o *redis.Options) (red
 	return redis.New(clients[0], o)
 }
 
-// childContextLayer gives each call an ordinary context of its own.
+// childContextLayer is middleware that gives each call a child context from context.WithCancel.
 var childContextLayer = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -358,7 +358,8 @@ func TestOverlappingCallsShareAConnectionIfThereIsNoOther(t *testing.T) {
 				r := clientKinds[0].newTrial(t, serverSet{primaries: []*redistest.Server{s}}, quietLongTTLOptions())
 				forbidConnections(r)
 				r.link.Delay(0, 5*time.Millisecond)
-				// Repeat the round after a failure. A stall makes the open connection look dead.
+				// Repeat the round after a failure, since a stall of the machine can make the
+				// client mistake its open connection for a dead one.
 				eventually(t, "a round of overlapping calls has no failure", func() bool {
 					var callers errgroup.Group
 					for range 4 {
@@ -432,10 +433,13 @@ func (r *faultyLinkRig) resetConnections() {
 	open := r.link.Traffic().Opened
 	r.link.Cut()
 	eventually(r.T, "the connections are closed", func() bool { return r.link.Traffic().Closed >= open })
-	time.Sleep(5 * time.Millisecond) // Open's client does not check a connection just used
+	// Wait a moment, since the client from Open checks whether a connection is closed only if the
+	// connection has been idle.
+	time.Sleep(5 * time.Millisecond)
 }
 
-// contextUntil returns a lazy context, like those of a session, that ends when event fires.
+// contextUntil returns a context that ends when event fires. The context comes from package lazy,
+// as a session's contexts do.
 func (r *faultyLinkRig) contextUntil(event <-chan struct{}) context.Context {
 	ctx := lazy.WithCancel(r.Context())
 	go func() {

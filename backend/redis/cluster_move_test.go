@@ -59,8 +59,9 @@ func checkStepwiseSlotMove(t *testing.T, c *redistest.Cluster) {
 	t.Logf("%d renewals, %d refusals, %d holds; %d calls were to be repeated", load.renewed.Load(), load.refused.Load(), load.granted.Load(), load.retried.Load())
 }
 
-// checkAtomicSlotMove has the servers themselves move a slot to each master in turn, while its
-// locks are renewed, tried, waited for, acquired and released. No call may have to be repeated.
+// checkAtomicSlotMove uses the servers' atomic migration to move a slot to each master in turn.
+// Meanwhile the slot's locks are renewed, tried, waited for, acquired and released. The test fails
+// if any call needs a retry.
 func checkAtomicSlotMove(t *testing.T, c *redistest.Cluster) {
 	if f := c.Masters[0].Flavour; f == redistest.Redis7 {
 		t.Skipf("nothing to check: %s moves slots key by key", f)

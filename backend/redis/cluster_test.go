@@ -50,7 +50,7 @@ func newBackendWithOptions(t testing.TB, client goredis.UniversalClient, o *redi
 }
 
 // runSuiteOnSelectedFlavour runs the conformance suite under "make long", but only if f is the
-// server flavour that isSelectedFlavour picks for the index turn.
+// server flavour that isSelectedFlavour picks for testIndex.
 func runSuiteOnSelectedFlavour(t *testing.T, testIndex int, f redistest.Flavour, client func(testing.TB) *redis.Backend) {
 	if !isSelectedFlavour(f, testIndex) {
 		return

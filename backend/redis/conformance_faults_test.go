@@ -29,8 +29,8 @@ type clientRoutes struct {
 // request, which may be a handshake or belong to another lease. A proxy can pick out the requests
 // of one owner.
 func faultyNetworks(servers []*redistest.Server, connect func(t testing.TB, addrs []string) backend.Backend) (all []conformance.Harness, proxiesOf func(backend.Backend) []*redistest.Proxy) {
-	// proxies maps each client to its proxies. Keeping them in a layer around the client would hide
-	// its batches.
+	// proxies maps each client to its proxies. A wrapper around the client could store them
+	// instead, but would hide the client's support for batches.
 	var proxies sync.Map
 	all = make([]conformance.Harness, len(servers))
 	for i, s := range servers {

@@ -48,8 +48,8 @@ func TestConformanceOfAStrictClient(t *testing.T) {
 	})
 }
 
-// This test runs the suite with the client that Open makes, also with few connections and on one
-// flavour.
+// This test runs the suite with the client that Open makes. It uses a pool of two connections, and
+// only one server flavour.
 func TestConformanceOfAnOpenedBackend(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
@@ -122,7 +122,9 @@ func TestQuorumConformance(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		if effort.IsLong() {
-			t.Parallel() // the run under faults alone outlasts all other tests
+			// Run the flavours in parallel, since the run with faults takes longer than all other
+			// tests.
+			t.Parallel()
 		}
 		servers := redistest.StartClocked(t, f, quorumSize)
 		connect := func(t testing.TB, addrs []string) backend.Backend { return newDeclaredQuorum(t, addrs) }

@@ -46,7 +46,7 @@ func Example_fencedWrite() {
 	client, stop := newExampleClient()
 	defer stop()
 
-	// Do passes such a context to its function.
+	// In a real program, a mutex's Do method supplies the context with the token.
 	first := fencing.NewContext(context.Background(), 33)
 	second := fencing.NewContext(context.Background(), 34)
 	fmt.Println(setFenced(first, client, "report", "draft"))

@@ -22,7 +22,8 @@ func startExampleServer() *miniredis.Miniredis {
 	if err := s.Start(); err != nil {
 		panic(err)
 	}
-	s.SetTime(time.Now()) // its keys do not age, so its clock must stand still too
+	// Freeze the server's clock, to match its TTLs: miniredis does not count them down.
+	s.SetTime(time.Now())
 	return s
 }
 

@@ -15,8 +15,8 @@ func (b *Backend) OwnerStates() int {
 	return len(b.server.owners.states)
 }
 
-// Listening reports whether the subscription of a key is confirmed, on whichever server has it.
-// With the protocol handoff, there must also be a waiter.
+// Listening reports whether a server has confirmed the subscription that wakes the waiters of key.
+// If b uses the handoff protocol, the subscription must also have a waiter.
 func (b *Backend) Listening(key string) bool {
 	subscriber, err := b.server.subscribers.forKey(key)
 	if err != nil {
@@ -45,7 +45,7 @@ var (
 	HolderKey      = holderKey
 	ReadersKey     = readersKey
 	GapKey         = gapKey
-	SourceKey      = tokenSourceKey // the counter of Tokens
+	SourceKey      = tokenSourceKey // the key of the counter that type Tokens uses
 	Slot           = hashSlot
 	KeySlot        = keySlot
 )
@@ -56,8 +56,8 @@ const Unawaited = unawaitedMark
 // SetHeartbeat sets how often the subscription is checked. Call it before the first Wait.
 func (b *Backend) SetHeartbeat(d time.Duration) { b.server.subscribers.main.Heartbeat = d }
 
-// CopyOf gives b the inbox of a, as if b ran in a copy of a's process. Call it before the first
-// Wait.
+// CopyOf makes b listen on the same inbox channel as the backend a, as if b ran in a clone of a's
+// process. Call it before the first Wait.
 func (b *Backend) CopyOf(a *Backend) {
 	b.server.subscribers.main.Inbox = a.server.subscribers.main.Inbox
 }

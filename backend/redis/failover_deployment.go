@@ -92,7 +92,8 @@ func (s *server) declareNew(ctx context.Context) error {
 	if err := set.Err(); err != nil {
 		return err
 	}
-	// Any quarantine from now on is due to a restart or a failover.
+	// Mark the servers as used: a later quarantine can only mean a restart or a failover, not that
+	// they are new.
 	s.quarantineLog.wasUsed.Store(true)
 	for _, own := range s.ShardKeys(ctx, tenuresKey, len(infos)) {
 		// Ignore a failure, since the declaration is stored already. A shard that misses this copy

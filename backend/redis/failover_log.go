@@ -26,7 +26,7 @@ type quarantineLog struct {
 	tenureByRecord map[string]string
 
 	latestTenure string    // the tenure whose quarantine ends last
-	latestEnd    time.Time // when that quarantine ends
+	latestEnd    time.Time // when the quarantine of latestTenure ends
 }
 
 func newQuarantineLog(server string, log *slog.Logger, onNode func(backend.NodeState)) *quarantineLog {

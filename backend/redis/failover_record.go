@@ -49,7 +49,8 @@ func (s *server) tenureAge(ctx context.Context, t tenure, key string) (time.Dura
 	if s.isPermanentRefusal(err) {
 		return 0, err
 	}
-	// Ask the shard's record again even if there is nothing to copy, since time has passed.
+	// Copy the age from the common record to the shard's record. Make the request even if there is
+	// nothing to copy, since it returns the tenure's age, which has grown meanwhile.
 	return s.recordTenure(ctx, own, t, common)
 }
 

@@ -133,8 +133,9 @@ func checkOwnersDiffer(t *testing.T, b *redis.Backend, mine, theirs backend.Leas
 	return b.Release(ctx, held)
 }
 
-// For any text in the counter and any floor, a token is exact, is larger than all earlier tokens,
-// and fits in a double. Lua computes with doubles, which have some odd values.
+// Whatever text is stored in the counter, and whatever floor is requested, a token must be exact,
+// be larger than all earlier tokens, and fit in a double. Lua computes with doubles, which have
+// special values such as NaN and infinity.
 func FuzzTokens(f *testing.F) {
 	const most = int64(backend.MaxToken)
 	for _, s := range []string{"", "0", "7", "007", "-1", "+1", "1.0", "1e3", " 1", "1 ", "1\n", "0x10", "nan", "inf", "9007199254740991",

@@ -8,7 +8,7 @@ import (
 type fuzzedReply struct {
 	value   any
 	plain   bool
-	native  bool // the client may believe in a native command
+	native  bool // the client may think that the server supports DELEX or DELIFEQ
 	deleted bool // a native command says that it has deleted the lock
 }
 
@@ -28,8 +28,9 @@ func (s fuzzedReply) allowedOutcomes(verb string) []string {
 	return all
 }
 
-// scriptOutcome returns what the reply means as a script's answer. A bare number is a grant only if
-// it is the current time, which no fuzz input is.
+// scriptOutcome returns what the reply means if it comes from a script. It treats a reply that is a
+// single number as unknown. Such a reply is a grant only if the number is the current time, and
+// fuzz inputs never contain that time.
 func (s fuzzedReply) scriptOutcome(verb string) string {
 	a, _ := s.value.([]any)
 	if len(a) == 0 {
@@ -73,8 +74,8 @@ func isNumberText(v any, least uint64) bool {
 	return err == nil && n >= least && n <= 1<<53
 }
 
-// commandOutcomes lists what the reply can mean if each of a verb's plain or native commands gets
-// it.
+// commandOutcomes lists the possible outcomes of a verb that uses plain or native commands instead
+// of a script, if the server gives this same reply to each command.
 func (s fuzzedReply) commandOutcomes(verb string) []string {
 	_, failed := s.value.(error)
 	array, isArray := s.value.([]any)
@@ -87,7 +88,8 @@ func (s fuzzedReply) commandOutcomes(verb string) []string {
 		return []string{"held"}
 	case verb == "renew" && s.value == nil:
 		return []string{"lost"}
-	// The key is free, or one key was deleted, or the owner "1" holds it.
+	// A nil reply means that the key is free. The reply 1 means either that one key was deleted, or
+	// that an owner named "1" holds the key.
 	case verb == "release" && (s.value == nil || s.value == int64(1)):
 		return []string{"done", "lost"}
 	case s.plain && verb != "acquire" && (!isArray || len(array) > 0):

@@ -22,7 +22,7 @@ type simNetwork struct {
 	mu     sync.Mutex
 	random *rand.Rand
 
-	// conns maps each connection to its pipe to the process.
+	// conns maps each connection to the network's end of the net.Pipe that leads to the process.
 	conns map[*simConn]net.Conn
 
 	maxDelay      time.Duration // the longest extra delay of a chunk
@@ -131,7 +131,8 @@ func (s *simConn) forward(from, to net.Conn, answers bool) {
 	pieces := make(chan delayedChunk, 1000)
 	go func() {
 		defer close(pieces)
-		// A writer must not block: it may hold a mutex, and the bubble's time would then stop.
+		// Close the pipe when reading stops, so that writes to it fail instead of blocking. A
+		// blocked writer may hold a mutex, and the synctest bubble's clock would then stop.
 		defer from.Close()
 		last := time.Now()
 		for greeting := true; ; greeting = false {

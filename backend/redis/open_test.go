@@ -424,8 +424,8 @@ func TestFirstErrorDoesNotBypassTheClientsDialer(t *testing.T) {
 	})
 }
 
-// firstCallErrors passes c to each constructor that takes a client, and makes one call on each result.
-// It returns the errors by the constructor's name.
+// firstCallErrors passes c to each constructor that takes a client, and makes one call on each
+// result. It returns the errors by the constructor's name.
 func firstCallErrors(t *testing.T, c goredis.UniversalClient) map[string]error {
 	t.Helper()
 	o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}

@@ -70,8 +70,8 @@ type scripted struct {
 	*server
 	guard *guard.Guard // nil if the server is never quarantined
 
-	// usesHintedQueue is true if this value is part of the hinted protocol, and so uses that protocol's
-	// queue.
+	// usesHintedQueue is true if this value is part of the hinted protocol, and so uses that
+	// protocol's queue.
 	usesHintedQueue bool
 }
 

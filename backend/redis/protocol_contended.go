@@ -19,8 +19,11 @@ const (
 )
 
 // contendedKeys remembers the keys for which a caller was recently refused or had to wait. That
-// saves two requests. A waiter makes its ticket from the server's time in the reply to its attempt.
-// And a release after a wait skips the native command, which fails if somebody else waits.
+// allows two shortcuts, each of which saves a request:
+//   - A waiter makes its queue ticket from the server time in the reply to its attempt, instead of
+//     asking for the time.
+//   - A release after a wait skips the native delete command, which fails if others are waiting.
+//
 // Exclusion does not depend on either shortcut.
 type contendedKeys struct {
 	life time.Duration // equals contentionLife, unless a test lengthens it

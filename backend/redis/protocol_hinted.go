@@ -87,8 +87,8 @@ func (h *hinted) ticketFor(ctx context.Context, want backend.Lease) (string, err
 	}
 	now := h.server.contended.serverNow(want.Key)
 	rank := cmp.Or(backend.RankOf(want.Ticket), now)
-	// Send the request also if the key's primary is unknown, since the client knows where to
-	// subscribe only after a first reply.
+	// Ask for the server's time also if the key's primary is still unknown. The client needs a
+	// first reply to learn where to subscribe.
 	knowsPrimary := now != 0 || h.server.Route(want.Key) != nil
 	if rank == 0 || !knowsPrimary {
 		r, err := h.server.owners.do(ctx, want, func() (reply, error) {
@@ -156,7 +156,8 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 	}
 }
 
-// pollOnce polls in the queue or outside it.
+// pollOnce sends one request to check whether the waiter should try for the lock. queued says
+// whether the waiter uses the queue.
 func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, queued bool) (reply, error) {
 	if queued {
 		return h.poller.poll(ctx, want)
@@ -175,8 +176,9 @@ func awaitSubscription(ctx context.Context, w listener, r reply) (bool, error) {
 // waitOutsideQueue waits without joining the queue, for a caller that lacks the permission to join.
 // It returns a hint after a release or when the next poll is due.
 //
-// The waiter subscribes to outsideQueueChannel so that scripts count it as outside the queue. They count
-// connections, and its connection is subscribed to insideQueueChannel too.
+// Scripts count subscribed connections, and this waiter's connection is already subscribed to
+// insideQueueChannel. So it also subscribes to outsideQueueChannel, or scripts would take it for a
+// queued waiter.
 func (h *hinted) waitOutsideQueue(ctx context.Context, at *wake.Subscriber, want backend.Lease) (hint backend.Lease, err error) {
 	hint.Ticket = want.Ticket + unqueuedSuffix
 	w, err := h.server.listenOutsideQueue(ctx, at, want.Key, outsideQueueChannel(want.Key))

@@ -152,8 +152,8 @@ func (q hintedRig) joinsWithOneRequest(t *testing.T) {
 	wantServed(t, served, earlier, want, later)
 }
 
-// scriptWatchHook is a hook that notes whether a script was sent. A Backend sends the text the
-// first time.
+// scriptWatchHook is a hook that records whether a certain script was sent. It matches the script's
+// text, which a Backend sends on the script's first use.
 type scriptWatchHook struct {
 	text   string // a part of the script
 	before func() // if set, it is called before the script is sent
@@ -214,7 +214,7 @@ func (q hintedRig) retryKeepsQueuePosition(t *testing.T) {
 	wantServed(t, served, back, later)
 }
 
-// reserve leaves a key free, and reserved for a waiter that never asks.
+// reserve leaves key unlocked, but reserved for a waiter that never calls Acquire.
 func (q hintedRig) reserve(t *testing.T, key string) {
 	b := q.newProcess(t)
 	held := mustAcquire(t, b, newLease(key, 30*time.Second))
@@ -320,8 +320,9 @@ func TestReleaseWakesOnlyThoseWhoNeedIt(t *testing.T) {
 	})
 }
 
-// recordBroadcasts subscribes to the lock's channel by a pattern, which no script counts. The function that it
-// returns gives the messages since its last call.
+// recordBroadcasts listens to the lock's channel, and returns a function that yields the messages
+// received since its previous call. It uses PSUBSCRIBE, so that scripts don't count it as a
+// subscriber.
 func (l *listenerRig) recordBroadcasts() func() []string {
 	ctx, channel := l.t.Context(), redis.WakeChannel(l.key)
 	spy := l.primary().Client().PSubscribe(ctx, "distmutex:1:wake*")
@@ -503,7 +504,8 @@ func waiterFollowsItsSlot(t *testing.T, c *redistest.Cluster) {
 	m.End()
 	channel := redis.WakeChannel(held.Key)
 	eventually(t, "it subscribes at the new primary", func() bool {
-		m.To.Look().Publish(t.Context(), channel, "") // instead of waiting for its poll
+		// Wake the waiter, so that the test need not wait for its next poll.
+		m.To.Look().Publish(t.Context(), channel, "")
 		return m.To.Look().PubSubNumSub(t.Context(), channel).Val()[channel] == 1
 	})
 	mustRelease(t, b, held)

@@ -15,7 +15,7 @@ import (
 // Redis has DELEX from 8.4, and Valkey DELIFEQ from 9. The client detects them on each primary,
 // whatever version the server reports.
 
-// hasNativeDelete reports whether the server of a key is known to have a native command.
+// hasNativeDelete reports whether key's server is known to support DELEX or DELIFEQ.
 func (s *server) hasNativeDelete(key string) bool {
 	node := s.Route(key)
 	if node == nil {
@@ -25,9 +25,9 @@ func (s *server) hasNativeDelete(key string) bool {
 	return known != nil && known.Name != ""
 }
 
-// doAndDetectNativeDelete sends commands for a key. If it is not yet known which native delete command the
-// server has, doAndDetectNativeDelete tests for it in the same request, which costs neither a round trip nor a
-// connection. Only one call at a time makes that test.
+// doAndDetectNativeDelete sends commands for a key. If it is not yet known which native delete
+// command the server has, doAndDetectNativeDelete tests for it in the same request, which costs
+// neither a round trip nor a connection. Only one call at a time makes that test.
 func (s *server) doAndDetectNativeDelete(ctx context.Context, key string, cmds ...goredis.Cmder) error {
 	node := s.Route(key)
 	if node == nil || node.Native.Load() != nil || !node.Detecting.CompareAndSwap(false, true) {
@@ -61,8 +61,9 @@ func isCommandUnsupported(err error) bool {
 		!client.IsFull(err) && !client.IsRedirect(err) && !goredis.HasErrorPrefix(err, "WRONGTYPE")
 }
 
-// deleteNatively deletes a lock that has the owner's value, and sends other commands in the same
-// request. It returns false if the lock has another value, or if the server has no such command.
+// deleteNatively deletes the lock with DELEX or DELIFEQ if owner holds it, and sends the commands
+// in others in the same request. It returns false if the lock has another value, or if the server
+// supports neither command.
 func (s *server) deleteNatively(ctx context.Context, held backend.Lease, owner *secretArg, others ...goredis.Cmder) (bool, error) {
 	node := s.Route(held.Key)
 	if node == nil {

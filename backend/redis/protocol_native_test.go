@@ -102,7 +102,7 @@ func TestReleaseUsesScriptToLeaveTombstoneOrReportLoss(t *testing.T) {
 			t.Errorf("of what is another's: got %v, want ErrLost", err)
 		}
 		mustRelease(t, b, next)
-		mustRelease(t, b, next) // repeated
+		mustRelease(t, b, next) // a repeated Release succeeds too
 		if err := b.Renew(ctx, next); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("renewal of what was released: got %v, want ErrLost", err)
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The test loses each request of a verb in turn, or its reply. Whether the client or the caller
-// retries, the effect is one acquire, one renewal and one release.
+// The test drops each request of Acquire, Renew and Release, one at a time, and likewise each
+// reply. Whether go-redis or the caller retries, each operation must take effect once.
 func TestPlainSurvivesEveryLostReplyAndRequest(t *testing.T) {
 	t.Parallel()
 	clients := map[string]func(*testing.T, string) *goredis.Client{
@@ -35,8 +35,8 @@ func TestPlainSurvivesEveryLostReplyAndRequest(t *testing.T) {
 	}
 }
 
-// runLockCycleWithFault calls each verb after arm has set a fault. Its terms outlast the retries on any
-// machine.
+// runLockCycleWithFault acquires, renews and releases a lock, and calls arm before each step to
+// inject a fault. The TTLs are long enough for the retries on any machine.
 func runLockCycleWithFault(t *testing.T, b backend.Backend, direct *goredis.Client, arm func()) {
 	t.Helper()
 	ctx := t.Context()

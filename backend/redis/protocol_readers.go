@@ -167,8 +167,8 @@ func (p readers) wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 	}
 	hint, err := p.waitForHint(ctx, want, look)
 	if err == nil && joinedAt > 0 && want.Ticket == "" && p.tickets == nil {
-		// Return the time of arrival as the ticket, so that the caller enters with the first
-		// readers after a writer.
+		// Return the reader's arrival time as its ticket, so that it is among the first readers
+		// admitted after the writer.
 		hint.Ticket = strconv.FormatInt(joinedAt, 10)
 	}
 	return hint, err

@@ -74,7 +74,8 @@ func (l *readerRig) wantErr(what string, got, want error) {
 	l.check(errors.Is(got, want), "%s: got %v, want %v", what, got, want)
 }
 
-// waitUntil fails the test unless ok becomes true within a few seconds. Stalls hardly count.
+// waitUntil fails the test unless ok becomes true within a few seconds. Like trueWithin, it allows
+// extra time if the machine stalls.
 func (l *readerRig) waitUntil(what string, ok func() bool) {
 	l.t.Helper()
 	l.check(trueWithin(5*time.Second, ok, l.admin), "it does not happen that %s", what)
@@ -250,8 +251,8 @@ func (c *backgroundWaiter) wantGrant(who string) backend.Lease {
 	return c.lease
 }
 
-// hang ends the caller's polls. Its entry and its subscription stay, as those of a stopped process
-// do.
+// hang simulates a paused process: the waiter stops polling, but keeps its queue entry and its
+// subscription.
 func (c *backgroundWaiter) hang() {
 	c.cancel()
 	<-c.ended

@@ -277,7 +277,8 @@ func readerBehindADeadWriter(l *readerRig) {
 		held := l.mustRead()
 		dead, r, live := l.startWaiter(l.writer()), l.startWaiter(l.reader(readerTestTTL)), l.startWaiter(l.writer())
 		dead.hang()
-		l.wantErr("renewal", l.renew(held), nil) // it notices the dead writer's last poll
+		// Renew, so that the reader's script notices the dead writer's last poll.
+		l.wantErr("renewal", l.renew(held), nil)
 		for range 2 {
 			l.makeLastWaiterPoll()
 			if ended {
@@ -424,8 +425,8 @@ func writerIsNextAfterLockExpires(l *readerRig) {
 	w.wantGrant("the writer")
 }
 
-// readersYieldToUnqueuedWriter checks that queued readers leave the lock free for a moment for a writer
-// with Options.Unordered, which has no queue entry.
+// readersYieldToUnqueuedWriter checks that queued readers leave the lock free for a moment for a
+// writer with Options.Unordered, which has no queue entry.
 func readersYieldToUnqueuedWriter(l *readerRig) {
 	held := l.mustRead()
 	outside := *l

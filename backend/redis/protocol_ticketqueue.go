@@ -56,7 +56,8 @@ func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *sec
 	keys := []string{held.Key, tombstonesKey(held.Key), waiters, turn, counterKey(held.Key)}
 	args := []any{tombstone.Milliseconds(), wakeChannel(held.Key), q.entry(held), q.turnLife.Milliseconds(), q.keepCounter.Milliseconds(), q.announceUpTo()}
 	if q.subscribers.countableByScript() {
-		// This argument lets the script skip the message if no subscriber needs it.
+		// Tell the script that it can count all subscribers, so that it skips the broadcast if all
+		// of them are queued.
 		args = append(args, 1)
 	}
 	r, err := q.runScript(ctx, reserveScript, keys, value, args...)
@@ -84,7 +85,7 @@ const announcementsPerRound = 4
 // a release does not grow with n.
 func (q ticketQueue) announceUpTo() int64 {
 	if !q.usesHintedQueue {
-		return -1 // announce nothing, since all clients of a quorum respect the turn
+		return -1 // never broadcast, since all clients of a quorum respect reservations
 	}
 	const steps = 1 << 20
 	return announcementsPerRound * steps / (1 + rand.Int64N(steps))

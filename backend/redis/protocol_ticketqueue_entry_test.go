@@ -92,7 +92,8 @@ func TestLateWaitDoesNotJoinTheQueue(t *testing.T) {
 func TestTicketQueueSkipsDeadWaiters(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		for _, released := range []bool{true, false} {
-			// A node without the lock would remove the dead waiters at once.
+			// Hold the lock on all nodes, since a node on which it is free would remove the dead
+			// waiters at once.
 			holder := c.holdEverywhere()
 			for i := range 20 {
 				c.doOnAll("zadd", redis.TicketQueueKey("k"), 1000+i, fmt.Sprintf("%d-dead nobody", 1000+i))

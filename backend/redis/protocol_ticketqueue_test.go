@@ -60,8 +60,8 @@ func (c *queueRig) release(q *redis.Quorum, l backend.Lease) {
 	}
 }
 
-// holdEverywhere makes the first client hold "k" on all nodes. A node on which the key is still
-// free would give a waiter its turn at once, and the waiter would never join that node's queue.
+// holdEverywhere makes the first client hold "k" on all nodes, so that a later waiter joins every
+// node's queue. A node on which the key is free would reserve it for the waiter instead.
 func (c *queueRig) holdEverywhere() backend.Lease {
 	c.t.Helper()
 	held := mustAcquire(c.t, c.clients[0], newLease("k", queueTestTTL))
@@ -155,8 +155,8 @@ func (c *queueRig) reservedCount(key string) (n int) {
 	return n
 }
 
-// countTurnsAndEntries returns the number of nodes that have reserved the lock for the entry first,
-// and the number of queues that contain the entry other.
+// countTurnsAndEntries returns how many nodes have reserved the lock for turnEntry, and how many
+// have queuedEntry in their queue.
 func (c *queueRig) countTurnsAndEntries(turnEntry, queuedEntry string) (kept, waiting int) {
 	for _, s := range c.servers {
 		if s.Look().Get(c.t.Context(), redis.TurnKey("k")).Val() == turnEntry {
@@ -185,8 +185,8 @@ func (c *queueRig) wantNothingLeft() {
 	eventually(c.t, "no entry and no turn is left", func() bool { return c.entryCount("k") == 0 && c.reservedCount("k") == 0 })
 }
 
-// awaitNext returns the result of the next waiter that gets the lock. It measures time in ticks, so
-// a stall of this process costs only one tick.
+// awaitNext returns the result of the next waiter that gets the lock. It counts its time-out down
+// in short ticks, so a stall of this process uses up only one tick.
 func (c *queueRig) awaitNext(from <-chan waiterResult, within time.Duration) waiterResult {
 	c.t.Helper()
 	const tick = 50 * time.Millisecond

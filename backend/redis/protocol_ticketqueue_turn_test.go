@@ -176,7 +176,8 @@ func TestAnyPollReservesAFreeLockForTheFirstWaiter(t *testing.T) {
 				if err := <-told; err != nil {
 					c.t.Errorf("%s: %v", name, err)
 				}
-				// Some nodes may not have been asked.
+				// Don't expect a reservation on every node, since Wait may return before it has
+				// asked all.
 				if kept, waiting := c.countTurnsAndEntries(me, me); kept == 0 || kept+waiting > len(c.servers) {
 					c.t.Errorf("%s: %d nodes keep it for the caller, and it is in the queue of %d", name, kept, waiting)
 				}
@@ -194,7 +195,8 @@ func TestAnyPollReservesAFreeLockForTheFirstWaiter(t *testing.T) {
 			if err := c.clients[0].Release(c.t.Context(), want); err != nil {
 				c.t.Error(err)
 			}
-			// Wait for the release. If it came late, it would take the next case out of the queue.
+			// Wait until the release has reached all nodes. A late release would remove the queue
+			// entry of the next test case.
 			c.awaitExists(redis.TombsKey("k"), 1)
 		}
 		c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
@@ -291,7 +293,7 @@ func TestReleaseWithoutATicketReservesTheLock(t *testing.T) {
 		waiter.Ticket = "1 500-me"
 		ctx, cancel := context.WithCancel(c.t.Context())
 		defer cancel()
-		// This waiter makes no attempt after its Wait, as if it were far away.
+		// Simulate a waiter on a slow link, by not calling Acquire after Wait returns.
 		go c.clients[1].Wait(ctx, waiter)
 		entry := c.clients[1].Entry("500-me")
 		eventually(c.t, "it is in all queues", func() bool { _, queued := c.countTurnsAndEntries(entry, entry); return queued == len(c.servers) })

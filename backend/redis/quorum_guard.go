@@ -21,7 +21,7 @@ func guardedScriptTexts(runID string) (one, many string) {
 type guardedCall struct {
 	forms     replyForms // the forms of the replies
 	unguarded script     // the script for a server that can't be guarded
-	keys      []string   // the keys of that script
+	keys      []string   // the KEYS of the unguarded script
 	args      []any
 	guardKeys []string // the keys that are added on a guarded node
 }

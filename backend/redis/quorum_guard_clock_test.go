@@ -74,8 +74,8 @@ func stepClockAhead(t *testing.T, s []*redistest.Server, set func(time.Duration)
 	return &forgottenLock{held: held, rival: next}
 }
 
-// rivalHitsClockQuarantine checks that the rival does not get the lock, and reports whether the reason
-// was a quarantine for a clock that ran ahead.
+// rivalHitsClockQuarantine checks that the rival does not get the lock, and reports whether the
+// reason was a quarantine for a clock that ran ahead.
 func (a *forgottenLock) rivalHitsClockQuarantine(t *testing.T, term time.Duration) bool {
 	t.Helper()
 	until := a.held.Until()

@@ -77,7 +77,7 @@ func newQuorumClient(t testing.TB, o redis.Options, servers ...*redistest.Server
 		name := "node" + string(rune('1'+i))
 		clients = append(clients, goredis.NewClient(&goredis.Options{
 			Addr: name, Dialer: r.dial, DialerRetries: 1, MaxRetries: 1, ReadTimeout: longTimeout,
-			// Without this setting, go-redis looks the name up.
+			// Without this setting, go-redis would try to resolve the made-up host name.
 			MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 		}))
 	}
@@ -115,8 +115,8 @@ func (p *quorumClient) lockAndUnlockOnAll(t *testing.T) {
 	})
 }
 
-// lockAndUnlockOnMajority holds a new key for a moment. The other servers may be asked after it has
-// returned.
+// lockAndUnlockOnMajority acquires and releases a new key. It waits only for a majority, so
+// requests to the other servers may be sent after it has returned.
 func (p *quorumClient) lockAndUnlockOnMajority(t *testing.T) {
 	t.Helper()
 	releaseShortLease(t, p, acquireShortLease(t, p, rand.Text(), time.Second))

@@ -46,7 +46,7 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 		a.routes[0].redirect("")
 		held.Start = time.Now()
 		renewal := a.Renew(ctx, held)
-		s[0].Look().PExpire(ctx, "k", 0) // the term before that renewal ends
+		s[0].Look().PExpire(ctx, "k", 0) // simulate the expiry of A's lock, which node 0 did not renew
 		slow.Hold(false, false)
 		if err := <-rival; err != nil {
 			t.Fatal("B:", err)
@@ -165,7 +165,8 @@ func TestNodeThatRefusedAResentTransferIsRepaired(t *testing.T) {
 }
 
 func TestFailedAttemptIsReleasedOnANodeThatRefusedAResentAcquire(t *testing.T) {
-	// With the first server out of reach, the verdict needs the refusal of the last.
+	// If the first server is unreachable, Acquire needs the last server's refusal to return
+	// ErrHeld.
 	for name, firstAnswers := range map[string]bool{"the others decide": true, "its refusal decides": false} {
 		t.Run(name, func(t *testing.T) {
 			onThreeServers(t, func(t *testing.T, s []*redistest.Server) {

@@ -132,8 +132,8 @@ func TestSecondRestartResetsTheQuarantine(t *testing.T) {
 			again := held
 			again.Start = time.Now()
 			err := holder.Renew(t.Context(), again)
-			// The third node stops counting if it misses a whole term. The test then retries with a
-			// longer term.
+			// Tolerate a quarantine error: the third node's vote stops counting if it gets no
+			// renewal for a whole term. The test then retries with a longer term.
 			_, quarantined := errors.AsType[*quorum.UncountedError](err)
 			if err == nil {
 				held = again

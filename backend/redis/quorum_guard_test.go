@@ -155,7 +155,7 @@ func TestNodeThatBecomesAReplicaIsSetAside(t *testing.T) {
 		says := func(words ...string) {
 			t.Helper()
 			eventually(t, "the log says "+strings.Join(words, ", "), func() bool {
-				// A replica refuses slowly, since go-redis asks it again.
+				// Allow time for the replica's error, which is delayed by go-redis's retries.
 				time.Sleep(50 * time.Millisecond)
 				all.lockAndUnlockOnMajority(t)
 				return slices.ContainsFunc(strings.Split(log.String(), "\n"), func(line string) bool {
@@ -238,7 +238,7 @@ func TestNewServersCountAfterDeclareNewOrAQuarantine(t *testing.T) {
 		for _, x := range s {
 			x.Restart()
 		}
-		o.MaxTTL = 10 * time.Minute // a quarantine that no stall outlasts
+		o.MaxTTL = 10 * time.Minute // so that the quarantine can't end during a slow test run
 		_, err := newQuorumClient(t, o, s...).Acquire(t.Context(), newLease("k", time.Minute))
 		if left := backend.UnavailableFor(err); !errors.Is(err, backend.ErrUnavailable) || left <= 0 || !strings.Contains(err.Error(), "DeclareNew") {
 			t.Errorf("undeclared: got %v for %v, want until when, and what helps", err, left)

@@ -82,8 +82,8 @@ func (b *Backend) Clock() (ahead, within time.Duration, ok bool) {
 	return b.guard.Clock()
 }
 
-// Queues is plumbing for package quorum. It reports whether the node keeps a queue of waiters,
-// which a single server of a guarded quorum does unless it is Unordered.
+// Queues is plumbing for package quorum. It reports whether the node keeps a queue of waiters. That
+// is the case if the node is a single server, and its quorum is neither Unguarded nor Unordered.
 func (b *Backend) Queues() bool {
 	_, yes := b.protocol.(ticketQueue)
 	return yes
@@ -107,8 +107,8 @@ func (b *Backend) warnIfUnfit(ctx context.Context) {
 	b.server.GoUntilClosed(ctx, func(ctx context.Context) {
 		_, err := b.info(ctx)
 		if client.IsHangUp(err) {
-			// A server that wants a password hangs up on an acquire, which may have shared the
-			// pipeline.
+			// Retry. INFO may have shared a pipeline with an acquire, and a server that requires a
+			// password closes the connection when it gets an unauthenticated acquire.
 			_, err = b.info(ctx)
 		}
 		closed := ctx.Err() != nil || errors.Is(err, goredis.ErrClosed)

@@ -26,8 +26,8 @@ type nodeLog struct {
 // nodeLogState tracks the log lines and the state changes of one server.
 type nodeLogState struct {
 	minuteTimer *time.Timer // fires a minute after the last line
-	lines       int         // lines logged since the last minute without a line
-	changes     int         // changes since the last line
+	lines       int         // lines logged; reset after a quiet minute
+	changes     int         // state changes since the last log line
 	last        backend.NodeState
 	loggedInUse bool // the last line says that the server is in use
 }
@@ -42,8 +42,8 @@ func newNodeLog(log *slog.Logger, next func(backend.NodeState), wasUsed func() b
 
 // note logs a node's change of state, and passes it to onNode. It serves as quorum.Options.OnNode.
 func (l *nodeLog) note(s backend.NodeState) {
-	// Skip a state that has an error but is not set aside. It only precedes the report of a
-	// quarantine.
+	// Don't log a node that has an error but is still in use. That state occurs only just before
+	// the node is reported as quarantined.
 	if s.Aside || s.Err == nil {
 		l.record(s)
 	}

@@ -238,7 +238,7 @@ func TestSilentServerIsLoggedWithoutAnError(t *testing.T) {
 			}
 			return b
 		}}
-		// A node counts as silent after an eighth of this time.
+		// The quorum considers a node unresponsive after an eighth of NodeTimeout.
 		o.Quorum.NodeTimeout = 10 * time.Second
 		q := newUndeclaredQuorum(t, redistest.Addrs(s), o)
 		mustDeclareNew(t, q)
@@ -253,7 +253,8 @@ func TestSilentServerIsLoggedWithoutAnError(t *testing.T) {
 	})
 }
 
-// In a quorum, a primary behind sentinels is unordered, whoever made its client.
+// A quorum node behind sentinels keeps no queue of waiters, even if the program supplied the
+// go-redis client.
 func TestQuorumNodeBehindSentinelsHasNoQueue(t *testing.T) {
 	t.Parallel()
 	single := goredis.NewClient(&goredis.Options{Addr: redistest.Unused(t)})
@@ -327,8 +328,8 @@ func TestQuorumSurvivesClosedConnections(t *testing.T) {
 						p.Cut()
 					}
 					time.Sleep(5 * time.Millisecond)
-					// Each round uses a new key, since the cut may have hit the last release on its
-					// way to the third node.
+					// Each round uses a new key, since cutting the connections may have kept the
+					// previous round's release from reaching the third node.
 					for range 3 {
 						mustRelease(t, q, mustAcquire(t, q, newLease(fmt.Sprint("k", round), 20*time.Second)))
 					}

@@ -146,10 +146,11 @@ type Options struct {
 	// single servers.
 	Unordered bool
 
-	// Gaps gives writers that only poll, such as other Redlock clients, a chance against readers. A
-	// key that is read without a break then refuses new readers for up to 2.5 s in every 20 s,
-	// whether or not there is a writer. On one server and on a quorum, it applies only if the
-	// client is wrapped, or if waiters have no queue (see Unordered).
+	// Gaps keeps readers from shutting out writers that only poll, such as other Redlock clients.
+	// If it is set, a key that readers hold continuously refuses new readers for up to 2.5 s in
+	// every 20 s, whether or not a writer is waiting. On one server and on a quorum, Gaps applies
+	// only if the go-redis client is wrapped in another type, or if waiters have no queue (see
+	// Unordered).
 	Gaps bool
 
 	// Unsharded is the operator's promise that each address leads to a server, and not to a proxy

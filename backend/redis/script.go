@@ -35,9 +35,9 @@ var (
 		-1: newForm(ownerReleased),
 	})
 
-	// These scripts serve a node of a guarded quorum, and its ticket queue. Each server process
-	// gets an acquire script with a hash of its own: see guardedScriptTexts. Readers use the same
-	// script.
+	// These scripts serve a node of a guarded quorum, and its ticket queue. guardedScript acquires
+	// a lock for a writer or a reader. Each server process gets its own copy of it, with a
+	// different hash: see guardedScriptTexts.
 	guardedScript = primaryScript(loadLua("guarded"), acquireScript.forms.with(-2, newForm(serverChanged)))
 	reserveScript = primaryScript(loadLua("reserve"), releaseForms)
 	enqueueScript = primaryScript(loadLua("enqueue"), replyForms{
@@ -50,7 +50,8 @@ var (
 	// protocol_hinted.go.
 	clockScript = newScript(loadLua("clock"), replyForms{0: newForm(notOwned, timeField)})
 
-	// publishProbeScript tests to which of a waiter's channels a script may publish: see wake_inbox.go.
+	// publishProbeScript tests to which of a waiter's channels a script may publish: see
+	// wake_inbox.go.
 	publishProbeScript = newScript(loadLua("reach"), replyForms{0: newForm(notOwned, positionField)})
 
 	// assertTokenScript completes a renewal while a cluster moves the lock's slot: see
@@ -72,8 +73,8 @@ var (
 	renewReaderKeyScript = newScript(loadLua("renew_reader_apart"), replyForms{1: newForm(succeeded), 0: newForm(notOwned)})
 	describeReaderScript = primaryScript(loadLua("describe_reader"), ownerOnlyForms)
 
-	// These scripts handle many locks at once: see script_batch.go. Their forms describe the answer
-	// for one lock.
+	// These scripts handle many locks at once: see script_batch.go. Their replyForms describe one
+	// lock's part of the reply.
 	acquireManyScript = primaryScript(loadLua("acquire_many"), acquireScript.forms)
 	guardedManyText   = primaryScript(loadLua("lib/guard", "acquire_many"), nil).text
 	renewManyScript   = newScript(loadLua("renew_many"), renewScript.forms)
@@ -139,7 +140,8 @@ func primaryScript(text string, f replyForms) script {
 }
 
 // extendingScript makes a script that starts or extends a lease. The result is a primaryScript with
-// a variant for Options.Replicas, whose write the replicas confirm.
+// a variant for Options.Replicas. That variant always writes on success, so that the replicas have
+// a write to confirm.
 func extendingScript(text string, f replyForms) script {
 	s := primaryScript(text, f)
 	s.replicated = new(newScript(captureReply(text)+loadLua("lib/confirm", "lib/primary"), f))

@@ -54,7 +54,7 @@ func renewTogether(t *testing.T, b *redis.Backend, blocker *pipelineBlocker, hel
 	errs := make([]error, len(held))
 	var calls sync.WaitGroup
 	release := blocker.hold()
-	defer release() // if the test fails, Close waits for the calls
+	defer release() // unblock the calls if the test fails, or Close would wait for them
 	for i := range held {
 		calls.Go(func() { errs[i] = b.Renew(t.Context(), held[i]) })
 		eventually(t, "the request is in a pipeline", func() bool { return i > 10 && i < len(held)-1 || b.Requests() > i })
@@ -195,7 +195,7 @@ func TestBatchedRenewalsCanBeRetriedAfterALostReply(t *testing.T) {
 			lost := p.LoseReply(1, held[2].Owner)
 			errs := renewTogether(t, b, blocker, held)
 			select {
-			// The proxy signals the loss before the client can notice it.
+			// There is no need to wait: the proxy signals a dropped reply before Renew can return.
 			case <-lost:
 			default:
 				t.Fatalf("with %d retries: no reply was lost; got %v", retries, errs)

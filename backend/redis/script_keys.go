@@ -51,10 +51,10 @@ func readersKey(key string) string     { return sideKey("holders", key) }
 func gapKey(key string) string         { return sideKey("gap", key) }
 func wakeChannel(key string) string    { return sideKey("wake", key) }
 
-// insideQueueChannel and outsideQueueChannel name channels that carry no messages. Waiters subscribe to them
-// in addition to wakeChannel, so that lua/lib/listeners.lua can count the listeners inside and
-// outside the ticket queue. Their names begin with the name of wakeChannel, so a user needs no
-// further channel pattern.
+// insideQueueChannel and outsideQueueChannel name channels that carry no messages. Waiters
+// subscribe to them in addition to wakeChannel, so that lua/lib/listeners.lua can count the
+// listeners inside and outside the ticket queue. Their names begin with the name of wakeChannel, so
+// a user needs no further channel pattern.
 func insideQueueChannel(key string) string  { return wakeChannel(key) + "\x00inside" }
 func outsideQueueChannel(key string) string { return wakeChannel(key) + "\x00outside" }
 

@@ -153,7 +153,7 @@ func TestHandoffDoesNotShortenCounterTTL(t *testing.T) {
 		b, c := newQuietBackend(t, defaultClient(t, s.Addr), shortCounterOptions()), s.Client()
 		held, passed := mustAcquire(t, b, newLease("k", time.Minute)), make(chan backend.Lease)
 		go func() {
-			// If the waiter is late and asks again, it gives the counter the same life.
+			// The counter gets the same TTL even if a slow waiter has to ask for the lock again.
 			got, _ := b.Wait(t.Context(), newLease("k", time.Hour))
 			passed <- got
 		}()
@@ -162,7 +162,8 @@ func TestHandoffDoesNotShortenCounterTTL(t *testing.T) {
 		next := <-passed
 		wantCounterLife(t, c, "k", fullCounterTTL+time.Hour, "a hand-over")
 		next.TTL = time.Minute
-		next = mustAcquire(t, b, next) // the passed term may be over on a slow machine
+		// Acquire again, since the short term of a hand-off may have ended on a slow machine.
+		next = mustAcquire(t, b, next)
 		mustRelease(t, b, next)
 		wantCounterLife(t, c, "k", shortenedCounterTTL, "the last release")
 	})

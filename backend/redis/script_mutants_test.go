@@ -175,7 +175,7 @@ func (c scriptSwapHook) change(args []any) {
 	}
 }
 
-// client is a backend that sends the mutant.
+// client returns a backend that sends the mutated script.
 func (m mutant) client(t testing.TB, addr string) backend.Backend {
 	t.Helper()
 	return newBackendWithOptions(t, m.newRedisClient(t, addr), &redis.Options{Unordered: m.script == "release", Logger: slog.New(slog.DiscardHandler)})

@@ -113,7 +113,7 @@ func checkRequestedFailover(t *testing.T, s *redistest.Sentinels) {
 		was := demoted()
 		l := newLease("free", 500*time.Millisecond)
 		if err := retryWhileUnknown(t, func() error { _, err := b.Acquire(ctx, l); return err }); errors.Is(err, backend.ErrHeld) {
-			// The failover has lost a release too. That lock ends with its term.
+			// An earlier round's release was lost in the failover. Retry until that lock expires.
 			return false
 		}
 		_ = retryWhileUnknown(t, func() error { return b.Release(ctx, l) })

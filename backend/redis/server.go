@@ -16,21 +16,27 @@ import (
 // server holds what all protocols share: the client, the state of owners, and the subscribers.
 type server struct {
 	*client.Client
-	maxTTL         time.Duration
-	keepCounter    time.Duration // see Options.keepCounter
+	maxTTL time.Duration
+
+	// keepCounter is how long a released key's token counter is kept: see Options.keepCounter.
+	keepCounter time.Duration
+
 	turnLife       time.Duration // the constant turnLife, unless a test lengthens it
 	clockReachArg  any           // clockReach in microseconds, converted once for all acquires
 	owners         ownerTracker
 	contended      contendedKeys
 	subscribers    subscribers
 	inboxes        inboxChoice
-	quarantineLog  *quarantineLog            // nil without Options.Quarantine
-	replicas       int                       // see Options.Replicas
-	unsharded      bool                      // see Options.Unsharded
-	gapsForWriters bool                      // see Options.Gaps
-	hasScripts     bool                      // the server runs scripts, and so has token counters
-	sentScripts    sync.Map                  // the hashes of scripts whose text was sent
-	mgetRefusedAt  atomic.Pointer[time.Time] // nil if the server has never refused MGET
+	quarantineLog  *quarantineLog // nil without Options.Quarantine
+	replicas       int            // see Options.Replicas
+	unsharded      bool           // see Options.Unsharded
+	gapsForWriters bool           // see Options.Gaps
+	hasScripts     bool           // the server runs scripts, and so has token counters
+
+	// sentScripts is the set of scripts, by hash, that were already sent in full with EVAL.
+	sentScripts sync.Map
+
+	mgetRefusedAt atomic.Pointer[time.Time] // nil if the server has never refused MGET
 }
 
 func newServer(c *client.Client, o Options) *server {

@@ -268,11 +268,12 @@ func checkWakeUps(t *testing.T, s []*redistest.Server, as func(*goredis.Options)
 			if got["unsubscribe"] > 0 && got["ping"] > 0 {
 				err = nil
 			}
-			if err != nil && len(stays) > 0 { // keep one waiter subscribed
+			// If the Wait for "other" has returned, restart it to keep one waiter subscribed.
+			if err != nil && len(stays) > 0 {
 				<-stays
 				stays = startWait(t, b, t.Context(), "other")
-				// A slow answer may have closed the connection that was about to unsubscribe from
-				// k.
+				// Wait for "k" again, to cause another UNSUBSCRIBE. After a slow reply, the
+				// subscriber may have closed its connection before it sent the first one.
 				<-startWait(t, b, t.Context(), "k")
 			}
 			return err == nil || blind()

@@ -90,7 +90,7 @@ func TestDenialNamesWhatIsMissingAndTheRemedy(t *testing.T) {
 	})
 }
 
-// parseAdvisedRights returns the rights that follow some words in an error.
+// parseAdvisedRights returns the list of ACL rights that follows phrase in the text of err.
 func parseAdvisedRights(t *testing.T, err error, phrase string) string {
 	t.Helper()
 	wantAdvice(t, err, phrase+" +")

@@ -429,13 +429,15 @@ func TestClusterNodeWithoutRoomForAClientIsUnavailable(t *testing.T) {
 	}
 }
 
-// Such a server hangs up on an acquire, and so on the check that shares its pipeline.
+// A server that requires a password closes the connection on an unauthenticated acquire. That also
+// fails warnIfUnfit's check in the same pipeline. The warning must still say that a password is
+// missing.
 func TestFirstWarningNamesTheMissingPassword(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		if err := s.Client().ConfigSet(t.Context(), "requirepass", "hush").Err(); err != nil {
 			t.Fatal(err)
 		}
-		for range 5 { // the check is not always behind the acquire
+		for range 5 { // repeat, since the check is not always sent after the acquire
 			var log logBuffer
 			b := newBackendWithOptions(t, defaultClient(t, s.Addr), &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 			_, err := b.Acquire(t.Context(), newLease("k", time.Second))

@@ -160,7 +160,7 @@ func TestClientLeavesADemotedPrimaryThatKeptItsConnections(t *testing.T) {
 			for range 10 { // open some connections
 				go func() { _, _ = b.Acquire(ctx, newLease(fmt.Sprint(what, time.Now()), time.Second)) }()
 			}
-			// A key of its own, since the replica may be promoted before it has the release.
+			// Use a separate key, since the replica may be promoted before this release reaches it.
 			mustRelease(t, b, mustAcquire(t, b, newLease(what+" before", 10*time.Second)))
 			next.Client().Do(ctx, "replicaof", "no", "one")
 			name.Lead(next.Addr)
@@ -245,7 +245,8 @@ func TestRepliesOfALaggingReplicaAreIgnored(t *testing.T) {
 		connected := make(map[string]*redis.Backend)
 		for verb := range calls {
 			c := defaultClient(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 })
-			c.Ping(ctx) // the pool of transactions gets an old connection too
+			// Connect the pool that transactions use to the old primary too.
+			c.Ping(ctx)
 			warmUp(t, newBackend(t, c))
 			connected[verb] = newQuietBackend(t, c, redis.Options{Plain: strings.HasPrefix(verb, "plain")})
 		}

@@ -40,8 +40,8 @@ type ownerState struct {
 // request may be delayed, plus the term that the request would start.
 func (o *ownerTracker) lateGrantWindow(l backend.Lease) time.Duration { return l.TTL + o.maxTTL }
 
-// do waits for the owner's requests that are still in flight, and then runs call. It skips call if
-// ctx has ended, or if the owner has given up the key with a release that got no reply.
+// do waits until all earlier requests of l's owner have ended, and then runs call. It skips call if
+// ctx has ended, or if the owner has sent a release that got no reply.
 func (o *ownerTracker) do(ctx context.Context, l backend.Lease, call func() (reply, error)) (reply, error) {
 	if ctx.Err() != nil {
 		return reply{}, ctx.Err()

@@ -32,9 +32,9 @@ func noopWrite(ctx context.Context, key string) goredis.Cmder {
 	return goredis.NewIntCmd(ctx, "pexpire", key+"\x00none", 1)
 }
 
-// readOnPrimary sends commands that only read key, after a noopWrite that a replica would refuse. A
-// client of several primaries sends no write, since the write would go to another primary. A
-// cluster needs none, since its replicas redirect.
+// readOnPrimary sends read-only commands for key. To detect a replica, it precedes them with a
+// noopWrite, which a replica refuses. A sharded client omits the write, which would be routed to
+// another shard. A cluster does not need it anyway, since its replicas redirect reads.
 func (s *server) readOnPrimary(ctx context.Context, key string, cmds ...goredis.Cmder) error {
 	if s.Sharded() {
 		return s.Do(ctx, cmds...)

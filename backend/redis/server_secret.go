@@ -25,8 +25,8 @@ type secretArg struct {
 	mark, owner string
 	writeCount  atomic.Int32 // negative once the command is withdrawn
 
-	// buf holds the text of the first write, so that an owner from package mutex needs no
-	// allocation.
+	// buf backs the result of the first MarshalBinary call, to save an allocation. It is large
+	// enough for the owners that package mutex generates.
 	buf [44]byte
 }
 
@@ -41,7 +41,8 @@ func (s *secretArg) MarshalBinary() ([]byte, error) {
 	return append(append(text, s.mark...), s.owner...), nil
 }
 
-// withdrawnCount is the value from which the writes of a withdrawn command are counted.
+// withdrawnCount is stored in writeCount when a command is withdrawn. It is so low that the count
+// stays negative after further writes.
 const withdrawnCount = math.MinInt32
 
 // withdraw makes the command void unless it has been written, and reports whether it did.
@@ -61,7 +62,8 @@ func (s *secretArg) GoString() string { return "<owner>" }
 // noteAnswered notes that a command with this argument got its reply, so that the next command with
 // the same argument does not count as a repetition.
 func (s *secretArg) noteAnswered() {
-	// If nothing was written, the reply came from a hook, or answered the connection's handshake.
+	// The count can be zero: the reply may come from a hook or from the connection's handshake,
+	// before the command was written.
 	if s.writeCount.Load() > 0 {
 		s.writeCount.Add(-1)
 	}

@@ -146,7 +146,8 @@ func recordAllScenarios(t *testing.T, seen *logBuffer, servers []*redistest.Serv
 	servers[0].Restart()
 }
 
-// recordMethodErrors calls all verbs in all states of the key, and writes each error to seen.
+// recordMethodErrors calls b's locking methods in each state of the key, and writes each error to
+// seen.
 func recordMethodErrors(t *testing.T, seen *logBuffer, b redis.Closer, admin goredis.UniversalClient) {
 	ctx := t.Context()
 	tell := func(what string, err error) { fmt.Fprintf(seen, "%s: %v | %+v | %#v | %q\n", what, err, err, err, err) }

@@ -107,8 +107,8 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 // clockReach returns how far a proposed token may be from the server's clock.
 func (s *server) clockReach() time.Duration { return s.maxTTL / 4 }
 
-// acceptsProposedToken reports whether a server whose clock shows serverTime may accept the token that
-// want proposes.
+// acceptsProposedToken reports whether a server whose clock shows serverTime may accept the token
+// that want proposes.
 func (s *server) acceptsProposedToken(want backend.Lease, serverTime time.Time) bool {
 	proposed := time.UnixMicro(want.Start.UnixMicro())
 	return serverTime.Sub(proposed).Abs() <= s.clockReach()

@@ -71,8 +71,8 @@ func TestPlainRedlockClientsExcludeAndAreExcluded(t *testing.T) {
 	})
 }
 
-// wantTermRestarts checks that again, a repeated Acquire for 20 s by the holder, restarts the term
-// and never shortens it.
+// wantTermRestarts checks that reacquire restarts the term and never shortens it. reacquire must
+// repeat the holder's Acquire with a TTL of 20 s.
 func wantTermRestarts(t *testing.T, c *goredis.Client, reacquire func()) {
 	t.Helper()
 	ctx := t.Context()
@@ -232,7 +232,7 @@ func TestRefusedAttemptIsUndoneAfterAnOutage(t *testing.T) {
 		if _, err := b.Acquire(t.Context(), want); err == nil || errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("the request was not kept back: %v", err)
 		}
-		lost := p.LoseRequest(2, want.Owner) // the release that follows the repeat
+		lost := p.LoseRequest(2, want.Owner) // drop the release that follows the repeated Acquire
 		if _, err := b.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("the repeat: %v, want ErrHeld", err)
 		}
@@ -287,7 +287,7 @@ func TestUncontendedCycleStaysWithinItsBudget(t *testing.T) {
 	for _, n := range commandCounts(t, admin) {
 		commands += n
 	}
-	commands /= cycles // the division drops the test's own commands
+	commands /= cycles // rounding down discards the test's own few commands
 	t.Logf("%v allocations, %d commands", allocations, commands)
 	if allocations > maxAllocations || commands == 0 || commands > maxCommands {
 		t.Errorf("want at most %d allocations and %d commands", maxAllocations, maxCommands)

@@ -526,7 +526,7 @@ func TestConcurrentCallsAreBatched(t *testing.T) {
 			admin.ConfigResetStat(t.Context())
 			var calls sync.WaitGroup
 			release := blocker.hold()
-			defer release() // if the test fails, Close waits for the calls
+			defer release() // unblock the calls if the test fails, or Close would wait for them
 			for i := range all {
 				calls.Go(func() {
 					if err := call(&all[i]); err != nil {
@@ -568,7 +568,8 @@ func TestConformanceOfSharedScripts(t *testing.T) {
 	conformance.Run(t, h)
 }
 
-// A batch does not wait twice for a host that drops packets.
+// If a host drops packets, AcquireBatch must fail after one dial time-out, as Acquire does, and not
+// after two.
 func TestBatchReportsAnUnreachableHostAsSoonAsAcquire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := goredis.NewClient(&goredis.Options{

@@ -213,7 +213,7 @@ func TestParkEndsWithItsKey(t *testing.T) {
 			s.Client().Del(ctx, held.Key)
 			held.TTL = time.Hour
 			held = mustAcquire(t, b, held)
-			// Remove the mark, as a waiter does.
+			// Remove the "no waiters" prefix from the lock's value, as a waiter does.
 			s.Client().SetArgs(ctx, held.Key, held.Owner, goredis.SetArgs{KeepTTL: true})
 			if seen := mustInspect(t, b, held.Key); seen.Parked && park == week {
 				t.Errorf("got %+v, want it not parked", seen)

@@ -101,8 +101,8 @@ func TestWaiterRemovesTheUnawaitedPrefix(t *testing.T) {
 	})
 }
 
-// No notification is sent when the term of a passed lock ends. Newcomers may then take the lock any
-// number of times, but only until the next waiter polls.
+// If a lock is handed to a waiter and then expires, the other waiters are not notified. New callers
+// may then take the lock any number of times, but only until the next waiter polls.
 func TestNewcomersDoNotKeepTheQueueWaiting(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, b, newcomer := s.Client(), newBackend(t, s.Client()), newBackend(t, s.Client())

@@ -27,10 +27,10 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	return nil
 }
 
-// doRenewOrPark runs a renewal or a park through owners.do. If the caller gives up, the owner's next
-// call does not wait for the script in flight, whose connection may be dead. That is safe, since a
-// late script can only lengthen its owner's lease. With Options.Plain the next call does wait,
-// since a late transaction could shorten the lease.
+// doRenewOrPark runs a renewal or a park through owners.do. If the caller gives up, the owner's
+// next call does not wait for the script in flight, whose connection may be dead. That is safe,
+// since a late script can only lengthen its owner's lease. With Options.Plain the next call does
+// wait, since a late transaction could shorten the lease.
 func (s *server) doRenewOrPark(ctx context.Context, held backend.Lease, call func() (reply, error)) (reply, error) {
 	return s.owners.do(ctx, held, func() (reply, error) {
 		s.DialSoon()

@@ -55,7 +55,7 @@ func (s scripted) checkLock(ctx context.Context, want backend.Lease) (reply, err
 }
 
 // Waiters also poll, since no notification is sent when a term ends or a plain client deletes the
-// lock. A pause lasts up to twice its interval.
+// lock. Random jitter stretches each poll interval to up to twice the value given here.
 const (
 	// pollInterval applies while notifications arrive. Waiters further back in the queue poll less
 	// often.
@@ -107,8 +107,8 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 			return seen, r.explainNoExpiry(ctx, err)
 		}
 
-		// While another library holds the lock, look again instead of returning a hint. Those polls
-		// are frequent, and a look costs less than an attempt.
+		// While another library holds the lock, poll again instead of returning a hint. Such polls
+		// are frequent, and a poll costs less than the Acquire that a hint would cause.
 		lookAgain := r.foreign && len(told) == 0 && time.Since(began) < pollInterval
 		if !lookAgain {
 			return hint, nil
@@ -124,8 +124,8 @@ func (r *reply) explainNoExpiry(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", err, errNoExpiry)
 }
 
-// A waiter's poll interval grows with its position, to 1+maxExtraPollIntervals times the usual interval at
-// farPosition and beyond.
+// A waiter's poll interval grows with its position, to 1+maxExtraPollIntervals times the usual
+// interval at farPosition and beyond.
 const (
 	farPosition           = 32
 	maxExtraPollIntervals = 4

@@ -215,7 +215,7 @@ func TestWaiterSeldomPollsBehindOurOwnHolder(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// Pretend that an earlier waiter has removed the mark.
+		// Remove the "no waiters" prefix from the lock's value, as an earlier waiter would have.
 		other.Set(t.Context(), "k", second.Owner, goredis.KeepTTL)
 		if got := delayAfterDelete(t, b, other); got < 600*time.Millisecond {
 			t.Errorf("the waiter polled %v after the deletion, want 600ms at least", got)

@@ -25,8 +25,8 @@ import (
 type inboxChoice struct {
 	perLock atomic.Bool // waiters use an inbox for each lock
 
-	// publishSucceededAt is when a script last succeeded in publishing to the process-wide inbox, or nil if
-	// none has.
+	// publishSucceededAt is when a script last succeeded in publishing to the process-wide inbox,
+	// or nil if none has.
 	publishSucceededAt atomic.Pointer[time.Time]
 
 	warned atomic.Bool // warnOfPolling has logged its warning

@@ -144,7 +144,8 @@ func TestDeadWaitersAreSkippedWherePublishIsRefused(t *testing.T) {
 			as := createUser(t, []*redistest.Server{s}, rights...)
 			for protocol, kind := range queueKinds {
 				if protocol != "handoff" && name != "only subscribes" {
-					// Here dead waiters look like waiters that poll: see the next test.
+					// In this case a script can't tell dead waiters from polling ones. The next
+					// test covers it.
 					continue
 				}
 				t.Run(name+"/"+protocol, func(t *testing.T) {
@@ -152,7 +153,7 @@ func TestDeadWaitersAreSkippedWherePublishIsRefused(t *testing.T) {
 					ctx, admin := t.Context(), s.Client()
 					b := kind.open(t, defaultClient(t, s.Addr, as))
 					held := mustAcquire(t, b, newLease("job", 30*time.Second))
-					// Remove the mark, as a waiter does.
+					// Remove the "no waiters" prefix from the lock's value, as a waiter does.
 					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute)
 					for i := 1; i <= 12; i++ {
 						entry := fmt.Sprintf("%d-dead inbox%d", i, i)
@@ -189,7 +190,7 @@ func TestTicketQueueKeepsItsOrderWhereListenersAreUnknown(t *testing.T) {
 					ctx, admin, kind := t.Context(), s.Client(), queueKinds[protocol]
 					b := kind.open(t, defaultClient(t, s.Addr, as))
 					held := mustAcquire(t, b, newLease("job", 30*time.Second))
-					// Remove the mark, as a waiter does.
+					// Remove the "no waiters" prefix from the lock's value, as a waiter does.
 					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute)
 					for i, ticket := range tickets {
 						admin.ZAdd(ctx, kind.queueKey("job"), goredis.Z{Score: float64(i + 1), Member: ticket})

@@ -169,7 +169,7 @@ func subscriberCount(t *testing.T, c *goredis.Client) (n int) {
 	t.Helper()
 	list, err := c.ClientList(context.Background()).Result()
 	if err != nil {
-		return 0 // miniredis has no list
+		return 0 // miniredis does not support CLIENT LIST
 	}
 	for line := range strings.Lines(list) {
 		if strings.Contains(line, " sub=") && !strings.Contains(line, " sub=0 ") {
@@ -195,8 +195,8 @@ func TestBrokenSubscriptionIsMadeAgain(t *testing.T) {
 			eventually(t, "it waits", sent.seen.Load)
 			eventually(t, "the subscription is confirmed", func() bool { return b.Listening("k") })
 			c.ClientKillByFilter(t.Context(), "type", "pubsub")
-			// The confirmation on the new connection wakes whoever may have missed
-			// a release meanwhile.
+			// Once the new subscription is confirmed, the waiters are woken, since they may have
+			// missed a release while disconnected.
 			wantWoken(t, s, fmt.Sprint("reconnect ", round), done)
 			done = startWait(t, b, t.Context(), "k")
 			eventually(t, "the subscription is confirmed again", func() bool { return b.Listening("k") })
@@ -275,7 +275,8 @@ func TestSubscriptionEndsWhenNobodyWaits(t *testing.T) {
 
 		b = newUnorderedBackend(t, c)
 		b.SetHeartbeat(300 * time.Millisecond)
-		// After a stall the subscription may have ended already, so the test repeats this.
+		// The test retries listens, since on a slow machine the subscription may end before
+		// Listening is called.
 		listens := func() bool { wait(b); return b.Listening("k") }
 		eventually(t, "the subscription is made", listens)
 		eventually(t, "the subscription ends", func() bool { return !b.Listening("k") && subscriberCount(t, c) == 0 })
@@ -298,13 +299,14 @@ func TestOldSubscriptionStaysOpenDuringReconnect(t *testing.T) {
 				return new(net.Dialer).DialContext(ctx, network, addr)
 			}
 		}))
-		// Even a healthy subscription may take this long to answer.
+		// Don't use a shorter heartbeat: even a healthy connection may take this long to answer.
 		b.SetHeartbeat(500 * time.Millisecond)
 		held := mustAcquire(t, b, newLease("k", 30*time.Second))
 		want := newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, s.Client(), want)
 		eventually(t, "it listens", func() bool { return b.Listening("k") })
-		// A connection that is still being made would escape the kill, and hide it from the client.
+		// Let all requests finish first. A connection that is still being dialed would survive
+		// CLIENT KILL, and the client would use it without noticing the kill.
 		eventually(t, "no request is in flight", func() bool { return b.Requests() == 0 })
 		dials.Store(0)
 		deaf.Store(0)

@@ -197,9 +197,9 @@ func TestUnsafeServersAreRefusedWithTheReason(t *testing.T) {
 	}
 }
 
-// Each PUT of a new backend's first lock in turn fails twice, with the client's own retries off.
-// Locking must still work. In particular, a 409 leaves the object unchanged, which must not make
-// the self-test reject the bucket.
+// A new backend sends several PUTs for its first lock. Each round makes one of them fail twice,
+// with the client's own retries off. Locking must still work. In particular, a 409 leaves the
+// object unchanged, which must not make the self-test reject the bucket.
 func TestRetriedWritesAreIdempotent(t *testing.T) {
 	for name, fail := range map[string]func(serve func() *http.Response) (*http.Response, error){
 		"409": func(func() *http.Response) (*http.Response, error) {
@@ -282,7 +282,8 @@ func TestExpiredTemporaryCredentialsCountAsAnOutage(t *testing.T) {
 			return refusal, nil
 		}
 		f.hook = forget
-		wantOnlySentinel(t, tryAcquire(t, b, "k", "a"), nil) // the key has never worked
+		// The error is not an outage, since these credentials have never worked.
+		wantOnlySentinel(t, tryAcquire(t, b, "k", "a"), nil)
 
 		f.hook = nil
 		held := mustAcquire(t, b, "k", "b")

@@ -173,7 +173,8 @@ func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.
 	return nil
 }
 
-// parallelReads is below the ten idle connections that the SDK keeps by default.
+// parallelReads is how many objects Scan reads at once. It is below the ten idle connections that
+// the SDK keeps by default.
 const parallelReads = 8
 
 // listedObject is the result of reading an object that a listing has named.

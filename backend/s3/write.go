@@ -55,8 +55,9 @@ func (s *store) swapWithUnquotedETag(ctx context.Context, key, version string, d
 	} else if e.Version != version {
 		return "", refusal
 	}
-	// First check that the server refuses a wrong ETag without quotes. It might ignore a condition
-	// in this form, and the self-test may be over already.
+	// The server might ignore an unquoted If-Match, so first check that it refuses a wrong unquoted
+	// ETag. The backend's self-test can't be relied on for that, since it may have finished
+	// already.
 	if _, err := s.put(ctx, key, strings.Repeat("0", 32), data); err == nil {
 		return "", fmt.Errorf("%w: it refuses an ETag in quotes, and accepts a wrong one without", cas.ErrUnsafe)
 	} else if !errors.Is(err, cas.ErrConflict) {

@@ -24,7 +24,8 @@ const (
 	// killTimeout is the time for a login and one attempt to kill a statement.
 	killTimeout = 2 * time.Second
 
-	// The pause between those attempts doubles from the first to the longest.
+	// The pause between attempts to kill a statement starts at firstKillPause, and doubles up to
+	// longestKillPause.
 	firstKillPause   = 10 * time.Millisecond
 	longestKillPause = time.Second
 )
@@ -142,7 +143,7 @@ func (p *pool) isExhausted(err error) bool {
 		stats := p.db.Stats()
 		return stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections
 	}
-	// Look inside a marked error, since lend marks a failed login as an outage.
+	// Check the wrapped errors, since pool.lend wraps a failed login with backend.Unavailable.
 	if marked, ok := err.(interface{ Unwrap() []error }); ok {
 		return slices.ContainsFunc(marked.Unwrap(), p.isExhausted)
 	}

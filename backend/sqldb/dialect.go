@@ -27,7 +27,7 @@ type dialectSpec struct {
 	// clockSQL yields the database's time in µs since 1970, rounded down.
 	clockSQL string
 
-	// tick is the resolution of that clock.
+	// tick is the resolution of the database's clock.
 	tick time.Duration
 
 	// autocommitSQL yields 1 if the connection commits each statement.

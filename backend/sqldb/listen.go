@@ -42,8 +42,8 @@ type listeningStore struct {
 	closed     bool
 	waiters    map[string]chan struct{}
 
-	// recentNotifications is a ring buffer of the last notifications that found no waiter. It is needed because
-	// a waiter may be notified between its read and its call of Watch.
+	// recentNotifications is a ring buffer of the last notifications that found no waiter. It is
+	// needed because a waiter may be notified between its read and its call of Watch.
 	recentNotifications [256]string
 	nextRecentIndex     int
 }
@@ -147,8 +147,8 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 	}
 }
 
-// verifyListener sends a test notification until the listener hears it, and then marks the listener ready.
-// It returns nil if ctx ends first.
+// verifyListener sends a test notification until the listener hears it, and then marks the listener
+// ready. It returns nil if ctx ends first.
 func (l *listeningStore) verifyListener(ctx context.Context, test string, heard <-chan struct{}) error {
 	limited, cancel := context.WithTimeout(ctx, testNotificationTimeout)
 	defer cancel()

@@ -71,9 +71,9 @@ func newPool(db *sql.DB, d Dialect, report func(op string, err error)) *pool {
 	return p
 }
 
-// withConn calls work with a connection. It runs work in a goroutine and returns when ctx ends,
-// since not every driver does. work must be safe to repeat, and must apply the tag to any statement
-// that can block.
+// withConn calls work with a connection. Not every driver returns when ctx ends, so withConn runs
+// work in a goroutine and stops waiting for it then. work must be safe to repeat, and must apply
+// its statementTag argument to any statement that can block.
 func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *sql.Conn, statementTag) (T, error)) (T, error) {
 	var none, result T
 	slot, generation, err := p.admit(ctx)
@@ -120,7 +120,8 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	case <-ctx.Done():
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(began) >= silenceLimit {
-		// After a refresh the connection is lost anyway, and the next try may need its place.
+		// After a refresh this connection will be discarded anyway. So abandon the statement now,
+		// since the next try may need its slot in the pool.
 		if p.refresh(generation) {
 			abandon()
 		}

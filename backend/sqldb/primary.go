@@ -24,7 +24,8 @@ type primaryCheck struct {
 	writableAt atomic.Pointer[time.Time] // nil if the last answer was read-only
 }
 
-// observeWritability notes a value of @@read_only, and reports whether it means that the server is writable.
+// observeWritability notes a value of @@read_only, and reports whether it means that the server is
+// writable.
 func (c *primaryCheck) observeWritability(value string) bool {
 	if c == nil {
 		return true

@@ -26,10 +26,10 @@ var preCommitWaitStates = []string{
 	"waiting for global read lock", "waiting for commit lock", "waiting for backup lock",
 }
 
-// isSafeToKill reports whether a kill would undo the statement. A kill does not undo a write that
-// has begun to commit: it ends the wait for a semi-synchronous replica, so others could read what a
-// failover then loses. The states of a commit differ between servers, so a write is killed only in
-// a state that is known to come before.
+// isSafeToKill reports whether killing the statement would undo it. Killing a write that has begun
+// to commit only ends its wait for a semi-synchronous replica. Other clients could then read data
+// that a failover may still lose. The thread states during a commit differ between servers, so a
+// write is killed only in a state that is known to precede the commit.
 func (t *mysqlThread) isSafeToKill() bool {
 	verb, _ := cutVerb(t.statement.String)
 	return strings.EqualFold(verb, "SELECT") || slices.Contains(preCommitWaitStates, strings.ToLower(t.state.String))

@@ -29,7 +29,7 @@ type fakeServer struct {
 	newConn        connBehavior       // the behavior of new connections
 	onWrite        func(string) error // called with mu held
 	noMatch        bool               // writes change no row
-	processListRow oneRow             // the process list
+	processListRow oneRow
 }
 
 type connBehavior struct {
@@ -540,7 +540,8 @@ func TestStatementsStayWithTheFirstSchema(t *testing.T) {
 	}
 }
 
-// fakeListener is a store with a ListenFunc, which hears every notification while hears is set.
+// fakeListener is a store with a ListenFunc, which receives every notification while
+// getsNotifications is set.
 type fakeListener struct {
 	*listeningStore
 	getsNotifications bool
@@ -599,7 +600,7 @@ func TestListenerWakesOnlyItsWaiter(t *testing.T) {
 		l.wantStartAfter(r, 0)
 		time.AfterFunc(time.Millisecond, func() { l.notify("a"); l.notify("b") })
 		r.wantErrorIs(l.watch("b"), nil)
-		r.wantErrorIs(l.watch("a"), nil) // its turn came before its Watch
+		r.wantErrorIs(l.watch("a"), nil) // "a" was notified before it called Watch
 		r.wantErrorIs(l.watch("a"), context.DeadlineExceeded)
 		r.wantErrorIs(l.Close(t.Context()), nil)
 		if l.starts != 1 || l.running != 0 || len(l.waiters) > 0 || len(r.reports) > 0 {

@@ -161,7 +161,8 @@ func TestErrorsAreClassifiedByTheirCodes(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var sent atomic.Int32
 			err := mustOpen(t, test.dialect, func(_ context.Context, text string) error {
-				// The search for an unanswered statement does not count as a repeat.
+				// Don't count SHOW PROCESSLIST as a retry. The backend sends it to find an
+				// unanswered statement.
 				if text != "SHOW PROCESSLIST" {
 					sent.Add(1)
 				}

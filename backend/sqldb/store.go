@@ -24,7 +24,7 @@ type store struct {
 	report   func(op string, err error)
 
 	route          atomic.Pointer[route]     // nil before the first connection
-	sawAsyncCommit atomic.Bool               // a read's connection had synchronous_commit = off
+	sawAsyncCommit atomic.Bool               // a read has found synchronous_commit turned off
 	notifyFailedAt atomic.Pointer[time.Time] // the last failure of pg_notify
 }
 
@@ -100,7 +100,8 @@ func (s *store) read(ctx context.Context, key string) (readResult, error) {
 	return all[0], nil
 }
 
-// notCreatedYet reports whether err only says that no lock has created the table yet.
+// notCreatedYet reports whether err says that the table is missing, and the store is allowed to
+// create it at the first lock.
 func (s *store) notCreatedYet(err error) bool { return !s.noCreate && errors.Is(err, ErrNoTable) }
 
 func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {

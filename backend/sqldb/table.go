@@ -20,7 +20,7 @@ import (
 // client's SET changes that from one statement to the next. So the schema is looked up once, and
 // every statement names it.
 type table struct {
-	name              string // Options.Table
+	name              string // the name from Options.Table
 	quoted            string
 	needsSchemaLookup bool
 	schema            atomic.Pointer[string] // nil until the table was found or created
@@ -179,9 +179,13 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 	// byOtherRole is the schema that the default path leads to if $user is another role of this
 	// connection.
 	var byOtherRole string
-	var astray bool      // connections without the SET would not find a table in current
+	// astray means that the current schema is not in the default path. Other connections would not
+	// find a table that is created there.
+	var astray bool
 	var unambiguous bool // the present path chooses no table, and there is only one
-	var hidden bool      // a SET has emptied the path, so any table may be the right one
+	// hidden means that a table of this name exists, but a SET has emptied the path. Any such table
+	// may be the right one.
+	var hidden bool
 	has := func(schema string) bool {
 		return schema != "" && slices.ContainsFunc(rows, func(r catalogRow) bool { return r.schema == schema })
 	}
@@ -208,15 +212,17 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 	switch {
 	case has(known):
 		return known, true, nil
-	// Use the table that the present search_path finds. But leave a known schema only if the
-	// default path agrees, which shows that the table was moved, and not that the path was SET.
+	// Use the table that the present search_path finds. If the table was in another schema before,
+	// the default path must find it too. That shows that the table was really moved, rather than
+	// that a SET has changed the path.
 	case present != "" && (known == "" || present == byDefault):
 		return present, true, nil
 	case known != "":
 		return known, false, nil
 	case byDefault != "" && unambiguous:
 		return byDefault, true, nil
-	// A tenant's own SET looks just like a SET that a pooler has passed on.
+	// Only the default path finds a table. Don't guess: a tenant may have changed the path on
+	// purpose, or a pooler may have passed on another client's SET.
 	case byDefault != "" || byOtherRole != "":
 		return "", false, fmt.Errorf("%w in the schema %q; set Options.Table to schema.name", ErrSearchPath, cmp.Or(byDefault, byOtherRole))
 	case hidden:

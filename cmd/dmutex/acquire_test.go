@@ -126,7 +126,8 @@ func TestLockLeftOnOneNodeIsShownAndCanBeRevoked(t *testing.T) {
 	})
 	await(t, "leftover in list", func() bool { return strings.Contains(outputOf(t, append([]string{"list"}, flags...)...), "leftover") })
 	await(t, "end of the leftover", func() bool {
-		// If the key is gone, the node answered the last revoke too late.
+		// If the key is gone, the previous revoke removed it, but the node answered too late for
+		// that to be reported. Create the leftover again.
 		if servers[2].Client().Exists(t.Context(), "a").Val() == 0 {
 			leave()
 		}

@@ -17,7 +17,7 @@ func writeConfig(t *testing.T, text string, mode os.FileMode) string {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Chmod(path, mode); err != nil { // whatever the umask is
+	if err := os.Chmod(path, mode); err != nil { // unlike WriteFile, Chmod ignores the umask
 		t.Fatal(err)
 	}
 	return path

@@ -69,7 +69,8 @@ func TestDmutexExitsWhenMinHoldHasEndedEarly(t *testing.T) {
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
-	if p.awaitExitCode() != 76 { // after a stall the lock ends before the job
+	// Accept exit code 76 too: if the machine stalls, the lock is lost before the job ends.
+	if p.awaitExitCode() != 76 {
 		p.wantExit(0, "--min-hold has ended early")
 	}
 }

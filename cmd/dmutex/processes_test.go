@@ -56,6 +56,6 @@ func isAlive(t *testing.T, pid string) bool {
 
 func signalPID(pid string, s syscall.Signal) {
 	if n, err := strconv.Atoi(pid); err == nil && n > 1 {
-		_ = syscall.Kill(n, s) // it may have ended
+		_ = syscall.Kill(n, s) // the process may have ended already
 	}
 }

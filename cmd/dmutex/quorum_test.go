@@ -32,7 +32,7 @@ func (h fakeHost) killProcesses(t *testing.T) {
 	t.Helper()
 	mark := h.env[0] // each of the host's processes has this variable
 	for _, pid := range allPIDs(t) {
-		env, _ := os.ReadFile("/proc/" + pid + "/environ") // it may have ended
+		env, _ := os.ReadFile("/proc/" + pid + "/environ") // the process may have ended
 		if strings.Contains("\x00"+string(env), "\x00"+mark+"\x00") {
 			signalPID(pid, syscall.SIGKILL)
 		}

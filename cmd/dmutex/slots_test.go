@@ -56,7 +56,9 @@ func TestSemaphoreSlotBehavesLikeAnOrdinaryLock(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "pid")
 	s.Kill()
 	p := startDmutex(t, runArgs(flags, append([]string{"-n", "--ttl", "2s", "a"}, nestedShellsJob(file)...)...)...)
-	time.Sleep(500 * time.Millisecond) // it has tried by then; if not, it finds the server up
+	// Give dmutex time to try while the server is down. If it is slower, it just finds the server
+	// up.
+	time.Sleep(500 * time.Millisecond)
 	s.Restart()
 	pids := awaitShellPIDs(t, file)
 	s.Wipe()

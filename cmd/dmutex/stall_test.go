@@ -25,8 +25,8 @@ var progressLines = regexp.MustCompile(`(?m)^(=== | *--- PASS: ).*\n`)
 // it if it fails while the machine stalls. It returns true in the parent, where the caller must
 // return, and false in the subprocess, where the caller goes on.
 //
-// It is for tests that need real terms, or a command that gives a server only a second. In those
-// tests, a stall rightly changes what dmutex does.
+// It is for tests that depend on timing: their leases expire in real time, or their command waits
+// only a second for a server. A stall can fail such a test although dmutex is correct.
 func ranInSubprocess(t *testing.T) bool {
 	const variable = "DMUTEX_TEST_APART"
 	if os.Getenv(variable) != "" {

@@ -241,7 +241,7 @@ func TestPipelineSharesTheTerminal(t *testing.T) {
 		sh.awaitText("key?")
 		sh.typeKeys("q\n")
 		sh.awaitText("pager got q")
-		sh.awaitText("name?") // after more than a term
+		sh.awaitText("name?") // the job asks only after it has run for longer than --ttl
 		startDmutex(t, runArgs(backendFlags(s), "-n", "a", "--", "true")...).wantExit(75, "")
 		sh.typeKeys("bob\n")
 		sh.awaitText("it is bob")

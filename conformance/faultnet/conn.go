@@ -198,7 +198,7 @@ func (c *conn) receive(data bool) (pass bool, wait time.Duration) {
 	if c.muted || l.isCut() {
 		return false, 0
 	}
-	if !c.answerDue || !data { // the rest of an answer, a greeting or a notification
+	if !c.answerDue || !data { // a greeting, a notification or the rest of an answer
 		return true, 0
 	}
 	c.answerDue = false

@@ -1,11 +1,11 @@
-// Package faultnet is a faulty network for package conformance. It gives any backend that reaches
-// its store by TCP the faults LoseReply, LoseReplyAfter, Hold, Delay, DelayAfter, Slow, Disconnect,
-// CutOff and Pause. The harness adds those that need control of the server, such as Crash.
+// Package faultnet is a faulty network for package conformance. For any backend that reaches its
+// store by TCP, it provides the faults LoseReply, LoseReplyAfter, Hold, Delay, DelayAfter, Slow,
+// Disconnect, CutOff and Pause. The harness adds those that control the server, such as Crash.
 //
 // Each client connects through a [Link] of its own: a proxy on the loopback interface. The proxy
-// knows no protocol, so it works under TLS too. It takes the first bytes that a server sends after
-// it was sent something for an answer. It can't tell which lease a request is for, so LoseReply and
-// Delay hit the client's next request, whichever that is.
+// knows no protocol, so it works under TLS too. To the proxy, an answer is the first bytes that a
+// server sends after it has received data. It can't tell which lease a request is for, so LoseReply
+// and Delay hit the client's next request, whichever that is.
 //
 // The network uses real sockets, so it does not work in a testing/synctest bubble.
 package faultnet

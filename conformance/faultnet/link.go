@@ -213,8 +213,8 @@ func (l *Link) hold() (deliver func()) {
 // heldAnswerTimeout limits the wait for a reply before another connection's request is delivered.
 const heldAnswerTimeout = 50 * time.Millisecond
 
-// nextHeld returns the next held-back chunk. If none is left or another Hold or Pause is active, it
-// ends the caller's fault and returns false. Until then, new chunks queue behind the old ones.
+// nextHeld returns the next held-back chunk. If none is left, or another Hold or Pause is active,
+// it decrements activeHolds and returns false. Until then, new chunks queue behind the old ones.
 func (l *Link) nextHeld() (chunk, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

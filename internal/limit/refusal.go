@@ -32,12 +32,13 @@ func (l *Limiter) Refusal() error {
 	defer l.mu.Unlock()
 	silence := l.silenceLocked()
 	switch {
-	// The user of a limiter for connections may never call Answered.
+	// Callers of a limiter made by Fixed need not call Answered, so the lack of answers says
+	// nothing about the store.
 	case l.limitsConnections() && l.lastAnswer.IsZero():
 		return ErrBusy
 	case silence > MaxPeriod:
 		return busyError(fmt.Sprintf("not sent, since earlier requests have had no answer for %v", errtext.Round(silence)))
-	case !l.lastAnswer.After(l.busySince): // it is too early to tell
+	case !l.lastAnswer.After(l.busySince): // no answer yet, so the cause is still unknown
 		return ErrBusy
 	case l.limitsConnections():
 		return errStoreBehind

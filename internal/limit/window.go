@@ -11,7 +11,9 @@ const (
 	// store's latency. Even a small store serves that many at once.
 	trialWindowSize = 4
 
-	openGrowthFactor = 2 // an open window has room for this many times the recent answers
+	// openGrowthFactor times the number of recent answers is the size to which an open window
+	// grows.
+	openGrowthFactor = 2
 )
 
 // openRenewalSlots is the minimum number of slots for renewals while the window is open (wide). It
@@ -20,12 +22,12 @@ const openRenewalSlots = 2 * minOpenWindow
 
 // The times of an adaptive window, in periods.
 const (
-	// periodsUntilLate is the number of periods without an answer after which a renewal counts as late,
-	// or the store as unresponsive. A store that is known to be slow gets extra time.
+	// periodsUntilLate is the number of periods without an answer after which a renewal counts as
+	// late, or the store as unresponsive. A store that is known to be slow gets extra time.
 	periodsUntilLate = 2
 
-	// maxStoreDelayPeriods caps window.storeDelayPeriods, and with it the extra time that a slow store gets, so
-	// that a late renewal can still be retried.
+	// maxStoreDelayPeriods caps window.storeDelayPeriods, and with it the extra time that a slow
+	// store gets, so that a late renewal can still be retried.
 	maxStoreDelayPeriods = 3
 
 	// calmPeriodsToReopen is the number of periods without a queued request after which a closed
@@ -52,7 +54,7 @@ type cohort struct {
 	period   int
 	requests classCounts
 
-	// sentUnderLoad is set if the requests were sent under load, with more requests in flight than a
+	// sentUnderLoad is set if, when the requests were sent, more requests were in flight than a
 	// closed (narrowed) window allows.
 	sentUnderLoad bool
 
@@ -73,8 +75,8 @@ const (
 	// answers them quickly.
 	stateOnTrial
 
-	// stateClosed keeps the window narrow. It follows a trial in which the store was not slow under
-	// light load, which means that our own backlog caused the delay.
+	// stateClosed keeps the window narrow. It follows stateOnTrial if the store answered those few
+	// requests quickly, which shows that our own backlog made the renewal late.
 	stateClosed
 )
 
@@ -100,9 +102,12 @@ type window struct {
 	// clears it.
 	silent bool
 
-	state             windowState
-	lastBusyPeriod    int // the last period with a late renewal, or a request that was held back
-	storeDelayPeriods int // the whole periods that the store takes without a backlog; usually zero
+	state          windowState
+	lastBusyPeriod int // the last period with a late renewal, or a request that was held back
+
+	// storeDelayPeriods is the store's latency without a backlog, in whole periods. It is usually
+	// zero.
+	storeDelayPeriods int
 }
 
 // size returns the usual size of the window. Answers widen it, however long they took, so that it
@@ -121,7 +126,9 @@ func (w *window) size() int {
 func (w *window) sizeFor(c Class) int {
 	switch {
 	case c == Withdrawal:
-		return w.size() / 2 // nobody waits for withdrawals, and they come in thousands
+		// Releases of abandoned attempts get only half of the window, since there can be thousands
+		// of them and no caller waits for them.
+		return w.size() / 2
 	case c == Renewal && w.state == stateOpen:
 		return max(w.size(), openRenewalSlots)
 	}
@@ -140,7 +147,9 @@ func (w *window) hasEnoughPolls() bool {
 // add counts a request that is sent now. inFlight is the number of requests in flight, including
 // this request.
 func (w *window) add(c Class, inFlight int) *cohort {
-	crowded := inFlight > 2*minClosedWindow // renewals have a window of their own
+	// The limit is doubled because renewals have a separate window, in addition to the window for
+	// other requests.
+	crowded := inFlight > 2*minClosedWindow
 	newest := w.cohortWithRoom(crowded)
 	newest.requests[c]++
 	w.countedRequests[c]++
@@ -208,8 +217,8 @@ func (w *window) noteStoreDelay(periods int) {
 }
 
 // slowStoreExtraPeriods returns how many periods are added to the time limits of an open window
-// because the store is known to be slow. The result is generous, since storeDelayPeriods is rounded down
-// and latencies vary.
+// because the store is known to be slow. The result is generous, since storeDelayPeriods is rounded
+// down and latencies vary.
 func (w *window) slowStoreExtraPeriods() int {
 	if w.state != stateOpen {
 		return 0
@@ -283,8 +292,8 @@ func (w *window) isLate(since int) bool {
 	return w.wholePeriodsSince(since) >= periodsUntilLate+w.slowStoreExtraPeriods()
 }
 
-// hasLateRenewal reports whether a renewal of the cohort is late, and our other requests may be the
-// cause.
+// hasLateRenewal reports whether the cohort has an overdue renewal that was sent under load. Our
+// other requests may have delayed such a renewal.
 func (w *window) hasLateRenewal(c *cohort) bool {
 	return c.sentUnderLoad && c.requests[Renewal] > 0 && w.isLate(c.period)
 }

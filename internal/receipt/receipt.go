@@ -1,9 +1,10 @@
 // Package receipt tells the caller of a Release that the lease was gone before the call.
 //
-// Release itself returns nil for a free key, since a call that is repeated has to get the same
-// answer as the first. A backend can't tell the two apart, and neither can its caller, since any
-// layer may repeat calls. A receipt travels in the context, so it passes those layers and sees
-// every call that arrives. If a layer drops it or a backend does not know it, no loss is reported.
+// Release itself returns nil for a free key, since a repeated call has to get the same answer as
+// the first call. A backend can't tell whether the lease was lost or an earlier call released it.
+// Neither can its caller, since any layer may repeat calls. A receipt travels in the context, so it
+// passes through those layers and counts every call that reaches the backend. If a layer drops the
+// receipt or a backend does not support it, no loss is reported.
 //
 // Backends use backend.Receipt. Released modules import this package, so its names have to stay.
 package receipt

@@ -54,7 +54,8 @@ func asGoRedisClient(v reflect.Value) goredis.UniversalClient {
 	return nil
 }
 
-// embeddedClient returns the only embedded field of a struct that runs scripts, or the zero Value.
+// embeddedClient returns the embedded field of wrapper that implements goredis.Scripter. It returns
+// the zero Value if there is no such field, or more than one.
 func embeddedClient(wrapper reflect.Value) (found reflect.Value) {
 	scripter := reflect.TypeFor[goredis.Scripter]()
 	for field, value := range wrapper.Fields() {

@@ -22,7 +22,7 @@ const (
 	MaxKeys     = 32  // keys or slots that have spans of their own
 	MaxCalls    = 128 // calls of the backend and of a quorum's nodes
 	MaxWaits    = 16  // waits that no other span shows
-	MaxFailures = 8   // failed keys beyond MaxKeys
+	MaxFailures = 8   // extra spans for keys that fail after MaxKeys is used up
 )
 
 // Budget counts the spans of one call. Each Take method uses up one unit of its kind, and reports

@@ -79,8 +79,8 @@ func holdWithRetries(ctx context.Context, group *mutex.Group, next Pauses) (*mut
 		for more && sleep.For(waiting, max(pause, shortestPause)) {
 			pause, more = next()
 		}
-		// With this cause, the session keeps the place in the queue in case the program calls
-		// again.
+		// Cancel with the cause DeadlineExceeded, so that the session keeps the caller's place in
+		// the queue in case the program calls again.
 		stop(context.DeadlineExceeded)
 		ranOut <- !more
 	}()

@@ -15,7 +15,8 @@ func ForRelease(ctx context.Context) (context.Context, context.CancelFunc) {
 	earliest := time.Now().Add(ReleaseTime)
 	detached := context.WithoutCancel(ctx)
 
-	// go-redis interrupts a read only for a deadline, so the result has one where possible.
+	// Give the returned context a deadline where possible. go-redis interrupts a read at a
+	// deadline, but not on cancellation.
 	deadline, bounded := ctx.Deadline()
 	if ctx.Err() != nil || bounded && deadline.Before(earliest) {
 		return context.WithDeadline(detached, earliest)

@@ -61,9 +61,9 @@ func (t *subscriberTable) leave(client goredis.UniversalClient) {
 	}
 }
 
-// Announces reports whether a release of key should be published through server. That is so only
-// for the kinds of client that we also subscribe on. Any other client may be connected to a
-// cluster, which would forward each message to all nodes.
+// Announces reports whether a release of key should be published through server. It returns true
+// only if server is a kind of client on which waiters also subscribe. Any other client may be
+// connected to a cluster, which would forward each message to all nodes.
 func Announces(server goredis.Scripter, key string) bool {
 	return clientForSubscribing(server, key) != nil
 }

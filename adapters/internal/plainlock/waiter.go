@@ -22,7 +22,8 @@ import (
 type Waiter struct {
 	Keys []string
 
-	// Servers has a nil entry for each server that is reached through another kind of client.
+	// Servers holds the go-redis 9 client of each server, or nil for a server that is reached
+	// through another kind of client.
 	Servers []goredis.Scripter
 
 	// member is nil until the first pause, and stays nil if no server allows a subscription.

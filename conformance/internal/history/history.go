@@ -16,9 +16,9 @@ import (
 )
 
 // History records the calls of a case's clients, and the answers. The start and the end of each
-// call are numbered events, which orders them even where a clock does not. The zero value is empty.
+// call are numbered events, so they have an order even at equal times. The zero value is empty.
 //
-// Any goroutine may record. Judge and show only a copy, which [History.Of] makes.
+// Any goroutine may record. To judge or print a history, first copy it with [History.Of].
 type History struct {
 	mu         sync.Mutex
 	calls      []*Call     // in the order in which they began

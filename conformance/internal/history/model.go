@@ -25,7 +25,7 @@ type modelStep struct {
 	*Call
 	isExpiry bool   // the step is the expiry of the owner's lease, not a call
 	optional bool   // the expiry may not have happened
-	bit      uint64 // identifies a call with an unknown outcome in keyState.done
+	bit      uint64 // the call's bit in keyState.doneUnknownCalls, if any
 	after    uint64 // the bits of the owner's earlier calls, which must be done first
 }
 
@@ -112,8 +112,8 @@ func (h *History) operations() (ops []porcupine.Operation) {
 	return append(ops, h.expiryOperations(told)...)
 }
 
-// expiryOperations returns an operation for each possible expiry. Every lease may expire after its last
-// term. A lease whose grant arrived after its validity may also expire before its next term begins.
+// expiryOperations returns an operation for each possible expiry. Any lease may expire after its
+// last term. If a grant was no longer valid when it arrived, it may also expire between terms.
 func (h *History) expiryOperations(told map[string]bool) (ops []porcupine.Operation) {
 	released := make(map[string]int)
 	from := make(map[string]int) // the first event at which each owner's lease may expire
@@ -150,8 +150,8 @@ func (h *History) expiryOperations(told map[string]bool) (ops []porcupine.Operat
 	return ops
 }
 
-// latestExpiry returns the last moment at which the owner's lease may expire before one of the
-// calls starts a new term. A renewal needs the lease to exist still, but a new grant does not.
+// latestExpiry returns the last moment at which the owner's lease may expire before its next term.
+// That is before the start of its next renewal in calls, or by the end of its next grant.
 func latestExpiry(owner string, calls []*Call) int64 {
 	for _, c := range calls {
 		switch {
@@ -195,7 +195,7 @@ func (s modelStep) nextStates(now keyState, unfenced bool) []any {
 	case errors.Is(s.err, backend.ErrLost) && !mine:
 		return []any{now}
 	case errors.Is(s.err, backend.ErrLost) && s.verb == "release":
-		return []any{without} // the client's own retry found another owner's grant
+		return []any{without} // Release freed the key, and its retry found a new owner
 	case errors.Is(s.err, backend.ErrLost):
 		return nil
 	case s.verb == "renew" && mine:

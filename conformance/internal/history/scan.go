@@ -64,7 +64,7 @@ func (h *History) holds() []*hold {
 }
 
 // mayBeNewHold reports whether a repeated grant may be a new hold, with other holders in between.
-// That is so if it arrived after hold a expired, and no unchanged token proves the lease survived.
+// That is so if it arrived after the hold a had expired, and its token is zero or has increased.
 func (h *History) mayBeNewHold(grant *Call, a *hold) bool {
 	lapsed := !h.timeOf(grant.ended).Before(a.until)
 	return lapsed && (grant.got.Token == 0 || grant.got.Token > a.lastToken)
@@ -149,8 +149,8 @@ func withLargerToken(a, b *hold) *hold {
 // findTokenViolation looks for two holds that share a token, or a hold whose token is not above the
 // tokens of the holds that had ended, or were granted, before it was asked for.
 func findTokenViolation(all []*hold) *Violation {
-	var topGranted, topReleased *hold // the granted and the released hold with the top token so far
-	before := make(map[*hold]*hold)   // the value of told when each hold was asked for
+	var topGranted, topReleased *hold // the holds with the largest token so far
+	before := make(map[*hold]*hold)   // the value of topGranted when each hold was requested
 	of := make(map[backend.Token]*hold)
 	for _, e := range eventsOf(all) {
 		b := e.hold

@@ -20,7 +20,7 @@ func (h *History) callsToShow(v *Violation) (calls []*Call, out int) {
 	}
 	telling := h.relevantOwners(v)
 	last := 0
-	tried := make(map[time.Duration]bool) // the TTLs in the current run of such attempts
+	tried := make(map[time.Duration]bool) // the TTLs tried since the last relevant call
 	for _, c := range h.calls {
 		switch {
 		case c.asked.Owner == "" || telling[c.asked.Owner]:

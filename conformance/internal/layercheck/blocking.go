@@ -85,7 +85,7 @@ func checkQueuedCallCancels(t *trial) error {
 func checkWaitsDontBlock(t *trial) error {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
-	moved := make(chan struct{}, 1) // a Wait has reached the store, or has returned
+	moved := make(chan struct{}, 1) // signals that a Wait has reached the store or returned
 	move := func() {
 		select {
 		case moved <- struct{}{}:

@@ -1,7 +1,7 @@
-// Package layercheck makes every call through a layer over the memory backend, for
-// conformance.CheckLayer, whose tests cover it.
+// Package layercheck implements conformance.CheckLayer, whose tests cover it. It puts a layer over
+// the memory backend, and calls every method through that layer.
 //
-// The table in this file lists the checks of each method that a fault can name. methods.go checks
+// The table in this file lists the checks for each value of Fault.Method. methods.go checks
 // answers, faults.go repeats the calls while the [Link] fails, and blocking.go overlaps them.
 package layercheck
 
@@ -19,7 +19,7 @@ type Fault struct {
 	Detail  string
 }
 
-// Run returns at most one fault for each method. No call may acquire one of the refused keys.
+// Run checks a layer, and returns at most one fault per method. refused lists keys it must deny.
 func Run(layer backend.Middleware, refused []string) []Fault {
 	var faults []Fault
 	for _, m := range checkedMethods {

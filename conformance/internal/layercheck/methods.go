@@ -173,7 +173,7 @@ func checkWait(t *trial) error {
 	}
 	refused := t.refusedKeys
 	if !backend.Resolve(t.peer).MayWaitFirst() {
-		refused = nil // an Acquire comes first
+		refused = nil // Wait need not refuse them, since callers try Acquire first
 	}
 	err := t.checkTakesFreeKey(w.Wait, refused)
 	if _, own := t.peer.(backend.Waiter); err == nil && !own && !bypass.IsSafe(t.peer) {

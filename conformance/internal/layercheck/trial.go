@@ -17,7 +17,7 @@ const heldKey, otherKey = "conformance/a", "conformance/b"
 // checkTimeout is the time after which the context of a check ends.
 const checkTimeout = 30 * time.Second
 
-// trial is one check on a store of its own. It begins with heldKey held through b.
+// trial is the state of one check, with its own store. At the start, client b holds heldKey.
 type trial struct {
 	ctx         context.Context
 	begun       time.Time
@@ -69,7 +69,7 @@ func (t *trial) inspectStore() backend.Inspection {
 	return seen
 }
 
-// releaseWorks releases t.held and reports success. Only checkRelease should report a failure.
+// releaseWorks reports whether releasing t.held works. Callers leave a failure to checkRelease.
 func (t *trial) releaseWorks() bool {
 	return t.b.Release(t.ctx, t.held) == nil && !t.inspectStore().Held
 }
@@ -92,7 +92,7 @@ func require(ok bool, err error, format string, args ...any) error {
 	return nil
 }
 
-// checkTakesFreeKey checks that take locks the same stored key as Acquire, and no refused key.
+// checkTakesFreeKey checks that take locks the same stored key as Acquire, and denies refused keys.
 func (t *trial) checkTakesFreeKey(take func(context.Context, backend.Lease) (backend.Lease, error), refused []string) error {
 	if !t.releaseWorks() {
 		return nil
@@ -135,10 +135,10 @@ func (t *trial) checkNextGrant(got backend.Lease, err error) error {
 	return nil
 }
 
-// checkFunc returns what is wrong with a layer, or errors.ErrUnsupported for what it lacks.
+// checkFunc is one check of a layer. It returns errors.ErrUnsupported if a feature is missing.
 type checkFunc func(*trial) error
 
-// inBackground starts a call that may block, and sends its error.
+// inBackground runs call in a goroutine, and returns a channel that receives its error.
 func inBackground(call func() error) <-chan error {
 	answer := make(chan error, 1)
 	go func() { answer <- catchPanic(call) }()

@@ -11,11 +11,11 @@ type Fault struct {
 	Law  int
 	Text string
 
-	// Passing marks a fault that may be transient: a request in flight may explain the answer, as
-	// on a quorum. The fault counts only if the same call keeps getting that answer.
+	// Passing means that the fault may be transient: a request still in flight, as on a quorum, may
+	// explain the answer. The fault is reported only if retries get the same answer.
 	Passing bool
 
-	Proven bool // no stall of the machine can cause the answer
+	Proven bool // the answer is wrong even if the machine has stalled
 }
 
 // Faultf returns an ordinary fault, which is reported without retrying the call.
@@ -77,7 +77,7 @@ func (l *Log) Add(at time.Time, describe func() string) {
 	l.calls = append(l.calls, loggedCall{at, describe})
 }
 
-// Keep snapshots part of the last answer with look, so that Review can detect a later change.
+// Keep saves the result of look, a part of the last answer, so that Review can detect a change.
 func (l *Log) Keep(what string, look func() string) {
 	l.kept = append(l.kept, keptValue{len(l.calls), what, look(), look})
 }
@@ -89,7 +89,7 @@ func (l *Log) KeepError(err error) {
 	}
 }
 
-// Review sets Fault if there is none yet, and a kept value has changed since its call returned.
+// Review checks that no value saved by Keep has changed. If one has, it sets l.Fault if unset.
 func (l *Log) Review() {
 	for _, k := range l.kept {
 		if now := k.current(); now != k.original && l.Fault == nil {

@@ -68,8 +68,8 @@ func (s Search[S]) shrinkCandidates(steps []S) (all [][]S) {
 	return all
 }
 
-// firstFailure plays the sequences from 0 to n-1, and stops them all at the first fault that
-// counts.
+// firstFailure plays the sequences from 0 to n-1. It stops them all at the first fault for which
+// counts returns true.
 func (s Search[S]) firstFailure(ctx context.Context, n int, sequence func(int) []S, counts func(*Fault) bool) (judged int, first *Failure[S]) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()

@@ -19,7 +19,7 @@ import (
 
 // subject is an example of the manual whose methods are mutated.
 type subject struct {
-	name      string // the prefix of its files in testdata: clients and harmless mutants
+	name      string // names its files in testdata: NAME_test.go.txt and NAME-harmless.txt
 	file      string
 	receivers []string
 }

@@ -41,7 +41,7 @@ func KnownCollisions(unique string) []Collision {
 }
 
 // Collisions returns the known collisions, and collisions of cryptographic hashes cut to 32 bits.
-// Adding unique would spoil a known pair of those, so it searches for new pairs, in about 30 ms.
+// It finds the latter anew, in about 30 ms, since a fixed pair would not collide with unique added.
 func Collisions(unique string) []Collision {
 	return append(KnownCollisions(unique),
 		findCollision("the first 32 bits of SHA-256", unique, func(b []byte) [4]byte { sum := sha256.Sum256(b); return [4]byte(sum[:]) }),
@@ -54,7 +54,7 @@ func Collisions(unique string) []Collision {
 // bound, that takes about 100,000 numbers.
 func findCollision(name, prefix string, hash func([]byte) [4]byte) Collision {
 	type try struct{ sum, number uint32 }
-	tried := make([]try, 1<<17) // indexed by sum; faster than a map, but overwrites some tries
+	tried := make([]try, 1<<17) // a hash table that overwrites on conflict; faster than a map
 	text := []byte(prefix)
 	for n := uint32(1); ; n++ {
 		text = strconv.AppendUint(text[:len(prefix)], uint64(n), 36)

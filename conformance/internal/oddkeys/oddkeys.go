@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// oddSuffixes are bytes that mean something to some parser, glob, hash-tag rule or
-// encoding. Each ends a key of its own.
+// oddSuffixes are strings that are special to some parser, glob, hash-tag rule or encoding.
+// Containing makes one key with each suffix.
 var oddSuffixes = []string{
 	"", " ", "\n", "\r\n", "\t", ":", "::", "/", "//", "/..", ".", "*", "?", "[a]", "%", "%s", "%00", "\\", "\\0", "'", `"`, ";--",
 	"{", "}", "{}", "{a}", "}{", "{{a}}", "$", "#", "|", "_", "-", "+", "%20", "a", "A", "ä", "a\u0308", "\x7f", "\x80", "\xff\xfe", "\u202e", "0", "00", "-1",

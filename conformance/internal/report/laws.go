@@ -24,10 +24,10 @@ const (
 
 const exclusionLaw = 1
 
-// PromptCancel is the number of the law that a call must return when its context ends.
+// PromptCancel is the number of the law "a call must return when its context ends".
 const PromptCancel = 8
 
-// laws are numbered from 1.
+// laws lists all laws in order. Law number n is laws[n-1].
 var laws = [...]law{
 	{name: "exclusion", text: "No two holds of one key overlap."},
 	{name: "validity", text: "A lease lasts for its term, counted from its request."},
@@ -50,7 +50,7 @@ var laws = [...]law{
 	{name: "holders first", text: "Waiters and new locks cost a process none that it holds, and waiting is cheap.", whyNoCases: measuredOnlyReason},
 }
 
-// OnlyFoundBy maps a case's ID to the bug that no other case finds. Most need an injected fault.
+// OnlyFoundBy maps a case's ID to a bug that only this case finds, usually by injecting a fault.
 var OnlyFoundBy = map[string]string{
 	"late/own-reply": "a late reply that answers the next call",
 	"slow/repeat":    "a slow reply that shortens a lease",
@@ -88,5 +88,5 @@ var OnlyFoundBy = map[string]string{
 
 const measuredOnlyReason = "it depends on sessions too; with Harness.Progress the report has figures, but no verdict"
 
-// LawName returns the name of the law with a number.
+// LawName returns the name of the law that has the given number.
 func LawName(number int) string { return laws[number-1].name }

@@ -45,7 +45,7 @@ func versionOf(path string, pc uintptr) string {
 }
 
 // originOf returns the import path and version of the package that declares v's type, and whether
-// that is a test package. v has the method.
+// that is a test package. method must name a method of v.
 func originOf[T any](v T, method string) (path, version string, test bool) {
 	t := reflect.TypeOf(v)
 	m, _ := t.MethodByName(method)

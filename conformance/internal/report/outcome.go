@@ -13,8 +13,8 @@ const (
 	Broken            Result = "broken"
 	NotChecked        Result = "not checked"
 	NotApplicable     Result = "not applicable" // the feature is missing, or the fault can't happen
-	heldInPart        Result = "held in part"   // laws only: no case failed, but some were not checked
-	enforcedElsewhere Result = "elsewhere"      // laws only: no case of a backend can check it
+	heldInPart        Result = "held in part"   // a law with unchecked cases, but no failed one
+	enforcedElsewhere Result = "elsewhere"      // a law that no case of a backend can check
 )
 
 // Finding is the result of a case, with the reason if it was not judged. Zero means no finding.
@@ -52,7 +52,7 @@ const (
 	FailedOutside    = "a test failed outside the suite's checks, as in a fault or a cleanup of the harness"
 	CallHangs        = "a call of the backend hangs or spins"
 	AfterHang        = "an earlier case did not end"
-	BrokenStore      = "the store breaks a rule of package cas" // later cases would only repeat it
+	BrokenStore      = "the store breaks a rule of package cas" // later cases would fail alike
 )
 
 // BrokenBasic returns the reason for skipping all other cases after the basic case id has failed.
@@ -83,7 +83,7 @@ type Outcome struct {
 	Seconds float64 `json:"seconds"`
 
 	Law   int          `json:"-"`
-	Broke int          `json:"-"` // the law that a failed case saw broken, which may not be its own
+	Broke int          `json:"-"` // the law that was broken; it may differ from Law
 	Seen  Observations `json:"-"`
 }
 
@@ -103,8 +103,8 @@ type Observations struct {
 	LostKey      string // how a Release reports a key that the store has lost
 }
 
-// forLaw returns the case's outcome for the given law, or nil if it has none. A case that saw
-// another law broken ended early, so its own law counts as not checked.
+// forLaw returns the case's outcome for the given law, or nil if it has none. If the case failed
+// because of a different law, it ended early, so its own law counts as not checked.
 func (o *Outcome) forLaw(law int) *Outcome {
 	switch {
 	case o.Result == Broken && o.Broke == law, o.Result != Broken && o.Law == law:

@@ -190,8 +190,8 @@ func (r *Report) verdictText() string {
 	return fmt.Sprintf("INCOMPLETE, %s: %s", r.coverage(), r.Incomplete)
 }
 
-// passedVerdictText is the verdict of a run that passed, with the limits that a user of the backend has to
-// know.
+// passedVerdictText is the verdict of a run that passed, with the limits that a user of the backend
+// has to know.
 func (r *Report) passedVerdictText() string {
 	text := verdictKept
 	for _, feature := range []string{TokensFeature, ExpiryFeature} {

@@ -53,7 +53,7 @@ type Report struct {
 	LongestTerm float64 `json:"longest_term"`
 
 	LongestPark float64 `json:"longest_park"` // like LongestTerm, for a park
-	LostKey     string  `json:"lost_key"`     // how Release reports it; empty if not checked
+	LostKey     string  `json:"lost_key"`     // how Release reports a lost key, if checked
 
 	TwoClients bool `json:"two_clients"` // false: one client played all parts
 	Size       Size `json:"size"`
@@ -100,7 +100,7 @@ func (r *Report) hasOutcome(match func(*Outcome) bool) bool {
 	return slices.ContainsFunc(r.outcomes, match)
 }
 
-// End prints the report after Sum, and lets the test pass only if enough was checked.
+// End prints the report, and fails or skips the test if too little was checked. Call Sum first.
 func (r *Report) End(t *testing.T) {
 	t.Helper()
 	t.Logf("\n%s", r)

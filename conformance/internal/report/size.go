@@ -9,7 +9,7 @@ import (
 // Size records how much load the time-limited cases reached. A zero field was not checked.
 type Size struct {
 	Keys     int  `json:"keys"`                   // keys held at once
-	Holds    int  `json:"holds"`                  // holds of one key
+	Holds    int  `json:"holds"`                  // how often one key was acquired
 	Renewals int  `json:"renewals"`               // renewals of one lease
 	Writes   int  `json:"store_writes,omitempty"` // writes of one cas.Store record
 	Reads    int  `json:"reads_during_writes"`
@@ -17,10 +17,10 @@ type Size struct {
 	Cancels  int  `json:"cancelled_calls"` // cancelled calls of one client
 	Untried  int  `json:"untried_values"`  // hash collisions and long terms skipped to save time
 	MaxToken bool `json:"max_token"`       // a key has reached the largest token
-	Refused  bool `json:"refused"`         // a load ended early at an error of the store
+	Refused  bool `json:"refused"`         // a store error ended a load test early
 }
 
-// add includes what another case has reached.
+// add adds the figures of another case to s.
 func (s *Size) add(other Size) {
 	s.Keys += other.Keys
 	s.Holds += other.Holds

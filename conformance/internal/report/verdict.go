@@ -11,11 +11,11 @@ import (
 const (
 	verdictKept       = "kept"
 	verdictBroken     = "broken"
-	verdictNotOffered = "not offered" // laws only
-	verdictNotChecked = "not checked" // laws only
-	verdictElsewhere  = "elsewhere"   // laws only
+	verdictNotOffered = "not offered" // used only for a law
+	verdictNotChecked = "not checked" // used only for a law
+	verdictElsewhere  = "elsewhere"   // used only for a law
 	verdictInPart     = "in part"     // laws in the text report only; the JSON says kept
-	verdictIncomplete = "incomplete"  // runs only
+	verdictIncomplete = "incomplete"  // used only for the whole run
 )
 
 // tally counts cases by their results.

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// measureIdleFraction runs a load on the named harness, and returns the lock's idle fraction of the time.
+// measureIdleFraction loads the named harness, and returns the share of time the lock was idle.
 func measureIdleFraction(t *testing.T, name string) float64 {
 	t.Helper()
 	dir := t.TempDir()

@@ -76,7 +76,7 @@ func (s *casStore) send(ctx context.Context, method string, do func()) error {
 	if ctx.Value(sameRequestKey{}) == nil {
 		way += s.latency
 	}
-	if s.mistake == "has 65,536 versions" { // speed up, so that versions wrap in time
+	if s.mistake == "has 65,536 versions" { // be fast, so that the versions wrap during the case
 		way = time.Microsecond
 	}
 	for held = true; held; {

@@ -58,7 +58,7 @@ var errDown = errors.New("connection refused")
 
 func (s *simStore) now() time.Time { return time.Now().Add(s.skew) }
 
-// updateRow applies verb to the key's row. It waits during a pause, and fails if the store is down.
+// updateRow applies verb to the key's row. It waits out a pause, and fails if the store is down.
 func (s *simStore) updateRow(ctx context.Context, op string, l backend.Lease, verb func(e *simRow, now time.Time) error) error {
 	if err := l.Validate(); err != nil {
 		return err

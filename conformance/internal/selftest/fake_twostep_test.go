@@ -16,7 +16,7 @@ import (
 // twoStepFlaw selects the bugs of a twoStepBackend. The zero value has none.
 type twoStepFlaw struct {
 	releaseSkipsWrite   bool // a Release that finds nothing of its owner does not write
-	blindRenew          bool // Renew writes whatever the version is
+	blindRenew          bool // Renew writes without checking the version
 	errHeldOnLostWrite  bool // an unanswered write is reported as ErrHeld
 	recomputesTimeLeft  bool // the time left is computed after the reply, and written back
 	dropsErrUnavailable bool // errors lose ErrUnavailable
@@ -43,7 +43,7 @@ type versionedRow struct {
 
 // twoStepBackend is a client of a versionedStore. Each of its verbs is a read and then a write.
 type twoStepBackend struct {
-	*simConn // only for its link
+	*simConn // used only to simulate the network
 	records  *versionedStore
 	flaw     twoStepFlaw
 
@@ -81,8 +81,8 @@ func (b *twoStepBackend) store() *versionedStore { return b.records }
 
 var errConflict = errors.New("the version has changed")
 
-// updateRecord reads the record, applies step, and writes the result, retrying after a conflict. step
-// gets the store's time of the read, and reports whether to write.
+// updateRecord reads the record, applies step, and writes the result, retrying after a conflict.
+// step gets the store's time of the read, and reports whether to write.
 func (b *twoStepBackend) updateRecord(ctx context.Context, op string, l backend.Lease, step func(r *versionedRow, read time.Time) (write bool, answer error)) error {
 	for {
 		got, read := new(versionedRow), new(time.Time)

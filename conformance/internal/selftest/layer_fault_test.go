@@ -209,7 +209,7 @@ func TestCheckLayerNamesADeadlock(t *testing.T) {
 						return backend.Reply{}, t.Context().Err()
 					}
 					reply, err := c.Next(ctx)
-					if err == nil { // the bug: an error leaks the slot
+					if err == nil { // the planted bug: a failed call never frees its slot
 						<-slots
 					}
 					return reply, err

@@ -70,7 +70,7 @@ func (l *overridableLayer) Release(ctx context.Context, held backend.Lease) erro
 	return err
 }
 
-// faultyLayer returns a layer that intercepts the named methods with the function way.
+// faultyLayer returns a layer in which the given function intercepts the named methods.
 func faultyLayer(way func(context.Context, backend.Lease, backendtest.Grant) (backend.Lease, error), verbs ...string) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		s := backend.Resolve(b)

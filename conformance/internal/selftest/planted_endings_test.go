@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// onCancelledWait calls then after each Wait that was cancelled.
+// onCancelledWait makes f run the given function after each cancelled Wait.
 func (f *faultyBackend) onCancelledWait(then func()) {
 	wait := f.wait
 	f.wait = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {

@@ -28,7 +28,7 @@ func (f *faultyBackend) addLatency() {
 		networkDelay()
 		defer networkDelay()
 		got, err := acquire(ctx, l)
-		return f.recordGrant(got, err), err // latestGrant must see it before the reply arrives
+		return f.recordGrant(got, err), err // record the grant before the reply's delay
 	}
 	over := func(call func(context.Context, backend.Lease) error) func(context.Context, backend.Lease) error {
 		return func(ctx context.Context, l backend.Lease) error {
@@ -209,7 +209,7 @@ func armsTimerOnRefusal(f *faultyBackend) {
 	}
 }
 
-// connPool has a value for each connection that is in use.
+// connPool simulates a connection pool. The channel has one element per connection in use.
 type connPool chan struct{}
 
 func (p connPool) use(ctx context.Context, call func() error) error {
@@ -309,7 +309,7 @@ func TestNonAtomicReleaseIsFoundOrNamedAsUnchecked(t *testing.T) {
 		t.Errorf("it passes in virtual time\n%s", r)
 	}
 
-	// In real time the case ends before it finds the moment of expiry, so it must report the gap.
+	// In real time the case ends before it finds the moment of expiry, and must say what it missed.
 	h = slowHarness(5*time.Millisecond, 10)
 	h.Term, h.Late = time.Second, 2*time.Second
 	var wouldPass string
@@ -375,7 +375,7 @@ func TestClockCaseAcceptsAStoreWithLateExpiry(t *testing.T) {
 	}
 }
 
-// slowHarness makes correct backends with a pool of connections, and up to latency each way.
+// slowHarness makes correct backends with a connection pool. latency is the longest one-way delay.
 func slowHarness(latency time.Duration, connections int) suite.Harness {
 	return suite.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend {
 		pool := make(connPool, connections)

@@ -29,7 +29,7 @@ var historyFaults = []plantedFault{
 	{fault: "an end a little before the end", id: "history/lapses", plant: func(f *faultyBackend) {
 		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration { return ttl * 9 / 10 })
 		renew := f.renew
-		// Shorten renewals too, since a whole term would hide the fault.
+		// Shorten renewals too, since a renewal for the full TTL would hide the fault.
 		f.renew = func(ctx context.Context, held backend.Lease) error {
 			held.TTL = held.TTL * 9 / 10
 			return renew(ctx, held)

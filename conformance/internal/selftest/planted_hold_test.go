@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// onRefusal replaces the result of each refused Acquire by the result of then.
+// onRefusal lets the given function replace the result of each Acquire that returns ErrHeld.
 func (f *faultyBackend) onRefusal(then func(context.Context, backend.Lease, error) (backend.Lease, error)) {
 	acquire := f.acquire
 	f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

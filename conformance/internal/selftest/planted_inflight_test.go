@@ -36,7 +36,7 @@ func ignoresCancel(op backend.Op) backend.Middleware {
 	})
 }
 
-// reusesConnection plants a bug: after an Acquire fails with cause, the next gets its stale reply.
+// reusesConnection plants a bug: after the given error, the next Acquire reads a stale reply.
 func reusesConnection(cause error) *simDefect {
 	return clientDefect(func(c *faultyClient) {
 		unread := false
@@ -77,10 +77,10 @@ var inFlightFaults = []plantedFault{
 	{fault: "a connection that is reused after a cancel", id: "pause/own-reply", defect: reusesConnection(context.Canceled)},
 }
 
-// breakerLayer is a circuit breaker: after that many failures in a row, it rejects op for pause.
+// breakerLayer is a circuit breaker. It rejects op for a time after a number of failures in a row.
 func breakerLayer(op backend.Op, failures int, pause time.Duration) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
-		var mu sync.Mutex // the cases that use it make one call at a time
+		var mu sync.Mutex // held during calls, which is safe since these cases don't overlap calls
 		var inRow int
 		var openUntil time.Time
 		return withAroundHook(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {

@@ -110,7 +110,7 @@ var cancelFaults = []plantedFault{
 				return backend.Lease{}, ctx.Err()
 			}
 			networkDelay()
-			if ctx.Err() != nil { // between the two requests
+			if ctx.Err() != nil { // cancelled before the second request could set the expiry
 				want.TTL = backend.MaxTTL
 			}
 			got, err := f.Backend.Acquire(context.WithoutCancel(ctx), want)

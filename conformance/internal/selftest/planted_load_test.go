@@ -31,7 +31,7 @@ func (f *faultyBackend) renewsInTwoSteps() (between func() bool) {
 	return func() bool { return renewing.Load() > 0 }
 }
 
-// evictBeyond simulates a cache of n keys. Each further key calls full with the oldest key's lease.
+// evictBeyond simulates a cache of n keys. On overflow, it passes the oldest key's lease to full.
 func (f *faultyBackend) evictBeyond(n int, full func(ctx context.Context, oldest backend.Lease)) {
 	var mu sync.Mutex
 	var order []backend.Lease

@@ -100,5 +100,5 @@ func TestARecordMustNotExpireByItsAge(t *testing.T) {
 	}
 }
 
-// disguiseFakeClock advances synctest's clock by over a year, so that the suite treats it as real.
+// disguiseFakeClock advances synctest's clock by over a year, so the suite takes it for real time.
 func disguiseFakeClock() { time.Sleep(400 * 24 * time.Hour) }

@@ -78,7 +78,7 @@ var lostReplyFaults = []plantedFault{
 	})},
 }
 
-// releaseOvertakesAcquire plants a bug: a Release overtakes its Acquire, which the store then grants.
+// releaseOvertakesAcquire plants a bug: an Acquire arrives after its Release, and is granted.
 func releaseOvertakesAcquire() *simDefect {
 	d := clientDefect(func(c *faultyClient) {
 		c.OnRelease(func(ctx context.Context, l backend.Lease) error {

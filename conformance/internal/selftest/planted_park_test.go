@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// rewriteParkTime changes the time of every valid Park.
+// rewriteParkTime changes the duration that each valid Park asks for.
 func (f *faultyBackend) rewriteParkTime(other func(time.Duration) time.Duration) {
 	f.park = func(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 		if backend.ValidatePark(held, d) == nil {
@@ -214,7 +214,7 @@ var listFaults = []plantedFault{
 	{fault: "a List of the descriptions, which outlive the holds", id: "list/ended", plant: func(f *faultyBackend) {
 		var described []backend.Listing
 		f.describe = func(ctx context.Context, held backend.Lease, by backend.Holder) error {
-			if held.TTL < time.Second { // Release removes it
+			if held.TTL < time.Second { // Release would remove a long lease's description
 				described = append(described, backend.Listing{Key: held.Key})
 			}
 			return f.Backend.Describe(ctx, held, by)

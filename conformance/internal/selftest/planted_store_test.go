@@ -70,7 +70,7 @@ func recordRun(t *testing.T, run func(testing.TB)) *recorder {
 			run(r)
 		}()
 		<-ended
-		time.Sleep(time.Minute) // let the calls that a mistake left behind end
+		time.Sleep(time.Minute) // wait for any calls that a planted bug left running
 	})
 	return r
 }

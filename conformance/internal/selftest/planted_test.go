@@ -19,9 +19,9 @@ type plantedFault struct {
 	id    string
 	plant func(*faultyBackend)
 
-	defect *simDefect         // an alternative to plant, for a simStore
-	flaw   *twoStepFlaw       // an alternative to plant, for a twoStepBackend
-	layer  backend.Middleware // an alternative to plant, over a store behind a faulty link
+	defect *simDefect         // a bug for a simStore, used instead of plant
+	flaw   *twoStepFlaw       // a bug for a twoStepBackend, used instead of plant
+	layer  backend.Middleware // a faulty layer over a faulty link, used instead of plant
 }
 
 func (p plantedFault) harness() suite.Harness {

@@ -75,7 +75,7 @@ var waitFaults = []plantedFault{
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			came := time.Now()
 			got, err := wait(ctx, want)
-			if err == nil { // the server counted from when the waiter came
+			if err == nil { // the bug: the TTL counts from the start of Wait
 				time.AfterFunc(time.Until(came.Add(got.TTL)), func() { _ = f.Backend.Release(context.Background(), got) })
 			}
 			return got, err
@@ -123,7 +123,7 @@ var waitFaults = []plantedFault{
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := wait(ctx, want)
 			if err == nil && f.isNthCall(5) {
-				want.Owner += "'" // waits again, behind its own grant
+				want.Owner += "'" // drop the grant, and wait again as a new owner
 				return wait(ctx, want)
 			}
 			return got, err

@@ -18,7 +18,7 @@ var misconfiguredHarnesses = map[string]struct {
 	h     suite.Harness
 	says  string
 	fails bool                 // the run fails without the field, instead of checking less
-	mend  func(*suite.Harness) // nil if the result is a harness that another test runs
+	mend  func(*suite.Harness) // fixes h; nil if another test runs the fixed harness
 }{
 	"Unfenced": {
 		h: suite.Harness{New: newUnfenced}, says: "set Harness.Unfenced", fails: true,

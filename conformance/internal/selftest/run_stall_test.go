@@ -20,7 +20,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// refusingHarness makes as many faulty clients as trials. They call before, then refuse Acquire.
+// refusingHarness makes Acquire call before and return ErrHeld, for the given number of trials.
 func refusingHarness(trials int, before func()) suite.Harness {
 	made := 0
 	return faultyHarness(func(f *faultyBackend) {

@@ -21,7 +21,7 @@ var acquireChecks = []check{
 
 func acquireGrant(t *trial) {
 	for _, ttl := range []time.Duration{longTTL, 7777 * time.Millisecond, time.Second} {
-		t.key += "'" // a new key, since release/frees checks reuse
+		t.key += "'" // use a new key; the case release/frees tests reusing a key
 		want := t.newLease(ttl)
 		got := t.mustAcquire(t.b, want)
 		if got.Key != want.Key || got.Owner != want.Owner {
@@ -145,7 +145,7 @@ func acquireRefusedTerm(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.relyOn(held)
 	for _, b := range []backend.Backend{t.peer, t.b} {
-		// With so short a term, any error is acceptable.
+		// Accept any error, since so short a TTL may run out before the reply.
 		if _, err := acquireOnce(t, b, t.key, t.shortTTL); err == nil {
 			t.Fatalf("Acquire of a key that another holds: granted, want ErrHeld")
 		}

@@ -53,7 +53,7 @@ func batchTokens(t *trial) {
 		for i := range wants {
 			earlier := t.mustAcquire(t.peer, t.batches.rivalLease(wants[i]))
 			t.wantLaterToken(earlier.Token, last[i])
-			if i == 1 { // far ahead of any clock, so that only the counter can exceed it
+			if i == 1 { // raise this token so far that no clock-based token exceeds it
 				earlier.Token += 1e9
 				earlier = t.mustAcquire(t.peer, earlier)
 			}
@@ -186,7 +186,7 @@ func batchProbe(t *trial) {
 
 	t.batches.probeUntil(keys, "zero for keys that were never held", heldAre())
 	kept, passed := take(1), take(last)
-	var before []backend.Stamp // must repeat, since a quorum guesses while a node is slow
+	var before []backend.Stamp // probe until stable: a quorum guesses if a node is slow
 	t.batches.probeUntil(keys, "zero for all keys but the second and the last, and the same stamps each time", func(now []backend.Stamp) bool {
 		settled := slices.Equal(now, before)
 		before = slices.Clone(now)

@@ -24,7 +24,7 @@ func churnHolds(t *trial) {
 	clients := []backend.Backend{t.b, t.peer}
 	var last backend.Token
 	for round, ok := l.next(); ok; round, ok = l.next() {
-		turn := round / 8 // a client may remember its last holds
+		turn := round / 8 // switch clients rarely, since a client may cache its last holds
 		mine, other := clients[turn%2], clients[(turn+1)%2]
 		held, err := t.acquireWhenFree(mine, t.key)
 		if l.stopIfOverloaded(err) {
@@ -80,7 +80,7 @@ func churnRenewals(t *trial) {
 const (
 	cancelKeyCount = 16 // few, since a store may be full after hundreds
 
-	// uncancelledRenewals keeps cancels to a third of all calls, so no circuit breaker opens.
+	// These extra renewals keep cancelled calls to a third, so that no circuit breaker opens.
 	uncancelledRenewals = 4
 )
 
@@ -101,7 +101,7 @@ func churnCancels(t *trial) {
 		err := call(ctx)
 		return err == nil || backend.IsDefinite(err)
 	}
-	// cancelsIn cancels an Acquire, Renew and Release, and reports whether the client still works.
+	// cancelsIn cancels an Acquire, Renew and Release of key. It reports whether t.b still works.
 	cancelsIn := func(key string) bool {
 		held := t.newLease(longTTL)
 		held.Key = key

@@ -55,9 +55,9 @@ func cutOffDuring(t *trial, verb string, answers int, wait time.Duration) bool {
 	cut := t.h.Faults.CutOff(t.TB, unrecorded(b), answers)
 	ctx, cancel := context.WithTimeout(t.ctx, wait)
 	defer cancel()
-	_ = call(ctx, want) // anything that it leaves expires
+	_ = call(ctx, want) // any lease that this call leaves behind will expire
 	unanswered := ctx.Err() != nil
-	// On a busy machine the store may not have answered yet, so there was nothing to cut.
+	// If the call timed out before the fault hit, as on a busy machine, retry with more time.
 	return cut() || unanswered && wait < promptCallLimit && cutOffDuring(t, verb, answers, promptCallLimit)
 }
 

@@ -104,7 +104,7 @@ func edgeToken(t *trial) {
 	t.seen.Size.MaxToken = true
 }
 
-// newMakesSeparateStores reports whether Harness.New makes a new store with tokens of its own each time.
+// newMakesSeparateStores reports whether each Harness.New makes a store with its own tokens.
 func newMakesSeparateStores(t *trial) bool {
 	other := newShortLivedClient(t)
 	want := t.newLease(longTTL)
@@ -120,7 +120,7 @@ func newMakesSeparateStores(t *trial) bool {
 // edgeKey checks that the longest key works in every call, even if the backend appends a suffix.
 func edgeKey(t *trial) {
 	t.key += strings.Repeat("k", backend.MaxKey-len(t.key))
-	t.relyOn(t.newLease(longTTL)) // the attempt may run out too
+	t.relyOn(t.newLease(longTTL)) // skip the case if acquiring takes longer than the TTL
 	var held backend.Lease
 	if needWaiter.met(t) {
 		held = t.waiters.mustLock(t.b, longTTL, 0)

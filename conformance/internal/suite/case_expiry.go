@@ -24,14 +24,14 @@ const (
 	maxRaceLanes       = 64               // a lane is a goroutine with one key at a time
 	raceRounds         = 10               // per lane, after it has found the moment of expiry
 	raceTimeLimit      = 30 * time.Second // real time; only a slow or late store needs it all
-	minCallsNearExpiry = 5                // for a method to count as checked
+	minCallsNearExpiry = 5                // a method with fewer counts as unchecked
 	maxRivalAttempts   = 32               // per round
 )
 
 // racingCall is one kind of call that the case races against the expiry of leases.
 type racingCall struct {
 	leaseCall
-	callsNearExpiry atomic.Int64 // calls seen to arrive just before the expiry, where two steps do harm
+	callsNearExpiry atomic.Int64 // calls just before the expiry, which expose a non-atomic write
 }
 
 // racePlan holds the timing and concurrency with which calls are raced against lease expiry.
@@ -88,13 +88,13 @@ func planRaces(t *trial, calls int) *racePlan {
 	a.rounds, a.period = planRaceRounds(a.term, t.allowedLate, a.roundTrip, limit)
 	a.lanesPerCall = 1
 	if a.roundTrip > 0 {
-		// A round takes about ten calls, so this many lanes keep two calls in flight.
+		// A round makes about ten calls per term. Aim for two calls in flight on average.
 		a.lanesPerCall = max(min(int(a.term/(5*a.roundTrip)), maxRaceLanes)/calls, 2)
 	}
 	return a
 }
 
-// planRaceRounds returns how many races one goroutine runs within limit, and the time between them.
+// planRaceRounds returns how many races one goroutine runs within limit, and their interval.
 func planRaceRounds(term, late, roundTrip, limit time.Duration) (rounds int, period time.Duration) {
 	// Round the period, so that a store with periodic or whole-second expiry is equally late in
 	// each round.
@@ -230,8 +230,8 @@ func (d *expiryRace) askAsRival() {
 
 func (d *expiryRace) rivalWon() bool { return d.rivalGrant.TTL > 0 }
 
-// cameLate reports whether the term was over when the holder's call arrived. Its answer alone may
-// not tell, since a Release without a token is always nil.
+// cameLate reports whether the lease had expired when the holder's call arrived. The call's result
+// alone may not show that, since a Release without a token always returns nil.
 func (d *expiryRace) cameLate() bool {
 	return d.callErr != nil || d.rivalWon() && d.rivalGrant.Start.Before(d.calledAt)
 }
@@ -286,7 +286,7 @@ const (
 func expiryRetaken(t *trial) {
 	trip := roundTrip(t)
 	keys := reacquireKeyCount
-	if trip == 0 { // only a cleaner that pauses between its steps can do harm
+	if trip == 0 { // with instant calls, only a cleanup job that sleeps can race with Acquire
 		keys /= 20
 	}
 	var s failedKeyTracker
@@ -294,7 +294,7 @@ func expiryRetaken(t *trial) {
 	l := newLoad(t, 0, reacquireRunTime/2)
 	began := time.Now()
 	goesOn := func() bool { return time.Since(began) < reacquireRunTime && !l.stopped.Load() && !l.outOfTime() }
-	var watched atomic.Int64 // the time at which the last lease was seen to hold
+	var watched atomic.Int64 // the time from began to the last successful check
 	var lanes []func()
 	for i := range keys {
 		key := newKey(t)
@@ -323,8 +323,8 @@ func expiryRetaken(t *trial) {
 }
 
 // sleepUntilTick sleeps until about a whole number of seconds after the clients were made, when
-// most cleaners run. A cleaner that deletes in one batch does harm only for a round trip, which a
-// random time hardly ever hits.
+// most cleanup jobs run. A job that deletes expired keys in one batch can race with an Acquire only
+// during one round trip, and a random sleep would almost always miss that moment.
 func sleepUntilTick(t *trial, roundTrip time.Duration) {
 	tick := t.began.Add(time.Since(t.began).Truncate(time.Second) + time.Second)
 	sleepUntil(tick.Add(randomUpTo(4*roundTrip) - roundTrip))

@@ -16,7 +16,7 @@ type lateScenario struct {
 	what          string
 	keyWasUsed    bool // another owner has held the key before
 	renew         bool // the verb is a Renew, not an Acquire
-	retryOnError  bool // a verb that fails is repeated
+	retryOnError  bool // the call is repeated if it fails
 	rivalHoldsKey bool // another owner holds the key when the request arrives
 }
 
@@ -119,7 +119,7 @@ func delayDuring(t *trial, verb func(), l backend.Lease, answers int) (deliver f
 	case answers == 0:
 		deliver = f.Delay(t.TB, unrecorded(t.b), l)
 		verb()
-	default: // Delay hits the second request if it begins while the first is held back
+	default: // hold the first request while arming Delay, so that Delay hits the second
 		pass := t.faults.holdBack(t.b)
 		returned := make(chan struct{})
 		go func() { defer close(returned); verb() }()

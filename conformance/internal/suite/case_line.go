@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// The cases of the queue of waiters. Their ids call it a line, and ids never change.
+// queueChecks test the queue of waiters. Their ids begin with "line/", since ids never change.
 var queueChecks = []check{
 	{"line/many", lawWaking, "Of many waiters each gets its turn: no wake-up is lost, no two hold at once, and tokens rise.", needWaiter, queueMany},
 	{"line/hand-over", lawWaking, "A key goes back and forth between two waiters without either being forgotten.", needWaiter, queueHandOver},

@@ -40,7 +40,7 @@ func listPrefix(t *trial) {
 	}
 	t.operator.wantListed("", holds)
 
-	l, _ := backend.As[backend.Lister](unrecorded(t.b)) // Stack.List would refuse it itself
+	l, _ := backend.As[backend.Lister](unrecorded(t.b)) // bypass backend.Stack's input checks
 	if _, err := l.List(t.ctx, t.key+"\x00"); !errors.As(err, new(*backend.InvalidError)) {
 		t.Errorf("List of a prefix with a NUL byte: %v, want an *InvalidError", err)
 	}

@@ -39,7 +39,7 @@ const (
 
 func longestHold(t *trial) {
 	c := fastClock(t)
-	lastAge := backend.MaxPark // Faults.MoveClock need not go more than a day further
+	lastAge := backend.MaxPark // Faults.MoveClock only has to support MaxPark plus a day
 	if t.virtual {
 		lastAge *= 2
 	}

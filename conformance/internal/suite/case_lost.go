@@ -96,7 +96,7 @@ func lostUnavailable(t *trial) {
 		waitedOut := ctx.Err() != nil && errors.Is(err, ctx.Err()) // a backend may await its server
 		cancel()
 		switch {
-		case err == nil && verb == "Wait": // a hint
+		case err == nil && verb == "Wait": // Wait may return without a grant
 		case err == nil, backend.IsDefinite(err):
 			t.faults.wantRequestsBlocked(t.b)
 			t.Errorf("%s of a client that is disconnected: %v, want an unknown outcome", verb, err)
@@ -111,8 +111,8 @@ func lostUnavailable(t *trial) {
 	}
 }
 
-// guessUnavailable skips the case, with a note if a lost reply's error lacks ErrUnavailable. That
-// is no failure: the error may be the harness's, and early versions had no ErrUnavailable.
+// guessUnavailable skips the case. If a lost reply's error is not ErrUnavailable, it only adds a
+// note, since the error may come from the harness, or the backend may predate ErrUnavailable.
 func guessUnavailable(t *trial) {
 	t.Helper()
 	want := t.newLease(longTTL)

@@ -74,7 +74,7 @@ func hidesLosses(t *trial, token backend.Token) bool {
 func releaseAfterExpiry(t *trial) {
 	t.terms.withLapsedLease(func(held backend.Lease) string {
 		missed := scenarioConclusive
-		if !t.unfenced { // without a token nil is right as well
+		if !t.unfenced { // without tokens, Release may return nil instead of ErrLost
 			missed = t.terms.wantExpired("Release", func() error { return t.b.Release(t.ctx, held) })
 		}
 		t.wantKeyFree()

@@ -56,7 +56,7 @@ func renewLonger(t *trial) {
 
 func renewEnds(t *trial) {
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
-		// Renew so often that terms which add up would exceed any allowed lateness.
+		// Renew many times, so that a backend that adds up the TTLs expires far too late.
 		for range 5 + (promptCallLimit+t.allowedLate)/term {
 			if !t.terms.renewInTime(&held) {
 				return machineStalled

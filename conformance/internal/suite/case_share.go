@@ -190,7 +190,7 @@ func shareAfterWriter(t *trial) {
 
 func shareMany(t *trial) {
 	const writing = 1000
-	var inside atomic.Int64 // 1 for each reader, and writing for each writer
+	var inside atomic.Int64 // each reader adds 1, and each writer adds the constant writing
 	var wg sync.WaitGroup
 	for i := range 6 {
 		b, attempt, weight := []backend.Backend{t.b, t.peer}[i%2], t.readers.newAttempt, int64(1)

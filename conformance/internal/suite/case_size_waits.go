@@ -54,8 +54,8 @@ func sizeWaits(t *trial) {
 	l.runAll(all...)
 	t.seen.Size.Waits = len(theirs)
 
-	// The Waits are not to blame if the machine stalled, or if the store does not answer without
-	// them either.
+	// Warn only if the Waits caused the failure: the machine did not stall, and Renew works now
+	// that they have ended.
 	if !answered && t.stall() < patience/10 && renewsWithin(t, &mine, patience/3) {
 		t.seen.Warning = fmt.Sprintf("%d calls of Wait kept their client's Renew from the store for %v, so a process that waits for many locks "+
 			"can lose those that it holds. Let no Wait keep a connection that Renew needs", len(theirs), patience.Round(time.Second))

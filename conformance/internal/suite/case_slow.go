@@ -53,7 +53,7 @@ func withSlowReplies(t *trial, by time.Duration, call func()) {
 	go func() { defer close(returned); call() }()
 	select {
 	case <-returned:
-	case <-time.After(7 * by / 2): // a verb of many requests would use up the term
+	case <-time.After(7 * by / 2): // stop delaying, or a call with many requests uses up the TTL
 	}
 	restore()
 	<-returned

@@ -57,7 +57,7 @@ func storeClockBounds(t *storeTrial) {
 func storeClockSource(t *storeTrial) {
 	before := t.readClock(t.other, t.key)
 	delay := 400 * time.Millisecond
-	if before.width() < promptCallLimit { // a coarse clock shows a short delay only by chance
+	if before.width() < promptCallLimit { // add the clock's resolution, so the delay shows
 		delay += before.width().Truncate(time.Millisecond)
 	}
 	const own = "as if the client's clock was read"
@@ -103,7 +103,7 @@ func storeClockSource(t *storeTrial) {
 }
 
 func storeClockMoves(t *storeTrial) {
-	const by = 30 * time.Second // less than any Retain, so no sweep sees it
+	const by = 30 * time.Second // less than any Retain, so the jump gets no record deleted
 	before := t.readClock(t.mine, t.key)
 	t.h.Faults.MoveClock(t.TB, unrecorded(t.b), by)
 	defer t.h.Faults.MoveClock(t.TB, unrecorded(t.b), -by)

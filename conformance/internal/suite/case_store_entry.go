@@ -20,7 +20,7 @@ func (t *storeTrial) swapEntry(key string, old cas.Entry, parts [][]byte) (writt
 }
 
 func storeEntryWrites(t *storeTrial) {
-	t.mustCreate(t.key + "'") // a store may leave it to Swap to set itself up
+	t.mustCreate(t.key + "'") // a store may initialize itself only on its first Swap
 	for _, key := range oddkeys.Containing(t.key) {
 		for range 2 { // without a record, and with one
 			old, parts := t.getWithWideBounds(key), t.recordParts(`,"retired":["' \\ ? ä 🔒"]`)

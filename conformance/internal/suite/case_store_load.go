@@ -26,7 +26,7 @@ func storeManyWrites(t *storeTrial) {
 	took := max(time.Since(began), t.h.watchdog.elapsed())
 	if fastEnough := took*writesToWrap16Bits/largeLoadSize < longChurnTime; fastEnough && r.confirmed() == largeLoadSize {
 		r.load = newLoad(t.trial, writesToWrap16Bits-largeLoadSize, longChurnTime)
-		// Allow more time, since half of these writes would show nothing.
+		// Allow more time, since the version wraps only if all of these writes finish.
 		r.load.outOfTime = t.realTimeLimit(bubbleTimeDivisor * longChurnTime)
 		r.churn()
 	}
@@ -144,7 +144,7 @@ func (r *busyRecord) write(s cas.Store) {
 
 	var next string
 	var err error
-	// A store may refuse all Swaps that collide, even if the other Swap is stale.
+	// Retry on ErrConflict: a store may refuse a valid Swap that races with a stale Swap.
 	stall.Eventually(promptCallLimit, func() bool {
 		next, err = t.swap(s, r.key, last.Version, data)
 		return !errors.Is(err, cas.ErrConflict) || !r.get(s)

@@ -63,7 +63,7 @@ func storeAtomic(t *storeTrial) {
 			}
 		}
 		switch len(won) {
-		case 0: // a store may refuse all that collide
+		case 0: // a store may refuse all concurrent Swaps
 		case 1:
 			t.wantEntry("after one of several Swaps succeeded", key, won[0])
 		default:
@@ -82,7 +82,7 @@ func storeVersions(t *storeTrial) {
 		}
 		written[last.Version] = n
 		if removers := t.removers(t.mine); n%4 == 0 && len(removers) > 0 {
-			_, _ = removers[0].remove(t.key, last.Version) // store/delete judges that
+			_, _ = removers[0].remove(t.key, last.Version) // tested by store/delete
 			last = t.mustGet(t.mine, t.key)
 		}
 	}

@@ -30,7 +30,7 @@ func (t *storeTrial) enumerators() (all []enumerator) {
 	}
 	if s, ok := t.mine.(cas.Scanner); ok {
 		all = append(all, enumerator{"Scan", func(prefix string, visit func(map[string]cas.Entry) error) error {
-			var one sync.Mutex // store/scan-serial judges whether that is needed
+			var one sync.Mutex // Scan may visit concurrently; store/scan-serial tests that
 			return s.Scan(t.ctx, prefix, func(key string, e cas.Entry) error {
 				one.Lock()
 				defer one.Unlock()
@@ -75,7 +75,7 @@ func (t *storeTrial) collect(e enumerator, prefix string) map[string]cas.Entry {
 	return found
 }
 
-// tryCollect returns the records with a prefix. If that is empty, it omits other cases' records.
+// tryCollect returns the records with a prefix. For "", it returns only this case's records.
 func (t *storeTrial) tryCollect(e enumerator, prefix string) (map[string]cas.Entry, error) {
 	found := make(map[string]cas.Entry)
 	_, err := t.retryOutage(func() error {
@@ -259,7 +259,7 @@ func storeScanAll(t *storeTrial) {
 			for key := range some {
 				version, unread := left[key]
 				if delete(left, key); unread && len(removers) > 0 && len(written)-len(left) <= 10 {
-					_, _ = removers[0].remove(key, version) // store/delete judges that
+					_, _ = removers[0].remove(key, version) // tested by store/delete
 				}
 			}
 			return nil

@@ -45,7 +45,7 @@ func storeWatchWakes(t *storeTrial) {
 
 func storeWatchContext(t *storeTrial) {
 	last, waiter := t.mustCreate(t.key), crand.Text()[:22]
-	for n := range 3 { // the first may fail at once, while a listener starts
+	for n := range 3 { // the first Watch may fail at once, while the store's listener starts
 		ctx, cancel := contextEndings[n%len(contextEndings)].begin(t.ctx)
 		defer cancel()
 		if running, _ := stillRunningAfter(promptCallLimit, func() error { return t.mine.(cas.Watcher).Watch(ctx, t.key, last.Version, waiter) }); running {

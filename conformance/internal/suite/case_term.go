@@ -46,7 +46,7 @@ func termShortest(t *trial) {
 	if err != nil && !t.isOutcomeUnknown(err) {
 		t.Errorf("Acquire for %v: %v, want a grant", backend.MinTTL, err)
 	}
-	time.Sleep(t.shortTTL + t.allowedLate) // the store may know no term below Harness.Term
+	time.Sleep(t.shortTTL + t.allowedLate) // the store may round the TTL up to Harness.Term
 	t.wantKeyFree()
 }
 

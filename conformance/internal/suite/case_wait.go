@@ -81,7 +81,7 @@ func waitFloor(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	w := t.waiters.enqueue(t.b, longTTL, held.Token+1000)
 	t.mustRelease(t.b, held)
-	got := t.waiters.wantServed(w, wakeUpTimeout) // lock has checked the token against the floor
+	got := t.waiters.wantServed(w, wakeUpTimeout) // this also checks the token's floor
 	t.mustRelease(t.b, got)
 	wantHigherToken(t, t.peer, t.newLease(longTTL), got.Token)
 }

@@ -7,7 +7,7 @@ import "slices"
 // failure is printed first.
 func backendChecks() []check {
 	return slices.Concat(
-		termChecks, // first: if no term ends, the other cases that need that are skipped
+		termChecks, // first: if leases never expire, later cases that need expiry are skipped
 		acquireChecks, renewChecks, releaseChecks, tokensChecks, raiseChecks, inputChecks, errorsChecks, cancelChecks,
 		exclusionChecks, keysChecks, ownersChecks, edgeChecks, waitChecks, queueChecks, inspectChecks, historyChecks,
 		modelChecks, revokeChecks, transferChecks, parkChecks, listChecks, batchChecks, shareChecks, lostChecks, lateChecks,

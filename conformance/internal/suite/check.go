@@ -58,12 +58,12 @@ const (
 	needLister
 	needBatcher
 	needReaders
-	mayUseCutOff // if the harness has that fault
+	mayUseCutOff // the case uses Faults.CutOff if the harness has it
 	needTimeJump // days pass, in virtual time or by MoveClock
 	needVirtualTime
 	runInBackground    // waits for seconds, so in real time it overlaps later groups
 	runExclusively     // loads the store too much for other cases to run
-	runWithinAllowance // only adds depth, so in real time it shares a timeAllowance
+	runWithinAllowance // an extra check; in real time, such cases share a timeAllowance
 	exhaustsTokens     // a key runs out of tokens, so an error is a right answer
 	needCASStore       // a backend of package cas; the next flags concern its store
 	runFirst           // all later cases rely on the rule

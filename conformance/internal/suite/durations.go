@@ -10,10 +10,10 @@ const (
 	longTTL         = 20 * time.Second       // outlasts a case; capped by MaxTTL
 	shortTTL        = 200 * time.Millisecond // expires during a case
 	promptCallLimit = stall.PromptCallLimit  // enough even on a very busy machine
-	caseTimeout     = 60 * time.Second       // no case waits much longer
+	caseTimeout     = 60 * time.Second       // roughly the longest that a case may wait
 )
 
-// briefWait is how long a case waits for a call that can't be answered. No limit is shorter.
+// briefWait is how long a case waits for a call that gets no answer. It is the shortest time-out.
 const briefWait = stall.MinorStall
 
 // wakeUpTimeout is how long a case waits for a wake-up. A backend may choose when its Wait returns

@@ -34,7 +34,7 @@ type faultOffer struct {
 	name         string
 	offered      bool
 	requiresPeer bool
-	impliedBy    string // naming this fault in NotApplicable also excludes the offer
+	impliedBy    string // if NotApplicable lists that fault, this one may be omitted too
 }
 
 func (f *Faults) offers() []faultOffer {

@@ -47,8 +47,8 @@ func (h Harness) allowanceUsedUp() bool {
 	return !h.allowanceEnd.IsZero() && !time.Now().Before(h.allowanceEnd)
 }
 
-// applyTimeAllowance makes the end of the shared time allowance the case's deadline, or skips the case
-// if too little time is left. A case for a missing feature continues, to report that instead.
+// applyTimeAllowance sets the case's deadline to the end of the shared time allowance, or skips the
+// case if too little is left. A case for a missing feature continues, to report that.
 func (t *trial) applyTimeAllowance() {
 	if t.h.allowanceEnd.IsZero() || t.needs&t.h.pace.lacks != 0 {
 		return

@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// harnessCheck verifies that the harness's settings match the backend, before the cases run. It fails
-// only for a mismatch that would fail many cases, and names the Harness field to set.
+// harnessCheck verifies that the harness's settings match the backend, before the cases run. It
+// fails only for a mismatch that would fail many cases, and names the Harness field to set.
 var harnessCheck = check{"harness", 1, "The harness describes its backend.", 0, func(t *trial) {
 	checkGrantSettings(t)
 	if !t.h.NoExpiry {
@@ -39,7 +39,7 @@ func checkGrantSettings(t *trial) {
 		t.harnessOrBackendFailed("set Harness.Unfenced if the backend is to have no tokens: a grant has none")
 	}
 	if t.h.Peer != nil && peerCanAcquire(t, ":held") && time.Now().Before(got.Until()) {
-		// A backend that excludes only within a process looks the same, so the cases still run.
+		// Only advise: the cause may instead be a backend that locks only within one process.
 		t.seen.Advice = checkPeerAdvice + ": it got a key that was held"
 	}
 }
@@ -86,7 +86,7 @@ func multipliesTerms(t *trial, watchedOver time.Duration, watchedEnded bool) boo
 	if watchedEnded {
 		return over < watchedOver/4
 	}
-	return ended && !peerCanAcquire(t, ":watched") // a store that sweeps now and then has ended both
+	return ended && !peerCanAcquire(t, ":watched") // a periodic cleanup would have freed both keys
 }
 
 // checkLatenessSettings advises raising Harness.Term or Harness.Late if a lease expired too late.
@@ -96,7 +96,7 @@ func checkLatenessSettings(t *trial, over time.Duration) {
 	}
 	seen := fmt.Sprintf("a term of %v ended %v late", t.shortTTL, over.Round(time.Millisecond))
 	enough := (over + t.shortTTL).Truncate(time.Second) + time.Second
-	if over <= t.allowedLate+promptCallLimit { // most cases allow for that
+	if over <= t.allowedLate+promptCallLimit { // most cases tolerate this much lateness
 		t.seen.Advice = cmp.Or(t.seen.Advice, fmt.Sprintf("if cases about terms fail, set Harness.Late to %v: %s", enough, seen))
 		return
 	}
@@ -113,7 +113,7 @@ func measureLateness(t *trial, suffix string, term time.Duration) (over time.Dur
 	return awaitExpiry(t, suffix, term)
 }
 
-// awaitExpiry polls a newly acquired key until it is free, and returns how long it outlived its TTL.
+// awaitExpiry polls a newly acquired key until it is free, and returns how late it expired.
 func awaitExpiry(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
 	end := time.Now().Add(term)
 	for over <= maxLateness+t.allowedLate {

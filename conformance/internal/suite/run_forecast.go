@@ -162,7 +162,7 @@ var waitTimeByCase = map[string]time.Duration{
 	"share/writer-leaves": 2 * time.Second,
 }
 
-// callCountByCase has the cases that take the time of more than about 80 calls in a row.
+// callCountByCase gives the length, in sequential calls, of each case that has about 80 or more.
 var callCountByCase = map[string]int{
 	"store/delete-atomic":   80,
 	"store/entry-writes":    500,

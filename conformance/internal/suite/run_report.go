@@ -26,7 +26,7 @@ func newReport(t *testing.T, h Harness) *report.Report {
 	return r
 }
 
-// writePlaceholderReport writes a placeholder report, so that a panic leaves no stale report behind.
+// writePlaceholderReport writes a report marked unfinished, so a panic leaves no stale report.
 func writePlaceholderReport(t *testing.T, h Harness) {
 	t.Helper()
 	r := &runner{h: h, report: newReport(t, h), haltReason: report.Unfinished}
@@ -57,7 +57,7 @@ func writesJSON() bool {
 	return f != nil && f.Value.String() == "test2json"
 }
 
-// computeVerdicts passes the outcomes and the list of all cases to the report, which computes the verdicts.
+// computeVerdicts has the report compute its verdicts from the outcomes and the list of all cases.
 func (r *runner) computeVerdicts() {
 	var runs []*report.Outcome
 	for _, o := range r.outcomes {

@@ -119,8 +119,8 @@ func samePointer(a, b backend.Backend) bool {
 	return reflect.TypeOf(a).Kind() == reflect.Pointer && a == b
 }
 
-// runAndCleanUp runs the case and cleans up. It does so in a goroutine of its own, which a failure ends, so
-// that the test can go on with another trial.
+// runAndCleanUp runs the case and cleans up. It does so in a goroutine of its own, which a failure
+// ends, so that the test can go on with another trial.
 func (t *trial) runAndCleanUp() {
 	var wg sync.WaitGroup
 	wg.Go(func() {

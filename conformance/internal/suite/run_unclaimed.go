@@ -2,8 +2,8 @@ package suite
 
 import "time"
 
-// unclaimedFeatureProbes run in place of a skipped case. Each tries a feature that the harness says the
-// backend lacks, and returns what it saw working, for the report.
+// unclaimedFeatureProbes run in place of a skipped case. Each tries a feature that the harness says
+// the backend lacks, and returns what it saw working, for the report.
 var unclaimedFeatureProbes = map[string]func(*trial) string{
 	"tokens/over-release": probeTokens,
 	"term/ends":           probeExpiry,

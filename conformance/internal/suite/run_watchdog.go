@@ -23,7 +23,7 @@ type watchdog struct {
 	ticks     atomic.Int64          // counted from the trial's start; a stall counts as one
 	abandoned atomic.Bool           // the test is over, so the case must not use it any more
 
-	// A case hangs if its oldest call does not return, or it makes no calls. A slow case goes on.
+	// These detect a hung case: its oldest call does not return, or it makes no calls at all.
 	progress   trialProgress // the progress at the last tick
 	stuckTicks int64         // ticks since progress last changed
 }
@@ -52,7 +52,7 @@ func (w *watchdog) elapsed() time.Duration { return time.Duration(w.ticks.Load()
 // run calls play. It returns "" if play has ended, and otherwise the reason for abandoning it.
 func (w *watchdog) run(t *testing.T, h Harness, play func()) (why string) {
 	ended := make(chan struct{})
-	t.Cleanup(func() { // the harness has closed its clients, which may have freed the case
+	t.Cleanup(func() { // wait briefly: closing the clients may have unblocked a hung case
 		select {
 		case <-ended:
 		case <-time.After(time.Second):

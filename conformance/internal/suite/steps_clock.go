@@ -64,8 +64,8 @@ func (c *movedClock) restore() {
 	}
 }
 
-// expiresLeases reports whether advancing the clock expires a lease, allowing sweep for the store
-// to notice. It is false with a monotonic clock, or if only a minority of nodes is affected.
+// expiresLeases reports whether advancing the clock expires a lease. sweep is the time that the
+// store gets to notice. It returns false for a monotonic clock, or if only a minority is affected.
 func (c *movedClock) expiresLeases(sweep time.Duration) bool {
 	t := c.t
 	t.faults.awaitRecovery()

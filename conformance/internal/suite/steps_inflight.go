@@ -76,11 +76,11 @@ func wantAllCancellable(t *trial, begin outageFunc) {
 	begin(t)
 	for _, m := range required {
 		switch err := t.faults.cancelInFlight(m); {
-		case err == nil && m.name == "Wait": // a hint
+		case err == nil && m.name == "Wait": // Wait may return without a grant
 		case err == nil, backend.IsDefinite(err):
 			t.faults.wantRequestsBlocked(t.b)
 			t.Fatalf("%s that nobody answers: %v, want an unknown outcome", m.name, err)
-		case t.needs&needDisconnect != 0: // it may have failed before the cancel
+		case t.needs&needDisconnect != 0: // a disconnected call may fail before the cancel
 		case !errors.Is(err, context.Canceled) && !backend.Unsent(err):
 			t.Errorf("%s that was cancelled on its way: %v, want context.Canceled", m.name, err)
 		}
@@ -116,7 +116,7 @@ func optionalCalls(t *trial) []namedCall {
 
 func errorOf[T any](_ T, err error) error { return err }
 
-// callsUntilConnReuse is the number of calls by which a pool should have reused a connection.
+// callsUntilConnReuse is enough calls to make a client's pool reuse a connection.
 const callsUntilConnReuse = 4
 
 const staleReplyAdvice = "close a connection whose call has ended before its reply"

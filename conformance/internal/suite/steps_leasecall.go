@@ -81,7 +81,7 @@ func callAcquire(t *trial, held backend.Lease) (backend.Lease, error) {
 
 func callAcquireBatch(t *trial, held backend.Lease) (backend.Lease, error) {
 	results, err := backend.Resolve(unrecorded(t.b)).AcquireBatch(t.ctx, []backend.Lease{repeatLease(t, held)})
-	if err != nil || len(results) != 1 { // the cases of batches judge that
+	if err != nil || len(results) != 1 { // the batch/… cases report such failures
 		return backend.Lease{}, errors.ErrUnsupported
 	}
 	return results[0].Lease, results[0].Err

@@ -18,10 +18,10 @@ type promisedExpiry struct {
 	until  time.Time
 }
 
-// beginTerms locks one key with each call that can start a TTL, and returns the promised expiries.
+// beginTerms locks a separate key with each method that sets a TTL, and returns the expiries.
 func beginTerms(t *trial, term time.Duration) (all []promisedExpiry) {
 	term = min(term, backend.MaxTTLOf(t.b))
-	// A restarted term has to outlast the first term, which would otherwise hide an early end.
+	// Start with half the TTL, so the first lease can't hide an early expiry after its renewal.
 	halfTerm := func() backend.Lease {
 		return t.mustAcquire(t.b, t.newLease(max((term/2).Truncate(time.Millisecond), backend.MinTTL)))
 	}
@@ -104,7 +104,7 @@ func wantPromisesKept(t *trial, c caseClock, all []promisedExpiry) (longest time
 	type probe struct {
 		promisedExpiry
 		at       time.Time
-		required bool // in real time, the last answers may come too late to be judged
+		required bool // a late answer skips the case; other probes may be late in real time
 	}
 	var probes []probe
 	for _, p := range all {

@@ -25,8 +25,8 @@ func (t readerSteps) mustRead(b backend.Backend, ttl time.Duration) backend.Leas
 	return got
 }
 
-// acquireShortShared acquires a shared lease with a short TTL. It returns false if the call failed after
-// using up half of the TTL, since a backend may reject a lease that has nearly expired.
+// acquireShortShared acquires a shared lease with a short TTL. It returns false if the call failed
+// after half of the TTL, since a backend may reject a lease that has nearly expired.
 func (t readerSteps) acquireShortShared(b backend.Backend, ttl time.Duration) (backend.Lease, bool) {
 	t.Helper()
 	for deadline := time.Now().Add(wakeUpTimeout); ; time.Sleep(20 * time.Millisecond) {

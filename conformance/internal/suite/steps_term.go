@@ -130,8 +130,8 @@ func (t termSteps) sleepPastExpiry(term time.Duration) {
 	sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate))
 }
 
-// showLeaseToClients lets clients with ObservedExpiry see the lease that holds the key, so that they begin to
-// count its term. It returns false if the lease had expired already.
+// showLeaseToClients lets clients with ObservedExpiry see the lease that holds the key, so that
+// they begin to count its term. It returns false if the lease had expired already.
 func (t termSteps) showLeaseToClients() bool { return t.showLeaseTo(t.peer) && t.showLeaseTo(t.b) }
 
 func (t termSteps) showLeaseTo(b backend.Backend) bool {

@@ -92,7 +92,7 @@ func mayHaveFreed(err error) bool {
 	return backend.SentAgain(err) && errors.Is(err, backend.ErrLost)
 }
 
-// retryReleaseIfUnknown returns err, the error of a Release, or repeats the call if its outcome is unknown.
+// retryReleaseIfUnknown repeats a Release if err leaves its outcome unknown, or else returns err.
 func (t *trial) retryReleaseIfUnknown(b backend.Backend, held backend.Lease, err error) error {
 	if !t.isOutcomeUnknown(err) {
 		return err
@@ -112,7 +112,7 @@ func (t *trial) mustRelease(b backend.Backend, held backend.Lease) {
 	}
 }
 
-// wantErrLost expects ErrLost of a call whose owner has no lease. No stall can give it one.
+// wantErrLost checks that call returns ErrLost. Success fails the case even after a stall.
 func (t *trial) wantErrLost(what string, call func() error) {
 	t.Helper()
 	if err := t.retryUnknown(call); err == nil {
@@ -280,11 +280,11 @@ func tryKey(t *trial, b backend.Backend, suffix string, ttl time.Duration) (got 
 	return got, err == nil
 }
 
-// peerCanAcquire reports whether the second client can acquire t.key+suffix, and releases it if so.
+// peerCanAcquire reports whether the peer can acquire t.key+suffix, and releases it if so.
 func peerCanAcquire(t *trial, suffix string) bool {
 	got, granted := tryKey(t, t.peer, suffix, longTTL)
 	if granted {
-		_ = t.tryRelease(t.peer, got) // the cases of Release judge that
+		_ = t.tryRelease(t.peer, got) // the release/… cases report errors of Release
 	}
 	return granted
 }

@@ -100,8 +100,8 @@ var sentinels = []sentinel{
 	{"context.DeadlineExceeded", context.DeadlineExceeded},
 }
 
-// sentinelOnlyInText names a sentinel whose text err contains without wrapping it, or returns "". An
-// error that wraps one sentinel may hide another on purpose, as backend.WrapError does with a
+// sentinelOnlyInText names a sentinel whose text err contains without wrapping it, or returns "".
+// An error that wraps one sentinel may hide another on purpose, as backend.WrapError does with a
 // client library's time-out.
 func sentinelOnlyInText(err error) string {
 	if slices.ContainsFunc(sentinels, func(s sentinel) bool { return errors.Is(err, s.err) }) {

@@ -235,7 +235,8 @@ func (l *Link) roundTrip(ctx context.Context, c backendtest.Call, call backendte
 		return backend.Lease{}, callError(op, lease, ctx.Err())
 	}
 	if l.breaksConnection(lease, call) {
-		// Package memory assumes that no caller gives up a request sooner.
+		// Wait before failing, since package memory assumes that no caller retries a request within
+		// a millisecond.
 		time.Sleep(time.Millisecond)
 		return backend.Lease{}, callError(op, lease, backend.Unavailable(ErrConnection))
 	}

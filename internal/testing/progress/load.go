@@ -90,8 +90,8 @@ const (
 	// nonStarvingShare only rules out starvation.
 	fairShare, nonStarvingShare = 0.5, 0.1
 
-	// minStreamSuccessRate is the fraction of calls that must succeed for a caller that takes the lock
-	// briefly at fixed intervals.
+	// minStreamSuccessRate is the fraction of calls that must succeed for a caller that takes the
+	// lock briefly at fixed intervals.
 	minStreamSuccessRate = 0.9
 
 	// These limit one caller's requests per second, on a busy lock and while it waits for a long

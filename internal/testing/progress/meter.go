@@ -176,7 +176,9 @@ func (m *meter) worstShare() float64 {
 		case a.pace == paceLoop:
 			loops = append(loops, a)
 			loopTurns += a.acquisitions
-		case a.pace == paceStream, a.failures > 0: // a single call may rightly be waiting still
+		// Ignore a one-time caller unless its call failed, since it may still be waiting for good
+		// reason.
+		case a.pace == paceStream, a.failures > 0:
 			worst = min(worst, ratio(a.acquisitions, a.acquisitions+a.failures))
 		}
 	}

@@ -157,10 +157,9 @@ func (l *Lock[O]) Release(o O) Outcome {
 	return outcome
 }
 
-// ShortenCounter makes the token counter expire early. Tokens are timestamps, and the counter now
-// expires the duration keep after the server's clock reaches the last token, unless it would expire
-// sooner anyway. clock is the current time as a token. Call it only after a Release that has freed
-// the lock.
+// ShortenCounter makes the token counter expire early. Tokens are timestamps, and clock is the
+// current time as a token. Once the server's clock has reached the last token, the counter lasts
+// for at most the duration keep. Call it only after a Release that has freed the lock.
 func (l *Lock[O]) ShortenCounter(now time.Duration, clock backend.Token, keep time.Duration) {
 	ahead := time.Duration(max(l.Counter-clock, 0)) * time.Microsecond
 	l.CounterEnds = min(l.CounterEnds, now+ahead+keep)
@@ -168,7 +167,7 @@ func (l *Lock[O]) ShortenCounter(now time.Duration, clock backend.Token, keep ti
 
 // AddTombstone makes acquires of the owner fail until the given time.
 func (l *Lock[O]) AddTombstone(o O, until time.Duration) {
-	// Clip keeps snapshots unchanged.
+	// Clip makes append copy the slice, so that earlier copies of the Lock stay unchanged.
 	l.tombstones = append(slices.Clip(l.tombstones), entry[O]{o, until})
 }
 

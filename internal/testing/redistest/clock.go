@@ -58,7 +58,7 @@ func (s *Server) MoveClock(by time.Duration) {
 	}
 }
 
-// setClock is called with s.clockMu held.
+// setClock sets the offset of the server's clock from the machine's clock. s.clockMu must be held.
 func (s *Server) setClock(ahead time.Duration) (err error) {
 	switch {
 	case s.fixedClockErr != nil:

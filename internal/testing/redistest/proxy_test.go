@@ -71,7 +71,7 @@ func TestProxyCutsAndRefuses(t *testing.T) {
 		p.Refuse(true)
 		mustSet(t, c, "k", "v") // open connections keep working
 		p.Cut()
-		for range 2 { // the pool may find out by using the connection
+		for range 2 { // the first Ping may use the cut connection instead of dialing
 			if err := c.Ping(t.Context()).Err(); err == nil {
 				t.Error("the proxy was to refuse")
 			}

@@ -106,8 +106,8 @@ func StartTLS(tb testing.TB, f Flavour, ca *CA, args ...string) (s *Server, port
 	NeedsControl(tb, f)
 	needsTLS(tb, f)
 	tlsArgs, port := ca.args(tb)
-	// The default cluster bus port is 10000 above the server's port, in the range of outgoing
-	// connections.
+	// Reserve a port for the cluster bus. The default, 10000 above the server's port, may be in use
+	// by an outgoing connection.
 	bus := reservePort(tb)
 	return Start(tb, f, 1, slices.Concat(tlsArgs, []string{"--cluster-port", bus}, args)...)[0], port
 }

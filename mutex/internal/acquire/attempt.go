@@ -71,8 +71,8 @@ func (a *Attempt) startTerm() {
 // age returns the time since startTerm.
 func (a *Attempt) age() time.Duration { return time.Since(a.want.Lease.Start) }
 
-// prepareAcquire sets what the next Acquire asks for. It fails if an earlier lease has to be released
-// first, and that release gets no answer.
+// prepareAcquire sets what the next Acquire asks for. It fails if an earlier lease has to be
+// released first, and that release gets no answer.
 func (a *Attempt) prepareAcquire(ctx context.Context) error {
 	if a.state.unanswered() {
 		if a.worthResending() {
@@ -150,7 +150,7 @@ func (a *Attempt) termOfGrant(got backend.Lease) lease.Term {
 type waitAnswer struct {
 	granted         bool // if false, the answer is only a hint that an Acquire may succeed
 	sawOthers       bool // without a grant: the waiter has been behind another owner
-	readersOvertake bool // with a hint: the queue does not stop new readers
+	readersOvertake bool // without a grant: the queue does not stop new readers
 }
 
 func waitAnswerOf(got backend.Lease) waitAnswer {
@@ -203,9 +203,9 @@ func (a *Attempt) finishAsync(ctx context.Context) *asyncRequest {
 	return req
 }
 
-// settleAbandonedRequest records the outcome of a request whose caller has given up. If the request is still in
-// flight, settle cancels it first. A grant is treated like a lost reply, so that abandon releases
-// it.
+// settleAbandonedRequest records the outcome of a request whose caller has given up. If the request
+// is still in flight, it is cancelled first. A grant is treated like a lost reply, so that abandon
+// releases it.
 func (a *Attempt) settleAbandonedRequest() {
 	if a.state == stateBatched {
 		answer := a.takeBatchAnswer()

@@ -8,13 +8,13 @@ import (
 
 const (
 	// maxTimeSinceRelease is how soon after a confirmed release a call must start in order to skip
-	// its first Acquire and go straight to Wait. Only an Acquire reports an outage at once and
-	// obeys Config.Patience, so it is skipped only if a release has just shown that the server is
-	// up. A later outage is like one that begins while a call waits.
+	// its first Acquire and go straight to Wait. Unlike Wait, Acquire reports an outage at once and
+	// obeys Config.Patience. So Acquire is skipped only if a release has just shown that the server
+	// is up. An outage that begins after that release is handled like any outage during a Wait.
 	maxTimeSinceRelease = time.Millisecond
 
-	// callsPerStreakCheck says how often to verify that a key is still contended: one in this many
-	// calls sends an Acquire instead of going straight to Wait.
+	// callsPerStreakCheck is the number of calls between two checks that a key is still contended.
+	// A call checks by sending an Acquire instead of going straight to Wait.
 	callsPerStreakCheck = 32
 
 	// maxStreaks is the maximum number of contended keys that a Client remembers.
@@ -75,9 +75,9 @@ func (c *contentionTable) put(key string, length uint) {
 	c.streaks[key] = waitStreak{length: length}
 }
 
-// shouldGoStraightToWait reports whether a call should go straight to Wait after length consecutive calls had
-// to wait. It reports false for the lengths 0, 1, 2, 4, 8 and so on, so that brief contention costs
-// few needless Waits.
+// shouldGoStraightToWait reports whether a call should go straight to Wait after length consecutive
+// calls had to wait. It reports false for the lengths 0, 1, 2, 4, 8 and so on, so that brief
+// contention costs few needless Waits.
 func shouldGoStraightToWait(length uint) bool {
 	zeroOrPowerOfTwo := bits.OnesCount(length) <= 1
 	return !zeroOrPowerOfTwo && length%callsPerStreakCheck != 0

@@ -38,9 +38,9 @@ var (
 	// overloadBackOff applies while calls time out.
 	overloadBackOff = fail.BackOff{First: time.Second, Longest: 16 * time.Second}
 
-	// spreadBackOff spreads the attempts in an outage of known length, since callers that ask at
-	// once split a quorum's vote. It grows if the outage goes on after each end that the backend
-	// has named.
+	// spreadBackOff adds a random delay to each retry in an outage of known length, since callers
+	// that retry at the same moment split a quorum's vote. The delay grows each time that the
+	// outage outlasts its announced end.
 	spreadBackOff = fail.BackOff{First: fail.ResendPause, Longest: longestOutagePause}
 )
 
@@ -61,16 +61,19 @@ type patience struct {
 	ctx            context.Context // the caller's context
 	key            string
 	waits          WaitFor
-	isScheduledJob bool // see Request
+	isScheduledJob bool // see Request.IsJob
 	keyOutage      *Outage
 	onAttempt      func(error) // may be nil
 
-	calledAt          time.Duration // the beginning of the last call of the backend
-	failures          int           // calls that got neither a grant nor a refusal
-	outageEndsAwaited int           // pauses that lasted until the end that the backend had named for an outage
-	sent              bool          // one of the calls may have reached a server
-	unavailable       error         // see Findings
-	giveUpErr         error         // see Findings
+	calledAt time.Duration // the beginning of the last call of the backend
+	failures int           // calls that got neither a grant nor a refusal
+
+	// outageEndsAwaited counts how often the caller has slept until the announced end of an outage.
+	outageEndsAwaited int
+
+	sent        bool  // one of the calls may have reached a server
+	unavailable error // see Findings
+	giveUpErr   error // see Findings
 
 	splitVotes int             // split votes that were retried
 	lateGrants int             // grants that came after their term
@@ -151,9 +154,9 @@ func (p *patience) noteAnswer() {
 	}
 }
 
-// waitOut decides whether to try again after a call has failed with err, which is no refusal. If
+// waitOut decides whether to try again after a call has failed with an error other than ErrHeld. If
 // the backend may come back in time, it pauses and returns nil. Otherwise it returns the error with
-// which the caller gives up. The pauses are drawn from seed.
+// which the caller gives up. seed is the random seed for the pauses.
 func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	if !backend.Unsent(err) {
 		p.sent = true
@@ -224,8 +227,8 @@ func (p *patience) timeOutError(err error) error {
 	return &backend.Error{Op: "acquire", Key: p.key, Err: unknown, Partial: isPartialOutage(p.unavailable)}
 }
 
-// timeOutText says how long the last call has waited. It takes only the node from that call's
-// error, since the rest says that we have cancelled the call.
+// timeOutText returns an error message that says how long the last call waited. It uses only the
+// node name from err, that call's error, since the rest of err just reports our own cancellation.
 func (p *patience) timeOutText(err error) string {
 	text := silenceText(p.client.cfg.Clock.Elapsed()-p.calledAt, p.unavailable)
 	if p.unavailable != nil {
@@ -274,7 +277,7 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 // for further attempts.
 func pauseLimit(n int, took, left time.Duration) time.Duration {
 	limit := outageBackOff.Limit(n)
-	if took < fail.SlowCall || n == 1 { // a first time-out may only have met a dead connection
+	if took < fail.SlowCall || n == 1 { // the first time-out may just mean a dead connection
 		return limit
 	}
 	overloaded := overloadBackOff.Limit(2*n - 1) // four times as long each time

@@ -32,15 +32,15 @@ type keySilence struct {
 	asking    bool          // a request is in flight
 	changedAt time.Duration // when the last request began or ended
 	lastErr   error         // the last failure that was not the end of a context; may be nil
-	lastErrAt time.Duration // the value of waited at that failure
+	lastErrAt time.Duration // the value of the field waited when lastErr was set
 }
 
 func (s keySilence) isForgotten(now time.Duration) bool {
 	return !s.asking && now-s.changedAt > silenceRetention
 }
 
-// advancedTo returns s updated to the time now. It adds the time of a request in flight, and resets a stale
-// record.
+// advancedTo returns s updated to the time now. It adds the time of a request in flight, and resets
+// a stale record.
 func (s keySilence) advancedTo(now time.Duration) keySilence {
 	switch {
 	case s.asking:
@@ -90,9 +90,9 @@ func (c *Client) endRequest(key string, err error) {
 }
 
 // Silence returns an error if the requests for key have gone unanswered for a total of
-// fail.SlowCall, or are held up by other requests that have. The error matches only
-// backend.ErrUnavailable, since it describes the requests of other calls too. outage is the key's
-// Outage.
+// fail.SlowCall, or are queued behind other requests that have been unanswered for that long. The
+// error wraps backend.ErrUnavailable but no request's own error, since those requests may belong to
+// other calls. outage is the key's Outage.
 func (c *Client) Silence(key string, outage *Outage) error {
 	c.silences.mu.Lock()
 	s := c.silences.byKey[key].advancedTo(c.cfg.Clock.Elapsed())
@@ -106,8 +106,10 @@ func (c *Client) Silence(key string, outage *Outage) error {
 	return fail.WithText(silenceText(s.waited-s.lastErrAt, s.lastErr), backend.ErrUnavailable)
 }
 
-// silenceText describes a time without an answer that has followed lastErr, which may be nil. After
-// a long silence it names both: the failure may be over, or the client may be slow to repeat it.
+// silenceText returns the error message for a server that has not answered for the given time.
+// lastErr is the failure before that silence, or nil. After a long silence the message mentions
+// both, since it is unclear which is the cause: the failure may be over, or the client may just be
+// slow to report it again.
 func silenceText(silence time.Duration, lastErr error) string {
 	switch {
 	case lastErr == nil:

@@ -29,8 +29,8 @@ const (
 	// stateQueuedInDoubt is like stateQueued, but the Acquire that followed the Wait got no answer.
 	stateQueuedInDoubt
 
-	// stateQueuedRefused is like stateQueued, but the Acquire that followed the Wait was refused.
-	// The next Wait needs a new owner.
+	// stateQueuedRefused is like stateQueued, but the Acquire that followed the Wait returned
+	// ErrHeld. The next Wait must use a new Lease.Owner.
 	stateQueuedRefused
 
 	// stateLeased means that a manager has the lease, Attempt.unusedLease, and no hold has begun on

@@ -25,8 +25,8 @@ type HoldCallbacks interface {
 	Forget()
 }
 
-// Offer is a lease that is good enough for another hold. The goroutine that gets it from the local
-// lock has to begin a hold on it, or give it up.
+// Offer describes a lease whose hold has ended, and which the manager offers to the local lock for
+// reuse. The goroutine that takes the lease has to begin a hold on it, or give it up.
 type Offer struct {
 	Lease  *Manager
 	Policy *Policy // the policy of the hold that has ended: see Policy.CanFollow

@@ -38,10 +38,10 @@ type Config struct {
 
 	// The functions below are called with a manager's mutex locked.
 
-	// Renewed is told that the server has confirmed a renewal.
+	// Renewed is called when the server has confirmed a renewal.
 	Renewed func()
 
-	// Released is told that the backend has confirmed a release for which Unlock or Close has
+	// Released is called when the backend has confirmed a release for which Unlock or Close has
 	// waited.
 	Released func(key string)
 

@@ -19,14 +19,19 @@ import (
 // permission to describe would end the hold.
 
 const (
-	describeDelay = time.Second // a hold describes itself at this age; most holds end sooner
+	// describeDelay is the time from the start of a hold to its first Describe call. Most holds end
+	// sooner.
+	describeDelay = time.Second
 
 	// handOverDescribeDelay replaces describeDelay for the last hold of a lease that was handed
 	// over.
 	handOverDescribeDelay = 20 * time.Millisecond
 
-	describeInterval = backend.DescribedFor / 2 // often enough that one call may fail
-	describeTimeout  = 5 * time.Second
+	// describeInterval is the time between Describe calls. It is short enough that the stored
+	// description survives one failed call.
+	describeInterval = backend.DescribedFor / 2
+
+	describeTimeout = 5 * time.Second
 )
 
 // processDescription describes this process to the backend.
@@ -35,8 +40,8 @@ var processDescription = sync.OnceValue(func() backend.Holder {
 	return backend.Holder{Host: host, PID: os.Getpid(), Process: filepath.Base(os.Args[0])}
 })
 
-// Anonymous reports whether the backend has turned out not to support Describe, so that it can't
-// show who holds a lock.
+// Anonymous reports whether the backend is known to lack Describe. Such a backend can't show who
+// holds a lock.
 func (p *Pool) Anonymous() bool { return p.describeUnsupported.Load() }
 
 // planDescription schedules the Describe call that tells the backend who the new holder is.
@@ -46,8 +51,9 @@ func (m *Manager) planDescription(now clock.Moment) {
 	}
 	wait := describeDelay
 	if m.tokenReservations > 0 {
-		// Describe the hold as soon as no other hold can follow it on this lease. The backend knows
-		// only the last token of the reserved range, and Revoke needs the hold's own token.
+		// Call Describe as soon as the time for hand-overs is over, when this hold is certain to be
+		// the lease's last. Revoke needs the hold's own token, and until Describe the backend knows
+		// only the last token of the reserved range.
 		wait = min(wait, max(m.handOverTimeLeft(now), handOverDescribeDelay))
 	}
 	m.describeAt = now.At + wait
@@ -131,7 +137,8 @@ func (h *Hold) Describe(ctx context.Context) {
 		return
 	}
 
-	nextIsPlanned := m.describeAt != 0 // an Unlock that stops this description may plan the next
+	// A concurrent Unlock may have cancelled this Describe call, and already scheduled the next.
+	nextIsPlanned := m.describeAt != 0
 	if nextIsPlanned || !m.isHolder(h) {
 		return
 	}

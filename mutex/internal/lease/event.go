@@ -12,7 +12,7 @@ type Op string
 
 const (
 	opAcquired Op = "acquired" // the moment at which a hold begins
-	opEnded    Op = "ended"    // the moment at which its end is noticed
+	opEnded    Op = "ended"    // the moment at which a hold's end is noticed
 	opRenew    Op = "renew"    // one attempt to renew or to park
 	opUnlock   Op = "unlock"   // a release for which Unlock or Close waits
 )

@@ -16,7 +16,7 @@ const missingUnlockDelay = time.Minute
 // Handle lets Watch notice that a program has dropped a hold. It is a field of the value with which
 // the program unlocks the hold. Only the program may refer to that value.
 type Handle struct {
-	_ byte // a field without a size may have the address of another value
+	_ byte // a zero-size Handle could share its address with another value
 }
 
 // unlockWatch looks for a missing Unlock of one hold.
@@ -68,8 +68,8 @@ func (h *Hold) checkHandle() {
 	}
 }
 
-// startMissingUnlockTimer reports a missing Unlock after missingUnlockDelay. It is called when the hold has
-// ended in another way than by Unlock.
+// startMissingUnlockTimer reports a missing Unlock after missingUnlockDelay. It is called when the
+// hold has ended in another way than by Unlock.
 func (h *Hold) startMissingUnlockTimer() {
 	m := h.manager
 	work := m.pool.cfg.Work

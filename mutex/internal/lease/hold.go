@@ -30,8 +30,8 @@ type Hold struct {
 	listeners map[*Listener]struct{}
 	watch     unlockWatch
 
-	// linkCtx is the context of the hold's Lock, for the observer. It is nil if the observer does not
-	// know the hold.
+	// linkCtx is the context of the hold's Lock, for the observer. It is nil if the observer does
+	// not know the hold.
 	linkCtx context.Context
 
 	activeCalls int32 // the observer learns of the hold's end only when this is zero

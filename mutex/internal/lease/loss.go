@@ -10,7 +10,7 @@ import (
 type lossRecord struct {
 	why   Reason
 	cause error // may be nil
-	err   error // made of why and cause, and only once, so that every caller gets the same value
+	err   error // built once from why and cause, so that all callers get the same value
 }
 
 // Lost returns a channel that is closed when the hold is lost, LossMargin before its validity ends

@@ -49,11 +49,15 @@ type Manager struct {
 	cancelRenewal context.CancelFunc // cancels the call if it is a renewal
 	calling       bool
 
-	// A Describe may overlap that call (describe.go).
+	// cancelDescription cancels the Describe in progress, which may overlap the call above
+	// (describe.go).
 	cancelDescription context.CancelFunc
 
 	// The release (release.go).
-	releaseSent      bool            // a Release may have arrived; the running call owns it, not mu
+	// releaseSent is set once a Release may have reached the server. It is not guarded by mu: only
+	// the backend call in progress uses it.
+	releaseSent bool
+
 	firstReceipt     receipt.Receipt // see newReceipt
 	releaseUnawaited bool            // Unlock has not waited, so a failure goes to Config.Report
 

@@ -52,7 +52,7 @@ type renewal struct {
 	// The backend can ask the manager to repeat a park, or to release it on time (see
 	// backend.RepeatPark).
 	repeatAfter      time.Duration // zero if the park need not be repeated
-	parkNeedsRelease bool          // the park may end late
+	parkNeedsRelease bool          // without a release, the key may stay parked for too long
 }
 
 // lockedDuration returns the time for which a successful attempt keeps the key locked.
@@ -68,7 +68,7 @@ type renewalVerdict uint8
 
 const (
 	keepTimer   renewalVerdict = iota // nothing new is due
-	setTimer                          // the next renewal, or the end of the state, has moved
+	setTimer                          // the next renewal or the state's expiry has a new time
 	loseHold                          // the key is not ours any more, and the holder has to be told
 	forgetLease                       // the lease needs no further call
 )
@@ -82,7 +82,7 @@ func afterRenewal(s renewalState, n leasePurpose, r renewal, now clock.Moment) (
 	case lost && n.state == stateMinHolding:
 		return s, forgetLease
 	case r.err != nil && r.unplanned:
-		// Keep the plan: a failed extra renewal must not put off the regular renewals.
+		// Leave the schedule unchanged: a failed extra renewal must not delay the regular renewals.
 		return s, keepTimer
 	}
 
@@ -141,8 +141,9 @@ func (s *renewalState) recordFailure(err error, took time.Duration) {
 
 // recordSent notes how long the requests of r may keep the key locked, whatever their outcome was.
 func (s *renewalState) recordSent(r renewal, now time.Duration) {
-	// Assume that the request has arrived as late as now, since the server counts from the arrival.
-	// A delay within the drift of the server's clock makes no difference.
+	// The server counts the term from the request's arrival, so assume the worst case: that the
+	// request arrived just now. Ignore a delay that is within the margin for the server's clock
+	// drift.
 	ifPrompt := r.term.Start.At + r.longestRequestedTerm
 	ifLate := now + validityOf(r.longestRequestedTerm)
 	s.latestPossibleEnd = max(s.latestPossibleEnd, ifPrompt, ifLate)
@@ -205,7 +206,7 @@ func (s *renewalState) wasParked() bool { return s.parkEnd.At != 0 }
 func (s *renewalState) parkedUntil(now clock.Moment) time.Duration { return s.parkEnd.After(0, now) }
 
 // outlastsMinHold reports whether the key may stay locked after MinHold unless it is released. That
-// can happen since Park only ever extends a lease: otherwise a delayed duplicate of a Park could
+// can happen because Park never shortens a lease. If it did, a delayed duplicate of a Park could
 // cut a live lease short.
 func (s *renewalState) outlastsMinHold(n leasePurpose) bool {
 	return s.latestPossibleEnd > n.minHoldEnd+backend.Drift(n.policy.TTL)

@@ -37,8 +37,8 @@ func (p *Policy) minValidity(t Term) time.Duration {
 	return validityOf(t.Lease.TTL) / 4
 }
 
-// CoversMinHold reports whether enough of t is left to keep MinHold even if the process crashes:
-// all of MinHold, or else most of a new term.
+// CoversMinHold reports whether t would keep the key locked for long enough if the process crashed
+// now: for all of MinHold, or for most of a TTL if that is less.
 func (p *Policy) CoversMinHold(t Term, now clock.Moment) bool {
 	left := t.endsAt(now) - now.At
 	return left >= min(p.MinHold, p.TTL/8*7)

@@ -27,7 +27,7 @@ type ReaderGroup struct {
 	leasePinned bool                  // the lease stays even without readers
 }
 
-// Reader asks to join a ReaderGroup.
+// Reader is a request to join a ReaderGroup.
 type Reader struct {
 	Hold   *Hold // a new Hold, which the reader group starts
 	Policy *Policy
@@ -43,8 +43,8 @@ type ReaderCallbacks interface {
 	Overdue(reader *Hold)
 	Returned(reader *Hold)
 
-	// Emptied says that all readers have unlocked. Gone follows when the last one has tried the
-	// release.
+	// Emptied is called when all readers have unlocked. Gone is called later, when the last reader
+	// has tried to release the shared lease.
 	Emptied()
 	Gone()
 }
@@ -76,8 +76,8 @@ func (g *ReaderGroup) Begin(ctx context.Context, sharedLease *Hold, callbacks Re
 	callbacks.AdmitWaiters(g.add)
 }
 
-// Admit adds r and the readers that wait for the local lock. It reports false, and adds nobody, if
-// the lease is not good enough for new readers.
+// Admit adds r to the group, along with the readers that wait for the local lock. It reports false,
+// and adds nobody, if the lease has ended or may be lost soon.
 func (g *ReaderGroup) Admit(r Reader) bool {
 	m := g.manager
 	m.mu.Lock()
@@ -115,14 +115,16 @@ func (g *ReaderGroup) Unpin(ctx context.Context) {
 	if g.isEmpty() {
 		g.callbacks.Emptied()
 		defer g.callbacks.Gone()
-		g.sharedLease.provisional = true // no caller would repeat this Unlock
+		// No caller would retry this Unlock. Make the hold provisional, so that a failed release is
+		// retried in the background.
+		g.sharedLease.provisional = true
 		m.withoutLock(func() { _ = g.sharedLease.Unlock(ctx, time.Now()) })
 	}
 }
 
 func (g *ReaderGroup) isEmpty() bool { return len(g.readers) == 0 && !g.leasePinned }
 
-// HasReaderSince reports whether a reader that began by the given time has not unlocked.
+// HasReaderSince reports whether any reader that began at or before t has yet to unlock.
 func (g *ReaderGroup) HasReaderSince(t time.Duration) bool {
 	g.manager.mu.Lock()
 	defer g.manager.mu.Unlock()

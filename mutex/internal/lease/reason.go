@@ -1,11 +1,11 @@
 package lease
 
-// Reason says why a hold was lost. Programs see it as a mutex.Reason, so each one needs a constant
-// with the same text there.
+// Reason says why a hold was lost. Programs see it as a mutex.Reason, so each reason needs a
+// constant with the same text in package mutex.
 //
-// This package finds the reasons below, and acts on them by Manager.lose, by ReaderGroup.lose for
-// one reader, or by Hold.noteLoss during Unlock. Its user can end a hold for any other reason by
-// Hold.Lose.
+// This package detects the reasons below. It records them with Manager.lose, with ReaderGroup.lose
+// for one reader, or with Hold.noteLoss during Unlock. Other packages can call Hold.Lose to end a
+// hold for any other reason.
 type Reason string
 
 const (

@@ -113,7 +113,7 @@ func (m *Manager) renewOnDemand() (confirmed bool) {
 	}
 	r := m.newRenewal(noPark)
 	r.unplanned = true
-	// This error stays if the backend does not return.
+	// Set a default error, in case the backend panics or ends the goroutine.
 	d.err = fail.WithKey("renew", m.key, fail.ErrUnknown)
 	_, d.err = m.extend(context.Background(), spanbudget.With(h.backgroundContext(), d.budget), r)
 	return d.err == nil
@@ -188,7 +188,7 @@ func (m *Manager) newRenewal(park time.Duration) renewal {
 func (m *Manager) applyRenewal(r renewal) {
 	now := m.now()
 	if m.state == stateHeld && !m.hold.isStillHeld(now) {
-		return // the answer came after validity had ended, and a lost hold stays lost
+		return // the hold was lost before the answer came, and must not be revived
 	}
 	if r.err == nil {
 		m.pool.cfg.Renewed()

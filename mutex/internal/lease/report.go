@@ -24,9 +24,9 @@ func (h *Hold) Announce(ctx context.Context) {
 	m.withoutLock(func() { m.pool.observeMoment(ctx, e, nil) })
 }
 
-// newLinkContext returns the context that links a hold's later events to its Lock. It has the values of
-// ctx, but not its cancellation or its limit on tracing spans, since later work is not part of that
-// Lock.
+// newLinkContext returns the context that links a hold's later events to its Lock. It has the
+// values of ctx, but not its cancellation or its limit on tracing spans, since later work is not
+// part of that Lock.
 func newLinkContext(ctx context.Context) context.Context {
 	return spanbudget.With(context.WithoutCancel(ctx), nil)
 }
@@ -72,7 +72,8 @@ func (m *Manager) unlockAndReport(h *Hold) {
 	m.lostReaders = nil
 	if h != nil && h.shouldObserveEnd() {
 		h.endObserved = true
-		// The arguments are read now. The call comes last, even if Report panics.
+		// Use defer, so that the arguments are read now, under mu, and the observer is called last,
+		// even if Report panics.
 		defer m.pool.observeMoment(h.linkCtx, h.event(opEnded), h.lossError())
 	}
 	m.mu.Unlock()

@@ -16,7 +16,10 @@ const LossMargin = time.Millisecond
 // Like all points in time in this package, its ends are durations since the start of Config.Clock.
 type Term struct {
 	Lease backend.Lease
-	Start clock.Moment // Lease.Start, with a lower bound of the machine's suspended time until then
+
+	// Start is Lease.Start as a reading of Config.Clock. Its Suspended field is a lower bound on
+	// how long the machine had been suspended by then.
+	Start clock.Moment
 }
 
 // validUntil returns the end of validity: Start + TTL, less the drift, less the time for which the

@@ -25,7 +25,8 @@ const UnlockTimeout = time.Second
 func (h *Hold) Unlock(ctx context.Context, begun time.Time) error {
 	m := h.manager
 	m.mu.Lock()
-	h.activeCalls++ // the observer learns of the end when it is clear whether the lock was lost
+	// Delay the observer's opEnded event until Unlock knows whether the lock was lost.
+	h.activeCalls++
 	defer func() {
 		h.activeCalls--
 		m.unlockAndReport(h)

@@ -125,8 +125,9 @@ func TestCertmagicRenewFailsButUnlockSucceedsAfterALoss(t *testing.T) {
 	}
 }
 
-// The first server loses its lock between two attempts. It must get the certificate all the same,
-// and must not ask for one if a second server has got it meanwhile.
+// The first server loses its lock between two attempts to obtain a certificate. It must still end
+// up with a certificate, and must not request a new one if a second server has obtained it
+// meanwhile.
 func TestCertmagicGetsItsCertificateAfterALoss(t *testing.T) {
 	for _, second := range []bool{false, true} {
 		t.Run(fmt.Sprint("second server=", second), func(t *testing.T) {

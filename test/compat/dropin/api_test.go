@@ -11,7 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	// The program imports these only after its change, which go mod tidy does not see.
+	// These imports are for go mod tidy. The test program needs these packages only after the test
+	// has rewritten its imports, so go mod tidy would miss them.
 	_ "github.com/distmutex/distmutex/adapters/redsync/redis/goredisv8"
 	_ "github.com/distmutex/distmutex/adapters/redsync/redis/redigo"
 )

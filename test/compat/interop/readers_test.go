@@ -56,7 +56,8 @@ func TestReleasedWritersTakeTurnsWithReaders(t *testing.T) {
 	})
 }
 
-// openReader returns today's backend, and a function that makes one attempt to read.
+// openReader returns a backend of the current version, and a function that makes one attempt to get
+// a read lock.
 func openReader(t *testing.T, mode string, servers []*redistest.Server) (backend.Backend, func() (backend.Lease, error)) {
 	o := longTimeoutOptions()
 	o.Unordered = mode != "default"

@@ -29,7 +29,8 @@ func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 			{nodes: 3, released: "group", today: "group", turns: 40},
 			{nodes: 1, released: "acquire", today: "acquire", turns: 40},
 			{nodes: 3, released: "acquire", today: "acquire", turns: 10},
-			// A waiter that is overtaken queues after a second.
+			// If the polling client keeps overtaking the waiter, the waiter joins the queue after a
+			// second.
 			{nodes: 1, released: "try", today: "acquire", turns: 3},
 			{nodes: 1, released: "acquire", today: "try", turns: 3},
 		} {

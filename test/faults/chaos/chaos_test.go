@@ -46,7 +46,7 @@ func TestLawsHoldUnderFaults(t *testing.T) {
 					t.Fatal(err)
 				}
 				if !c.isQuorum() {
-					c.Workers, c.Long = 4, 2 // a longer queue
+					c.Workers, c.Long = 4, 2 // make the queue of waiters longer
 				}
 				wantLawsHold(t, c)
 			})

@@ -25,7 +25,7 @@ func TestLateGrantMessageIsFound(t *testing.T) {
 		t.Run(make, func(t *testing.T) {
 			t.Parallel()
 			heard, found := false, false
-			for range 8 { // a slow machine may miss the moment
+			for range 8 { // retry, since a slow machine may upset the test's timing
 				c := smallConfig(t, f)
 				c.Nodes, c.Make, c.Clients = 1, make, 3
 				var lost int

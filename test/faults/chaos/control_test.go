@@ -92,9 +92,9 @@ func (s controlClient) lock(id, key string, until time.Time) hold {
 	return nil
 }
 
-// flushSharedNode lets one side hold a lock, makes the shared node forget it, and
-// lets the other side try. It says whether the history has two holders, and how
-// many updates the resource lost.
+// flushSharedNode partitions two clients so that only one node is reachable by both. The first
+// client takes a lock, that node loses its data, and the second client tries to lock. It reports
+// whether both held the lock at once, and how many updates the resource lost.
 func flushSharedNode(t *testing.T, w *world) (found bool, lost int) {
 	var text bytes.Buffer
 	log := history.NewLog(&text, w.clock)

@@ -136,8 +136,8 @@ func (w *world) hideDataLoss(lose func()) {
 	heal()
 }
 
-// waitUntilCopyIsStale lets a copy of the data become stale: it lacks some locks, and has others that
-// have ended.
+// waitUntilCopyIsStale lets a copy of the data become stale: it lacks some locks, and has others
+// that have ended.
 func (w *world) waitUntilCopyIsStale() { time.Sleep(3 * w.TTL / 4) }
 
 // makeReplicasLag disconnects replicas from their primaries, by a login that fails.
@@ -180,8 +180,9 @@ func moveAddress(w *world) {
 	})
 }
 
-// restartFromOlderSnapshot restarts the primary before the sentinels notice, so the replicas copy
-// its older data. Unlike a log, a snapshot has the old replication ID.
+// restartFromOlderSnapshot restarts the primary from an old snapshot before the sentinels notice,
+// so the replicas copy the old data. Unlike an append-only file, a snapshot also restores the old
+// replication ID.
 func restartFromOlderSnapshot(w *world) {
 	h := w.hostsWithRole(primary)[0]
 	w.await("a snapshot is saved", func() bool { return h.do("save") == nil })

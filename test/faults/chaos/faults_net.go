@@ -19,7 +19,8 @@ func (n *nemesis) setMessageFaultRate(share float64) {
 }
 
 func messageFaultRates(share float64) network.Rates {
-	// Faults of pushes close no connection, so they can be more frequent.
+	// A fault in a message that the server pushes does not close the connection, so such faults can
+	// be more frequent.
 	pushes := min(20*share, 0.25)
 	return network.Rates{
 		LoseRequest: share, LoseReply: share, Late: share, Twice: share,

@@ -109,7 +109,7 @@ func (r *commandLine) runFlavour(all *commandTB) {
 	}
 	if r.load > 0 {
 		c := r.config
-		c.TTL *= 10 // with the flag's default, this is the default TTL of a session
+		c.TTL *= 10 // ten times the flag's default is a session's default TTL
 		all.runSubtest(func(tb *commandTB) { runLoad(tb, c, r.load) })
 		return
 	}

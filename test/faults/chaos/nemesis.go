@@ -156,7 +156,8 @@ func (n *nemesis) run(ctx context.Context) {
 		if s != nil {
 			n.wg.Go(func() { n.inject(s) })
 		}
-		// A fault of all nodes waits until the other faults are over.
+		// Pick the next fault, unless f affects all nodes and could not start. Such a fault is
+		// retried until the other faults are over.
 		if s != nil || n.Nodes == 1 || f.nodes < n.Nodes {
 			f = n.pickFault()
 		}

@@ -12,10 +12,10 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// redlockLocker is Redlock as the Redis page "Distributed locks with Redis" has it: SET
-// NX PX on one node after the other, a majority, a short time-out for each, a
-// random pause before the next try, and a script that compares and deletes.
-// A node that has restarted counts at once, and there are no tokens.
+// redlockLocker implements Redlock as the Redis page "Distributed locks with Redis" describes it.
+// It sends SET NX PX to each node in turn with a short time-out, needs a majority, and pauses
+// randomly before a retry. It unlocks with a script that compares and deletes. It trusts a
+// restarted node at once, and has no tokens.
 type redlockLocker struct {
 	nodes []goredis.UniversalClient
 	ttl   time.Duration

@@ -41,7 +41,7 @@ type accessCounts struct {
 	Reads  int
 	Writes int
 	Stale  int // accesses refused because of a stale token
-	Lost   int // writes that overwrote what they had not read
+	Lost   int // lost updates: writes that replaced a version the writer had not read
 	Mixed  int // accesses by two holds with one token
 }
 

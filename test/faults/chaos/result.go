@@ -53,7 +53,8 @@ func (r *result) judge(w *world, injections []*injection, all []history.Hold) {
 	var linear []history.Violation
 	linear, r.linearizabilityWindows = history.CheckLinearizable(all, r.usesDistmutex())
 	if len(r.overlaps)+len(r.allowedOverlaps) == 0 {
-		// After an overlap, these would only report the same violation again.
+		// Add linearizability violations only if no holds overlapped. Otherwise they would report
+		// the overlap a second time.
 		r.otherViolations = append(r.otherViolations, linear...)
 	}
 	r.otherViolations = append(r.otherViolations, history.CheckValidity(all)...)

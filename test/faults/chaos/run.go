@@ -64,8 +64,8 @@ func (w *world) finish(begun time.Time, injections []*injection) result {
 	return r
 }
 
-// runNemesis lets the nemesis work until there are enough acquisitions and faults, or the time is
-// up.
+// runNemesis injects faults until the run has had enough acquisitions and faults, or reaches its
+// time limit.
 func (w *world) runNemesis(n *nemesis) {
 	ctx, cancel := context.WithTimeout(context.Background(), w.Limit)
 	defer cancel()

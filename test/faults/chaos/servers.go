@@ -110,5 +110,6 @@ func (h *host) follow(primary *host) error {
 	return errors.New("the copy did not come")
 }
 
-// becomePrimary ends follow: the server keeps what it has, and takes writes.
+// becomePrimary stops the replication that follow started. The server keeps its data, and accepts
+// writes.
 func (h *host) becomePrimary() error { return h.do("replicaof", "no", "one") }

@@ -60,7 +60,7 @@ func (n *nemesis) pickSuspendable(s *injection) *clientSlot {
 	return c
 }
 
-// suspendClient suspends a machine, regardless of other faults of its process.
+// suspendClient suspends a random client's machine, even if another fault is affecting that client.
 func suspendClient(n *nemesis, s *injection) { n.suspend(s, n.pickSuspendable(s), 50*ms) }
 
 // suspendHolder suspends a machine for longer than a lease, just after one of its workers has got a

@@ -35,8 +35,8 @@ func failOverWithWritesPaused(n *nemesis, _ *injection) {
 	})
 	next := n.promoteReplica()
 
-	// The sentinels can't demote the old primary: the pause blocks their connections at the next
-	// PUBLISH.
+	// Demote the old primary by hand. The sentinels can't, because the write pause blocks their
+	// connections to it at their next PUBLISH.
 	ip, port, _ := strings.Cut(next.Addr, ":")
 	old.doUntilOK("replicaof", ip, port)
 	old.doUntilOK("client", "unpause")

@@ -37,7 +37,8 @@ type config struct {
 	Keys         int
 	Long         int // the percentage of holds that are long
 
-	// Hold, if set, replaces Long during the faults: each hold lasts up to this time.
+	// Hold, if set, is the maximum length of each hold while faults are being injected. The field
+	// Long is ignored during that time.
 	Hold time.Duration
 
 	TTL  time.Duration

@@ -69,7 +69,7 @@ func TestUptimeShortensQuarantineUnlessServerWasPromoted(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		must(t, tryAcquire(t, mustOpen(t, urlOf(s[0])+shortQuarantine), "k"))
 		promote(t, s[1])
-		attachReplicas(t, s[1], s[0]) // this erases the second replication ID
+		attachReplicas(t, s[1], s[0]) // makes s[1] forget its previous replication ID
 		wantQuarantine(t, "Acquire", tryAcquire(t, mustOpen(t, urlOf(s[1])+shortQuarantine), "k"))
 	})
 }
@@ -112,7 +112,7 @@ func TestOnlyANewElectionBeginsAQuarantine(t *testing.T) {
 		mustDo(t, s, "config", "resetstat")
 		must(t, tryAcquire(t, b, "after the count was reset"))
 
-		promote(t, s) // the count of elections is back at its first value
+		promote(t, s) // raises the election count back to its value before the reset
 		wantQuarantine(t, "Acquire", tryAcquire(t, b, "after an election"))
 	})
 }

@@ -56,8 +56,8 @@ func TestQuarantineStartsOnlyOnceAMajorityIsConnected(t *testing.T) {
 		b := mustOpen(t, urlOf(s[1])+shortQuarantine+"&replicas=1")
 		wantError(t, tryAcquire(t, b, "k"), "only 0 of 1 replicas")
 		weaker := mustOpen(t, urlOf(s[1])+shortQuarantine)
-		// This client has no Replicas option, so the quarantine that it waits out must not count
-		// for b.
+		// weaker has no Replicas option. It waits until its own quarantine ends, which must not end
+		// the quarantine for b.
 		mustAcquire(t, weaker, newLease(weaker, "other"))
 		attachReplicas(t, s[1], s[2])
 		wantQuarantine(t, "Acquire", tryAcquire(t, b, "k"))
@@ -120,7 +120,8 @@ func TestOpenCountsReplicasWithSameAddressOnce(t *testing.T) {
 		announcePortOf(t, s[3], s[2])
 		attachReplicas(t, s[0], s[1:]...)
 		b := mustOpen(t, urlOf(s[0])+oneReplicaQuery)
-		// Both connections are alive, so they count as two replicas.
+		// Open counted the two replicas with the same address once. Acquire counts both, since both
+		// connections are alive.
 		wantError(t, tryAcquire(t, b, "k"), "no majority of 4")
 	})
 }

@@ -53,9 +53,9 @@ func awaitCommonRecord(t *testing.T, c *redistest.Cluster, primary *redistest.Se
 	})
 }
 
-// tryWithCommonRecord calls tryAcquire on a new client that depends on the common record. It makes
-// up to three attempts, since each waits only a second for that record, which may be too short on a
-// busy machine.
+// tryWithCommonRecord calls tryAcquire on a new client that has to read the cluster-wide record,
+// tenuresKey. It makes up to three attempts, since each waits only a second for that record, which
+// may be too short on a busy machine.
 func tryWithCommonRecord(t *testing.T, url, key string) (err error) {
 	b := mustOpen(t, url)
 	for range 3 {
@@ -72,7 +72,7 @@ func TestShardDeclaredNewWorksWhileAnotherIsDown(t *testing.T) {
 		openAndDeclareNew(t, c.URL()+longQuarantine)
 		b := mustOpen(t, c.URL()+longQuarantine)
 		common.Kill()
-		mustAcquire(t, b, newLease(b, key)) // a quarantine would outlast the test
+		mustAcquire(t, b, newLease(b, key)) // would fail if the shard were quarantined
 	})
 }
 

@@ -17,12 +17,13 @@ type acceptedGap struct {
 	applies func(*run) bool
 }
 
-// acceptedGaps are tried in order, and their comments give the reasons. "make long" fails if an
-// entry no longer occurs.
+// acceptedGaps lists the known situations in which an unused key stays locked. They are tried in
+// order, and each entry's comment gives the reason. "make long" fails if an entry no longer occurs.
 var acceptedGaps = []acceptedGap{
 	// The caller gets the error, and may call Unlock again. The session does not repeat the
-	// release, since it sends nothing for a hold after its Unlock (law 7), and nothing after Close.
-	// It happens on cas and wherever else the client gives up a request at its deadline.
+	// release, since it sends nothing for a hold after its Unlock (law 7 of doc/dev/design.md), and
+	// nothing after Close. This case occurs with package cas, and with any other client that
+	// abandons a request at its deadline.
 	{"an Unlock or Close returns an error", func(r *run) bool {
 		return slices.Contains(r.unconfirmedCalls, "Unlock") || slices.Contains(r.unconfirmedCalls, "Close")
 	}},
@@ -35,8 +36,9 @@ var acceptedGaps = []acceptedGap{
 		return r.sc.store.onRedis() && strings.HasSuffix(late.duringCall, "Hold") && late.delay > ttl
 	}},
 
-	// Redis counts a park from the request's arrival. An absolute end would make MinHold and Export
-	// depend on the client's idea of the server's clock, and so could end them early.
+	// Redis measures the duration of a Park from the request's arrival. Sending an absolute end
+	// time instead would make MinHold and Export depend on the client's estimate of the server's
+	// clock, and so could end them early.
 	{"a late park lasts longer by its delay", func(r *run) bool {
 		parks := r.sc.minHold || r.row.usesPark
 		return parks && r.sc.store.onRedis() && r.longestGap <= r.wire.mostDelayedArrival().delay+2*clientTimeout
@@ -49,16 +51,16 @@ var acceptedGaps = []acceptedGap{
 	// Without scripts, no command can check a tombstone and set the key in one step.
 	{"a late SET on Plain", func(r *run) bool { return r.sc.store.plain && r.wire.mostDelayedArrival().arrives }},
 
-	// If a retry times out, the session assumes overload and pauses for seconds. Meanwhile it may
-	// have a grant that it does not know of. Its next request returns that grant.
+	// If a retry times out, the session assumes overload and pauses for seconds. Meanwhile the key
+	// may already be granted to the session, which learns of that only from its next request.
 	{"the caller backs off after two faults", func(r *run) bool {
 		timesOut := slices.ContainsFunc(r.wire.plan, func(f wireFault) bool { return f.mishap == silentTimeout })
 		return len(r.wire.plan) == 2 && timesOut && r.holderAfterGap == "the program"
 	}},
 
 	// A request has failed, and its retry or cleanup has timed out too. The lease then expires
-	// after its TTL at the latest (law 10). The same goes for a lease that the session kept for its
-	// next waiting goroutine.
+	// after its TTL at the latest (law 10 of doc/dev/design.md). So does a lease that the session
+	// kept for its next waiting goroutine.
 	{"a request and its repetition both fail", func(r *run) bool {
 		p := r.wire.plan
 		firstFails := len(p) == 2 && slices.Contains([]mishap{brokenConnection, silentTimeout, abandonedRequest}, p[0].mishap)

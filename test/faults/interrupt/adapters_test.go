@@ -217,8 +217,8 @@ func (r *run) exerciseRedsync(rs *redsync.Redsync, options ...redsync.Option) {
 	r.call("Unlock", uncheckedResult, func() error { return errorUnless(m.UnlockContext(r.ctx)) })
 }
 
-// exerciseRedislock obtains the row's keys, works, refreshes them for a longer term, works again and
-// releases them.
+// exerciseRedislock obtains the row's keys, works, refreshes them for a longer term, works again
+// and releases them.
 func (r *run) exerciseRedislock(client *redislock.Client) {
 	const first = ttl * 3 / 4
 	keys := r.row.lock.keys
@@ -253,8 +253,8 @@ func (r *run) exerciseRedislock(client *redislock.Client) {
 	r.call("Unlock", uncheckedResult, func() error { return l.Release(r.ctx) })
 }
 
-// A knownExpiry is the end of a lock as its caller knows it. The checks read it from other
-// goroutines.
+// A knownExpiry holds the time at which a caller expects its lock to expire. The checks read it
+// from other goroutines.
 type knownExpiry struct {
 	mu    sync.Mutex
 	until time.Time

@@ -72,7 +72,7 @@ func TestEachEntryPointHasATestProgram(t *testing.T) {
 	}
 }
 
-// exemptionFor returns the pattern of withoutRow that matches a name, or "".
+// exemptionFor returns the pattern in withoutRow that matches a function's name, or "".
 func exemptionFor(name string) string {
 	for _, patterns := range withoutRow {
 		for _, pattern := range patterns {

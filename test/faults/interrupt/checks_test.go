@@ -15,21 +15,25 @@ const timingSlack = 500 * time.Millisecond
 
 // checkState is what the checks remember. run.mu guards it.
 type checkState struct {
-	callByOwner        map[string]string      // the name of each owner's call in progress
-	claims             []*claim               // the critical sections in progress
-	lastGrantAt        time.Time              // when the program last got a grant
-	mayStayLockedUntil time.Time              // until when MinHold or Export was asked to keep the lock
-	mustStayLocked     map[string]func() bool // reports whether MinHold still has to keep each key
-	entered            bool                   // the program has had the lock
-	maxTokenByKey      map[string]backend.Token
-	inUseUntil         time.Time // until when somebody had a reason to keep the lock
-	unconfirmedCalls   []string  // the public calls whose error has left the outcome unknown
+	callByOwner map[string]string // the name of each owner's call in progress
+	claims      []*claim          // the critical sections in progress
+	lastGrantAt time.Time         // when the program last got a grant
+
+	// mayStayLockedUntil is the end of the period for which MinHold or Export was asked to keep the
+	// lock.
+	mayStayLockedUntil time.Time
+
+	mustStayLocked   map[string]func() bool // reports whether MinHold still has to keep each key
+	entered          bool                   // the program has had the lock
+	maxTokenByKey    map[string]backend.Token
+	inUseUntil       time.Time // when the last intended use of the lock ends
+	unconfirmedCalls []string  // the public calls whose error has left the outcome unknown
 
 	// longestGap is the longest time for which a key stayed locked although nobody used it. Only
 	// gaps over maxUnusedLockTime count.
 	longestGap time.Duration
 
-	holderAfterGap string // who got the lock at the end of that gap
+	holderAfterGap string // the caller that got the lock at the end of longestGap
 }
 
 func newCheckState() checkState {
@@ -149,7 +153,7 @@ func (r *run) describeWrongError(m callKind, err error) string {
 		return "but the backend always answered"
 	case m&waitsForBackend != 0 && r.goexitAt.IsZero() && !r.entered && !held && !cancelled && !closed:
 		return "but it should wait for the backend, or name what ended the wait"
-	// Any other error means that no answer came, which takes a faulty network.
+	// Any other error means that no answer came, which is possible only after a network fault.
 	case !cancelled && !closed && !held && !lost && !faultyNet:
 		return "which names no known cause"
 	}
@@ -187,8 +191,8 @@ type claim struct {
 	shared           bool // the caller is a reader
 	oneStoreSuffices bool // in a move, the caller may hold the keys in only one of the stores
 
-	// renewed means that a session renews the lease unknown to the caller, so the stored lease may
-	// be shorter than the caller's validity.
+	// renewed means that a session renews the lease in the background. The store's remaining TTL
+	// may then be shorter than the time for which the caller relies on the lock.
 	renewed bool
 }
 
@@ -307,7 +311,8 @@ func (r *run) expectMinHold(c claim, since time.Time) {
 			continue
 		}
 		r.expectLockedUntil(key, since.Add(minHold-timingSlack), func() bool {
-			// A closed session renews nothing, so without Park it can keep a key for one term only.
+			// A closed session renews nothing. Unless the backend supports Park, the key then stays
+			// locked for only one term.
 			return r.anyHappened(&r.outageAt, &r.panickedAt, &r.goexitAt, &r.exportedAt) || !r.sc.park && r.anyHappened(&r.closedAt) && !time.Now().Before(withoutRenewal)
 		})
 	}
@@ -411,7 +416,7 @@ func (r *run) checkNextCallerCanLock() {
 		r.markInUseUntil(time.Now()) // only the wait that follows counts as a gap
 	}
 
-	// A late park counts from its arrival.
+	// Allow for the longest delay, since the duration of a Park starts when its request arrives.
 	limit := ttl + r.wire.mostDelayedArrival().delay + timingSlack
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
@@ -424,8 +429,8 @@ func (r *run) checkNextCallerCanLock() {
 	_ = h.Unlock(ctx)
 }
 
-// checkNothingLeft checks that all keys become free while the session stays open. If nothing
-// kept a release from the backend, they do so at once, and otherwise within a term.
+// checkNothingLeft checks that all keys become free while the session stays open. They must be free
+// at once if all releases could reach the backend, and otherwise within a term.
 func (r *run) checkNothingLeft() {
 	for { // a fault may strike a background step meanwhile, and move the deadline
 		if !r.returnsInTime("a contender", r.backgroundTasks.Wait) {

@@ -34,8 +34,8 @@ type faultTiming int
 
 const (
 	beforeStep          faultTiming = iota // just before the step takes effect
-	afterStep                              // just after; the reply still arrives
-	afterStepUnanswered                    // just after; the backend returns ctx's error, if any
+	afterStep                              // just after the step; the reply still arrives
+	afterStepUnanswered                    // just after the step, which returns ctx's error, if any
 	midPause                               // in the middle of a pause
 )
 
@@ -154,8 +154,8 @@ func (r *run) step(verb string, l backend.Lease, do func() error) (drop bool) {
 	return f.when == afterStepUnanswered
 }
 
-// nextStep counts a step, and returns its fault, which is zero for all steps but one. Steps before
-// the program begins have the number zero.
+// nextStep numbers a new step, and returns it with the fault to inject. That is the zero fault
+// unless the step is the run's target. Steps before the program begins have the number zero.
 func (r *run) nextStep(verb string) (step, fault) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

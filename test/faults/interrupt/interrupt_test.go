@@ -146,7 +146,8 @@ func inBubble(t *testing.T, r *run) {
 	}()
 	synctest.Test(t, func(t *testing.T) {
 		if r.wire != nil {
-			// Owners decide most of the jitter, so a fixed seed makes runs alike.
+			// Most jitter is derived from the leases' random Owner strings, so a fixed seed makes
+			// runs similar.
 			cryptotest.SetGlobalRandom(t, 1)
 		}
 		r.bubble = currentBubble()

@@ -119,7 +119,8 @@ func send[T any](ctx context.Context, k remoteNode, op string, l backend.Lease, 
 		return none, &backend.Error{Op: op, Key: l.Key, Err: err}
 	}
 	f := k.net.route(l, func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Microsecond) // ends a Wait
+		// The short timeout keeps a delayed Wait from blocking.
+		ctx, cancel := context.WithTimeout(context.Background(), time.Microsecond)
 		defer cancel()
 		l := l
 		l.Start = time.Now()
@@ -179,7 +180,7 @@ func (k remoteNode) Park(ctx context.Context, l backend.Lease, d time.Duration, 
 
 func (k remoteNode) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if err := backend.ValidateTransfer(from, to); err != nil {
-		return backend.Lease{}, err // CanTransfer sends nothing
+		return backend.Lease{}, err // so the empty leases that CanTransfer passes cause no request
 	}
 	return send(ctx, k, "transfer", to, func(ctx context.Context, to backend.Lease) (backend.Lease, error) {
 		return k.node.Transfer(ctx, from, to)

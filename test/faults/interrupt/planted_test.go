@@ -35,7 +35,7 @@ var plantedFaults = []plantedFault{
 		edit: plant.Edit{Dir: rootDir + "/backend/move", Old: "b.pendingUndos.add(l, f)"},
 	},
 	{
-		name: "all tries of redsync have one value", // mended by 84c62b7e
+		name: "all tries of redsync have one value", // fixed in commit 84c62b7e
 		cell: "plain/redsync.New/behind-in-a-race",
 		edit: plant.Edit{Dir: rootDir + "/adapters/redsync", Old: "c.valuePrefix, c.tries", New: "c.valuePrefix, 1"},
 	},

@@ -39,8 +39,9 @@ const (
 	// MaxHold.
 	contenderHangs contention = "hung-goroutine"
 
-	// In a race, another process asks at the same moment. The program is ahead if it is nearer to
-	// most servers, and behind otherwise.
+	// With aheadInRace and behindInRace, another process asks for the lock at the same moment as
+	// the program. The program is ahead if it has the lower latency to most servers, and behind
+	// otherwise.
 	aheadInRace   contention = "ahead-in-a-race"
 	behindInRace  contention = "behind-in-a-race"
 	twoContenders contention = "crowd" // a goroutine of the same session, and another process
@@ -114,7 +115,7 @@ type run struct {
 	cancelledAt, closedAt, panickedAt, goexitAt, messageFaultAt, duplicatedAt, outageAt, exportedAt time.Time
 }
 
-// logLine is formatted only if the run fails.
+// logLine is an entry in a run's log. It is formatted only if the run fails.
 type logLine struct {
 	at     time.Duration
 	format string
@@ -183,7 +184,8 @@ func (r *run) returnsInTime(what string, f func()) bool {
 	return true
 }
 
-// shutDown closes all sessions and backends. Any goroutine that outlives it fails the bubble.
+// shutDown closes all sessions and backends. If a goroutine is left afterwards, synctest fails the
+// run.
 func (r *run) shutDown() {
 	r.stopFaults()
 	r.mu.Lock()
@@ -237,7 +239,7 @@ func (r *run) otherProcess() *mutex.Session {
 		if r.sc.park {
 			return b
 		}
-		// This run never begins, so the tap only hides Park.
+		// Use a tap only to hide Park. Its dummy run never starts, so it injects no faults.
 		return tap{&run{checkState: newCheckState()}, b}
 	})
 }
@@ -264,7 +266,7 @@ func (r *run) newSession(net *network, o mutex.Options, layer backend.Middleware
 	return r.sessionOn(layer(q), o)
 }
 
-// sessionOn returns a session that the run closes at its end, followed by its backend.
+// sessionOn returns a session on b. When the run ends, it closes the session and then b.
 func (r *run) sessionOn(b backend.Backend, o mutex.Options) *mutex.Session {
 	o.TTL = ttl
 	o.Report = func(key string, err error) { r.logf("Report(%s): %v", key, err) }
@@ -288,7 +290,8 @@ type contenderKey struct{}
 func (r *run) startContenders() {
 	start := func(s *mutex.Session) { r.backgroundTasks.Go(func() { r.contend(s) }) }
 	rival := r.singleStoreProcess
-	if r.row.imports { // the exporter is already the single-store process
+	// In these rows, the process that exports the lock already uses singleStoreProcess.
+	if r.row.imports {
 		rival = r.otherProcess
 	}
 	switch r.sc.contention {

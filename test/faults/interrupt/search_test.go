@@ -222,8 +222,8 @@ func (s *searcher) visit(p plan, from int) {
 	}
 }
 
-// mishapsAfter returns what may happen to a request after the faults of p. A second fault is always
-// a late request, which halves the number of pairs.
+// mishapsAfter returns the faults that the search may add to plan p. As a second fault it tries
+// only two kinds of late request, which halves the number of fault pairs to search.
 func mishapsAfter(p plan) []mishap {
 	if len(p) > 0 {
 		return []mishap{brokenConnection, silentTimeout}
@@ -244,7 +244,7 @@ func followsLastFault(p plan, choices []choice) bool {
 	return isNext || sent[len(sent)-1].request == requestID{last.server, last.n + 1}
 }
 
-// judge records the findings of a run, and reports whether there were none.
+// judge records a run's failed checks and long gaps, and reports whether the run was free of both.
 func (s *searcher) judge(r *run) (clean bool) {
 	var count *int
 	switch name, excused := acceptedGapFor(r); {

@@ -24,8 +24,8 @@ type store struct {
 	name string
 	open opener
 
-	// openSingleStore is set only for a move. It opens the backend of a process that uses only one of the
-	// two stores.
+	// openSingleStore is set only if the backend is from package move. It opens the backend of a
+	// process that uses only the old or only the new store.
 	openSingleStore opener
 
 	layout layout
@@ -172,7 +172,7 @@ func withRetry(open opener) opener {
 		defer cancel()
 		reply, err := c.Next(limited)
 		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-			return backend.Reply{}, errNoAnswer // the deadline is not the caller's
+			return backend.Reply{}, errNoAnswer // this layer timed out, not the caller
 		}
 		return reply, err
 	}})
@@ -187,7 +187,8 @@ func withFencing(open opener) opener {
 	}
 }
 
-// withTelemetryAndPrefix adds those of our layers that pass each call on exactly once.
+// withTelemetryAndPrefix adds the telemetry, log and prefix layers, which forward each call exactly
+// once.
 func withTelemetryAndPrefix(open opener) opener {
 	return func(h *host) backend.Backend {
 		measure := must(telemetry.New(nil))

@@ -141,7 +141,7 @@ type connection struct {
 	peer     *resp.Peer
 	conn     net.Conn
 	replies  chan []byte
-	muted    bool // the peer's lock guards it
+	muted    bool // Write drops replies; guarded by peer's lock
 }
 
 // Write takes the server's replies and messages.

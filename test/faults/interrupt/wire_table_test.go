@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// table is a store for package cas with an exact clock.
+// table is an in-memory cas.Store whose clock is exact.
 type table struct {
 	mu     sync.Mutex
 	rows   map[string]cas.Entry

@@ -75,8 +75,8 @@ func (p plan) index(id requestID) int {
 	return slices.IndexFunc(p, func(f wireFault) bool { return f.request == id })
 }
 
-// A choice is a point of a run at which another run can differ: a request is sent, or a late one
-// arrives.
+// A choice is a point in a run at which the search can branch: the sending of a request, or the
+// arrival of a late request.
 type choice struct {
 	request    requestID
 	duringCall string // the public call in which the program sent the request, if any
@@ -118,8 +118,8 @@ type request struct {
 	// true.
 	execute func(answer bool)
 
-	// unrepeatable means that the request can be executed only once, because it consumes connection state,
-	// such as a WATCH.
+	// unrepeatable means that the request can be executed only once, because it consumes connection
+	// state, such as a WATCH.
 	unrepeatable bool
 }
 
@@ -129,9 +129,9 @@ type lateRequest struct {
 	sent            time.Time
 	chancesToArrive int // how many chances to arrive the request has had
 
-	snapshot    string // the server's snapshot at the last chance
-	polls       int    // how many chances in a row have had that snapshot
-	hasNoEffect bool   // the request does not change that snapshot
+	snapshot    string // the server's data at the last call of isDue
+	polls       int    // how many calls of isDue in a row have seen that snapshot
+	hasNoEffect bool   // executing the request leaves that snapshot unchanged
 }
 
 // A host is one process's endpoint on the simulated network.
@@ -309,7 +309,7 @@ func (l *lateRequest) isDue(snapshot string) bool {
 	return l.chancesToArrive > l.fault.minOvertakers && l.polls <= maxPolls && !l.hasNoEffect
 }
 
-// flush gives the late requests their last chance, after which they are lost.
+// flush delivers the late requests that are due, and discards the rest.
 func (w *wire) flush() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -321,8 +321,8 @@ func (w *wire) flush() {
 	}
 }
 
-// mostDelayedArrival returns the arrival with the longest delay, or zero if no late request has had an
-// effect.
+// mostDelayedArrival returns the arrival with the longest delay, or zero if no late request has had
+// an effect.
 func (w *wire) mostDelayedArrival() (c choice) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -106,8 +106,8 @@ var settings = []setting{
 		{"a node above the token counts", "LARGER_TOKEN_COUNTS", tokensDiffer},
 	}},
 
-	// A token often falls before two holds overlap. IGNORE_TOKENS lets the search go on to the
-	// overlap.
+	// The search often stops at a token that has decreased, before two holds overlap. IGNORE_TOKENS
+	// lets it go on to the overlap.
 	{"failover of one server", "failover.pml", "SERVERS=1", []variant{
 		{"restarts from older files", "OLDER_FILES", noViolation},
 		{"a restart is not noticed", "RESTART_UNNOTICED IGNORE_TOKENS", exclusion},

@@ -85,7 +85,8 @@ func (c *checker) search(memory string, args ...string) string {
 	return c.mustRun(filepath.Join(c.dir, "pan"), append(args, "-n", "-w23")...)
 }
 
-// trace returns the steps of the counterexample that search has found with the switch TRACE.
+// trace returns the steps of the counterexample that search has found. The search must have run
+// with the preprocessor switch TRACE.
 func (c *checker) trace() string {
 	out, _ := c.run(c.spin, append(c.flags, "-T", "-t", c.model)...) // Spin stops at the violation
 	return strings.Join(stepLine.FindAllString(out, -1), "\n")

@@ -159,7 +159,7 @@ func (s *fixture) tryWhileAnotherCallWaits() {
 	s.noteResult(s.lock.TryDo(s.t.Context(), doNothing))
 }
 
-// jobTime is longer than a lease lasts.
+// jobTime is how long a job works under the lock. It exceeds the lease's TTL.
 const jobTime = 11 * time.Second
 
 func (s *fixture) holdInDo() {

@@ -67,9 +67,9 @@ func (d *driver) Probe(context.Context, []string) ([]backend.Stamp, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// staggerByKey sleeps for a time that depends on the key, so that the keys of a batch don't act in
-// the same instant. With an empty key, the sleep lets the quorum finish with a node's answer before
-// it asks whether that node is quarantined.
+// staggerByKey sleeps for a time that depends on the key, so that calls for different keys of a
+// batch don't run in the same instant. If key is empty, the sleep lets the quorum process a node's
+// answer before it asks whether that node is quarantined.
 func (c *client) staggerByKey(key string) {
 	switch k := keyOf(key); {
 	case key == "":

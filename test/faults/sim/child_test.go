@@ -40,7 +40,8 @@ var unchangedBuild struct {
 	binary string
 }
 
-// unchangedBinary returns a test binary without planted faults.
+// unchangedBinary returns a test binary that is built from the unedited source, without deliberate
+// bugs.
 func unchangedBinary(t *testing.T) string {
 	t.Helper()
 	unchangedBuild.once.Do(func() { unchangedBuild.binary = buildTestBinary(t, "plain", "", simDir) })

@@ -156,7 +156,7 @@ func (c *client) owner(l backend.Lease) owner {
 
 func (c *client) isDead() bool { return c.w.now() >= c.w.diesAt(c.id) }
 
-// tokenSource is a fencing.Source somewhere on the network.
+// tokenSource is a fencing.Source that the client reaches over the simulated network.
 type tokenSource struct{ c *client }
 
 func (s tokenSource) Next(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {

@@ -38,9 +38,9 @@ func (d *driver) Clock() (ahead, within time.Duration, ok bool) {
 	defer d.mu.Unlock()
 	w := &d.watch
 	ahead = (w.low + w.high) / 2
-	// The quorum adds ahead to the bubble's clock, not the client's, so tickets would be off by the
-	// client's offset. Only plans with readers check the order of tickets and need this correction.
-	// The other plans keep their schedules without it.
+	// Add the client's clock offset. The quorum computes tickets by adding this result to
+	// synctest's clock, which lacks that offset. Only plans with readers check the order of
+	// tickets. The other plans skip the correction, so that their schedules stay the same.
 	if d.w.plan.Readers {
 		ahead += d.c.plan.Offset
 	}

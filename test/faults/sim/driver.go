@@ -188,8 +188,8 @@ type identifyingDriver struct {
 	*driver
 }
 
-// owner returns the simulation's name for l.Owner. It strips the suffix that a quorum adds for
-// nodes that report their identity.
+// owner returns the simulation's ID for l.Owner. If nodes report their identity, the quorum adds a
+// suffix to l.Owner, which is removed first.
 func (d *driver) owner(l backend.Lease) owner {
 	if d.w.plan.Identify {
 		l.Owner, _, _ = strings.Cut(l.Owner, "/")

@@ -2,12 +2,12 @@ package sim
 
 import "time"
 
-// Duel draws a short plan in which two clients with different terms want one lock, and some fault
-// is active nearly all the time.
+// Duel returns a short random plan in which two clients with different TTLs want one lock, and some
+// fault is active nearly all the time.
 //
-// Make spreads a few faults over many locks and terms, so it seldom finds a mistake that takes
-// three or four faults in one hold. Its clients also have equal terms, so an attempt can't outlast
-// the term of a rival.
+// In contrast, the plans of [Make] spread a few faults over many locks and terms, so they seldom
+// find a bug that needs three or four faults in one hold. Their clients also have equal TTLs, so an
+// attempt can't outlast the term of a rival.
 func Duel(seed int64) Plan {
 	r := newRandStream(seed, 50)
 	p := Plan{
@@ -20,10 +20,10 @@ func Duel(seed int64) Plan {
 		Source:  r.percent(15),
 	}
 
-	// beat is the shorter of the two TTLs, and the duel's unit of time. It is a fraction of
-	// maxFloorDistance, as on a real server. A request that is delayed by more than
-	// maxFloorDistance gets a different token, which makes the quorum ask the other nodes again and
-	// would hide a stale grant.
+	// beat is the shorter of the two TTLs, and the duel's unit of time. As on a real server, it is
+	// well below maxFloorDistance. That matters because a request that is delayed by more than
+	// maxFloorDistance gets a different token. The quorum would then ask the other nodes again,
+	// which would hide a stale grant.
 	beat := r.between(12*ms, 30*ms).Truncate(ms)
 	for i := range []int{3, 3, 3, 3, 3, 3, 4, 5}[r.intN(8)] {
 		p.Nodes = append(p.Nodes, NodePlan{Offset: r.between(-maxClockOffset, maxClockOffset), Rate: r.plusOrMinus(4000), Shares: true})
@@ -38,7 +38,7 @@ func Duel(seed int64) Plan {
 	return p
 }
 
-// duelLengthInTTLs is the length of a duel, as a multiple of the shorter of its two terms.
+// duelLengthInTTLs is how long a duel lasts, as a multiple of the shorter of its clients' TTLs.
 const duelLengthInTTLs = 6
 
 // drawDuelist draws a client that asks for the lock at the beginning, and keeps it for most of the
@@ -81,8 +81,8 @@ func drawRestart(r *randStream, node int, beat time.Duration) Fault {
 	return f
 }
 
-// drawMovingLinkFaults returns random faults that delay or cut a client's link to one node after another,
-// so that the client has to rely on changing majorities.
+// drawMovingLinkFaults returns random faults that delay or cut a client's link to one node after
+// another, so that the client has to rely on changing majorities.
 func (p *Plan) drawMovingLinkFaults(r *randStream, client int, beat time.Duration) (all []Fault) {
 	c := &p.Clients[client]
 	node := r.intN(len(p.Nodes))
@@ -94,7 +94,9 @@ func (p *Plan) drawMovingLinkFaults(r *randStream, client int, beat time.Duratio
 			By:  r.between(beat, 5*beat),
 		}
 		if f.By > c.NodeTimeout && r.percent(80) {
-			f.Kind = Refuse // the link is useless either way, but now it recovers at once
+			// Requests would time out anyway, so refuse connections instead. The link then recovers
+			// as soon as the fault ends.
+			f.Kind = Refuse
 		}
 		all = append(all, f)
 

@@ -54,7 +54,7 @@ var voteFaults = []plantedFault{
 	}},
 }
 
-// tokenFaults are faults in how the token is chosen.
+// tokenFaults are deliberate bugs in how a token is chosen.
 var tokenFaults = []plantedFault{
 	{name: "no raise", law: sim.Tokens, maxSeeds: 1000, edits: []edit{
 		{quorumPkg, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) }"},
@@ -73,7 +73,7 @@ var tokenFaults = []plantedFault{
 	{name: "clocks of clients are believed", law: sim.Tokens, maxSeeds: 300, edits: skipClamp},
 }
 
-// releaseFaults are faults in how leases that are no longer needed are released.
+// releaseFaults are deliberate bugs in how unneeded leases are released.
 var releaseFaults = []plantedFault{
 	{name: "released by name", law: sim.Exclusion, maxSeeds: 100, edits: []edit{
 		{modelPkg, "if outcome == Done {\nl.Delete()", "if outcome != Free {\noutcome = Done\nl.Delete()"},

@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/test/faults/sim"
 )
 
-// sharingFaults are faults in how readers and writers are kept apart.
+// sharingFaults are deliberate bugs in how readers and writers exclude each other.
 var sharingFaults = []plantedFault{
 	{name: "a node lets readers pass a waiting writer", law: sim.Progress, maxSeeds: 300, edits: []edit{
 		{simPkg, "return before(q.reservedFor) || slices.ContainsFunc(q.tickets, before)", "return false && slices.ContainsFunc(q.tickets, before)"},

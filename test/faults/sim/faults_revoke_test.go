@@ -2,7 +2,7 @@ package sim_test
 
 import "github.com/distmutex/distmutex/test/faults/sim"
 
-// revocationFaults are faults in how a lock is taken from its holder.
+// revocationFaults are deliberate bugs in how a lock is taken from its holder.
 var revocationFaults = []plantedFault{
 	{name: "a revocation deletes the lock", law: sim.Exclusion, maxSeeds: 300, edits: []edit{
 		{simPkg, "l.Holder = nobody", "l.Delete()"},

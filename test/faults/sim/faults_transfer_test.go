@@ -2,7 +2,7 @@ package sim_test
 
 import "github.com/distmutex/distmutex/test/faults/sim"
 
-// transferFaults are faults in how a hold moves to another client.
+// transferFaults are deliberate bugs in how a hold moves to another client.
 var transferFaults = []plantedFault{
 	{name: "the importer has the giver's token", law: sim.Tokens, maxSeeds: 300, edits: []edit{
 		{simPkg, "max(to.Token, from.Token+1)", "0"},

@@ -20,8 +20,9 @@ func (p *Plan) drawSleepsAndCounters() {
 	leaps := p.Mode == Jump || p.Wild == Jumping
 	p.Fresh = r.percent(60) && p.Life < day && !leaps
 	if p.Wild == Jumping {
-		// In this mode a node whose clock has jumped may count. Tokens then rise only if the
-		// counter lives until the other clocks have caught up.
+		// In this mode the quorum may count the vote of a node whose clock has jumped ahead. Tokens
+		// then keep rising only if the token counter lasts until the other nodes' clocks have
+		// caught up.
 		p.Life = day
 	}
 }
@@ -65,7 +66,8 @@ func (p *Plan) drawMultiKeyPrograms() {
 	}
 }
 
-// drawJobs draws a job that all clients start at about the same time, and an election.
+// drawJobs randomly adds two programs to each client: a job that all clients start at about the
+// same time, and a leader election.
 func (p *Plan) drawJobs() {
 	r := newRandStream(p.Seed, 14)
 	if !r.percent(30) {
@@ -100,7 +102,7 @@ func (p *Plan) drawExports() {
 // drawRevocations draws the programs that hold a lock for too long, and those that revoke it.
 func (p *Plan) drawRevocations() {
 	r := newRandStream(p.Seed, 17)
-	// Nodes don't know the tokens of a Source, so they can't revoke them.
+	// Revoke needs the hold's token, which the nodes don't know if it came from a fencing.Source.
 	if p.Revokes = r.percent(30) && !p.Source; !p.Revokes {
 		return
 	}
@@ -133,8 +135,8 @@ func (p *Plan) drawCounterShortening() {
 	p.Shortens = r.percent(40)
 }
 
-// Single returns a copy of the plan with only the programs that take one lock at a time, without
-// parks, and with counters that no release shortens.
+// Single returns a copy of the plan with only the programs that take one lock at a time. It also
+// turns off Park, and the shortening of a token counter's lifetime on release.
 func (p Plan) Single() Plan {
 	q := p.clone()
 	q.Several, q.Every, q.Gifts, q.Revokes, q.Parks = false, 0, false, false, false
@@ -147,8 +149,7 @@ func (p Plan) Single() Plan {
 	return q
 }
 
-// Hinting returns a copy of the plan that is reduced as by Single, and whose nodes keep no queues
-// of waiters.
+// Hinting is like [Plan.Single], but also turns off the nodes' queues of waiters.
 func (p Plan) Hinting() Plan {
 	q := p.Single()
 	q.Queues = false
@@ -170,8 +171,7 @@ func (p *Plan) drawLinger() {
 	}
 }
 
-// Prompt returns a copy of the plan that is reduced as by Hinting, and whose clients don't use
-// Options.Linger.
+// Prompt is like [Plan.Hinting], but also turns off Options.Linger for all clients.
 func (p Plan) Prompt() Plan {
 	q := p.Hinting()
 	for i := range q.Clients {
@@ -180,8 +180,8 @@ func (p Plan) Prompt() Plan {
 	return q
 }
 
-// Former returns a copy of the plan that is reduced as by Prompt, and has neither machine
-// suspensions nor short-lived token counters.
+// Former is like [Plan.Prompt], but also removes machine suspensions and short-lived token
+// counters.
 func (p Plan) Former() Plan {
 	q := p.Prompt()
 	q.Faults = slices.DeleteFunc(q.Faults, func(f Fault) bool { return f.Kind == Sleep })

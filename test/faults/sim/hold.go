@@ -17,7 +17,7 @@ type hold struct {
 	*attempt
 	w             *world
 	token         backend.Token
-	askedAt       time.Duration // a time at which the hold had certainly not been granted yet
+	askedAt       time.Duration // a time that is known to precede the grant
 	grantedAt     time.Duration // when the holder learned of the grant
 	endedAt       time.Duration // when the holder unlocked, was told of the loss, or died
 	lostAt        time.Duration // when the hold's context ended by itself
@@ -110,10 +110,10 @@ func (h *hold) noteLoss() {
 	h.w.log.mu.Unlock()
 	due := max(valid, h.grantedAt+ms/10) // the hold may be over already when the holder gets it
 	if wake := h.w.resumesAt(h.client, h.grantedAt); wake > h.grantedAt {
-		due = max(due, wake+ms) // the granting call was stopped on its way back
+		due = max(due, wake+ms) // the client was paused before its Lock could return
 	}
 	if h.w.wasStopped(h.client, h.start, h.grantedAt) {
-		// The grant and the loss both come when the process resumes, in either order.
+		// A paused process learns of both the grant and the loss when it resumes, in either order.
 		due = max(due, h.grantedAt+ms)
 	}
 	if now > due {

@@ -23,8 +23,8 @@ func (c *client) openJobSession() (err error) {
 	return err
 }
 
-// keptUntil returns the time until which MinHold keeps the key. A job's MinHold can be longer than
-// a term, and then faults may prevent its renewal.
+// keptUntil returns the time until which MinHold is sure to keep the key locked. A job's MinHold
+// can be longer than a term, and may then end early if faults prevent a renewal.
 func (h *hold) keptUntil() time.Duration {
 	end := h.grantedAt + h.minHold*99/100
 	if h.key == jobKey && h.grantedAt < faultsEnd {
@@ -37,7 +37,7 @@ func (h *hold) keptUntil() time.Duration {
 	return end
 }
 
-// lead leads until its work is done, however often it loses the lock meanwhile.
+// lead does the step's work under Lead, which must start the work again whenever the lock is lost.
 func (u *stepRun) lead(ctx context.Context, s *mutex.Session) error {
 	w, leads, sawLoss := u.c.w, false, false
 	var lost error
@@ -94,8 +94,8 @@ func (w *world) checkJobRunsOnce() {
 	}
 }
 
-// countJobRunsSince returns how often the job has run since the given time. It ignores an extra run by a
-// client that retried after a split vote, since the retry can take longer than MinHold. The
+// countJobRunsSince returns how often the job has run since the given time. It ignores an extra run
+// by a client that retried after a split vote, since the retry can take longer than MinHold. The
 // Exclusion check verifies MinHold separately.
 func (l *ledger) countJobRunsSince(then time.Duration) (n int) {
 	l.mu.Lock()

@@ -29,8 +29,8 @@ func keyName(key int) string { return keyNames[key] }
 
 func keyOf(name string) int { return slices.Index(keyNames[:], name) }
 
-// isSlot reports whether the lock is a slot of the semaphore, or its queue lock, under which nobody
-// works.
+// isSlot reports whether key is a slot of the semaphore. It is also true for the semaphore's queue
+// lock, which guards no critical section.
 func isSlot(key int) bool { return strings.HasPrefix(keyNames[key], "pool#") }
 
 // isMultiKeyPart reports whether the lock is taken together with others.

@@ -9,7 +9,7 @@ import (
 type Law string
 
 const (
-	Exclusion Law = "exclusion" // no two holds of a lock overlap, as far as their validity goes
+	Exclusion Law = "exclusion" // no two holds of a lock are valid at the same time
 
 	// Apart says that a reader and a writer never overlap. Within one session, that is true even
 	// after a loss.
@@ -18,7 +18,7 @@ const (
 	Limit    Law = "limit"    // a semaphore never has more slots in use than its size
 	Tokens   Law = "tokens"   // a later hold has the larger token, and no two share one
 	Fence    Law = "fence"    // the resource refuses a hold's write after a later hold's write
-	Validity Law = "validity" // a majority keeps a lock for as long as its holder was told
+	Validity Law = "validity" // a majority keeps a lock until the end of the hold's validity
 	Told     Law = "told"     // a holder is told by the end of validity that it lost the lock
 	Truth    Law = "truth"    // the result of a call matches what has happened
 	Protocol Law = "protocol" // no request for an owner is sent after its release

@@ -34,12 +34,16 @@ type ledger struct {
 // attempt records the backend calls that package mutex made for one lease owner, and their results.
 type attempt struct {
 	owner
-	calls         [numOps]int
-	askedAt       time.Duration // when the first Acquire was called
-	start         time.Duration // the start of the first term
-	validityEnd   time.Duration // the end of its validity
-	parkedUntil   time.Duration // the end of its last confirmed park
-	timerDeadline time.Duration // like until, by the timers' clock, which stops in a suspension
+	calls       [numOps]int
+	askedAt     time.Duration // when the first Acquire was called
+	start       time.Duration // the start of the first term
+	validityEnd time.Duration // the end of its validity
+	parkedUntil time.Duration // the end of its last confirmed park
+
+	// timerDeadline is the end of validity on the clock that timers use, which stops while the
+	// machine is suspended.
+	timerDeadline time.Duration
+
 	firstToken    backend.Token
 	token         backend.Token // the latest token; the attempt owns firstToken through token
 	lastHold      *hold
@@ -130,8 +134,8 @@ func (a *attempt) extend(w *world, start, ttl time.Duration) time.Duration {
 // instead of calling it, so that a bug there is detected.
 func validPartOf(ttl time.Duration) time.Duration { return ttl - ttl/100 - 2*ms }
 
-// checkMajorityKeeps checks that a majority keeps the owner's lock until then. A node that lost the
-// lock by a fault counts as keeping it.
+// checkMajorityKeeps checks that a majority of the nodes keep the owner's lock until the given
+// time. A node that lost the lock through a fault counts as keeping it.
 func (l *ledger) checkMajorityKeeps(o owner, until time.Duration) {
 	if !l.w.plan.promisesValidity() || l.w.now() >= until {
 		return
@@ -166,7 +170,7 @@ func (l *ledger) recordRenewReply(node int, o owner, r reply) {
 	}
 }
 
-// recordLostOnNode notes that the owner is not to be renewed on the node any more.
+// recordLostOnNode records that the owner's lease can no longer be renewed on the given node.
 func (l *ledger) recordLostOnNode(node int, o owner) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -121,11 +121,11 @@ func TestNamedSchedules(t *testing.T) {
 			defer func() { <-buildSlots }()
 			binary := buildTestBinary(t, "named-"+strings.ReplaceAll(s.name, " ", "-"), overlayWith(t, s.edits), s.pkg)
 			defer os.Remove(binary)
-			// A planted fault may hang the test.
+			// Set a timeout, since the deliberate bug may make the test hang.
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 			defer cancel()
-			// Repeat the test: in some tests, the order of goroutines hides the fault once in
-			// seventy runs.
+			// Run the test several times. Some tests miss their bug once in seventy runs, depending
+			// on the order of goroutines.
 			cmd := exec.CommandContext(ctx, binary, "-test.v", "-test.count=4", "-test.failfast", "-test.run", "^"+strings.ReplaceAll(s.test, "/", "$/^")+"$")
 			cmd.Dir = filepath.Join(rootDir, filepath.FromSlash(s.pkg))
 			out, err := cmd.CombinedOutput()

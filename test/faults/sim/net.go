@@ -18,7 +18,7 @@ const (
 	opWait
 	opSweep // a release that nobody waits for
 	opIdentity
-	opDraw // a token from a Source
+	opDraw // a request for a token from a fencing.Source
 	opApp  // what the program itself does
 	opWake
 	opTransfer
@@ -45,7 +45,7 @@ type messageFate struct {
 	duplicateDelay           time.Duration // if set, a copy of the request arrives this much later
 	requestLost, replyLost   bool
 	refused                  bool          // a node that is down refuses instead of staying silent
-	jitter                   time.Duration // a short delay that gives the message its own instant
+	jitter                   time.Duration // a short delay that keeps messages from coinciding
 }
 
 // drawFate decides pseudo-randomly whether a message is delayed, lost or duplicated. The result
@@ -112,7 +112,7 @@ func (d *driver) roundTrip(ctx context.Context, op op, o owner, do func() reply)
 	}
 }
 
-// arrive delivers a request to the node, now or when it thaws.
+// arrive delivers a request to the node. If the node is frozen, delivery waits until it resumes.
 func (d *driver) arrive(f messageFate, op op, o owner, do func() reply, last bool, answers chan<- reply, refused chan<- struct{}) {
 	w, now := d.w, d.w.now()
 	if w.isCut(d.c.id, d.n.id, Requests, now) {

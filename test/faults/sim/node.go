@@ -51,7 +51,7 @@ const (
 type reply struct {
 	status        status
 	token         backend.Token
-	first         backend.Token // no earlier hold had the tokens from this one on
+	first         backend.Token // the first token of the grant; see backend.Lease.First
 	timeLeft      time.Duration
 	parked        bool
 	shared        bool // readers have the lock
@@ -180,8 +180,8 @@ func (n *node) addTombstone(o owner) {
 // Stamp converts a clock reading to a token.
 func Stamp(clock time.Duration) backend.Token { return backend.Token((epoch + clock).Microseconds()) }
 
-// keepsUntil returns until when the node keeps the owner's lock, or zero if it does not, and
-// whether a fault ever took away the lock or a part of its term.
+// keepsUntil returns when the owner's lock expires on the node, or zero if the node does not have
+// it. It also reports whether a fault has ever erased that lock or shortened its term.
 func (n *node) keepsUntil(o owner) (until time.Duration, forgot bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

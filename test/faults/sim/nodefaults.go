@@ -96,7 +96,7 @@ func (n *node) dataAt(at time.Duration) (d nodeData) {
 
 // replaceData replaces the node's data with an older state, and starts its quarantine.
 func (n *node) replaceData(d nodeData) {
-	for key := range n.data { // mark the holders in both the current and the older state
+	for key := range n.data { // the holders in both the old and the new data count as forgotten
 		for _, state := range []*nodeData{&n.data, &d} {
 			for o := range holdersOf(&state[key]) {
 				n.forgottenOwners[o] = true

@@ -8,11 +8,11 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redismodel"
 )
 
-// This file has what a node does for readers, by the rules of doc/dev/parts/quorum.md. n.mu is
-// held.
+// This file implements read locks on a node, by the rules of doc/dev/parts/quorum.md. Callers must
+// hold n.mu.
 
-// revokedReadersClientID is the client number of the placeholder owner that keeps a lock after its readers
-// were revoked.
+// revokedReadersClientID is the client number of the placeholder owner that keeps a lock after its
+// readers were revoked.
 const revokedReadersClientID = -1
 
 // treatsAsReader reports whether the node treats the owner as a reader.

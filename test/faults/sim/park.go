@@ -75,7 +75,7 @@ func (d *driver) Inspect(ctx context.Context, key string) (backend.Inspection, e
 	}
 	seen := backend.Inspection{Held: r.status == statusYes, Token: r.token, Left: r.timeLeft, Parked: r.parked, Waiting: -1}
 	if r.shared {
-		seen.Readers = 1 // nothing here depends on their number
+		seen.Readers = 1 // the simulation does not need the exact number of readers
 	}
 	return seen, nil
 }
@@ -123,7 +123,7 @@ func (l *ledger) recordPark(o owner, start, d time.Duration) {
 // that node's stale copy.
 func (w *world) checkNightlyJob() {
 	if p := w.plan; !p.Parks || !p.promisesValidity() || p.Source || len(w.nodes) < 3 {
-		return // nodes don't know the tokens of a Source
+		return // with an external token source, the nodes don't know the tokens
 	}
 	r := newRandStream(w.plan.Seed, 19)
 	c := w.nextLiveClient(w.clients[0])
@@ -179,8 +179,8 @@ func (c *client) closeNightlySession(s *mutex.Session) {
 	c.schedulePoint(int(opApp), 19)
 }
 
-// checkStaleLockNotReportedHeld tries the job while so many nodes are down that a majority needs the node
-// with a stale copy of the lock. The error must be ErrUnavailable, not ErrHeld.
+// checkStaleLockNotReportedHeld tries the job while so many nodes are down that a majority needs
+// the node with a stale copy of the lock. The error must be ErrUnavailable, not ErrHeld.
 func (c *client) checkStaleLockNotReportedHeld(leftover *node) {
 	w, crash := c.w, Fault{Kind: Crash, For: time.Hour}
 	var down []*node

@@ -40,14 +40,14 @@ const (
 	Beyond              // like Rough, with faults that no lease survives: see Wild
 )
 
-// Wild is a fault that breaks the assumptions of exclusion.
+// Wild is a kind of fault under which the lock can't guarantee mutual exclusion.
 type Wild int
 
 const (
 	Tame      Wild = iota
 	Forgetful      // nodes lose data and are not quarantined
 	Racing         // clocks at rates beyond the drift allowance
-	Jumping        // any clocks jump ahead by any time
+	Jumping        // any number of clocks jump ahead, by arbitrary amounts
 	Stealing       // locks are deleted by hand
 	numWilds
 )
@@ -69,20 +69,28 @@ type Plan struct {
 	Twice       int           // the percentage of messages that are sent twice
 	Life        time.Duration // how long a counter outlives its last use
 	Fresh       bool          // the initial counters also expire after Life, instead of after a day
-	Shortens    bool          // a release shortens the counter, as with redis.Options.CounterLife
-	Waiters     bool          // nodes notify waiters of releases
-	Queues      bool          // nodes keep a queue of waiters, if Waiters and Clocks are set too
-	Identify    bool          // nodes report their identity
-	Clocks      bool          // nodes that are ahead of the others do not count
-	Several     bool          // all clients take several locks at once, during and after the faults
-	Every       time.Duration // the MinHold of the clients' job; zero if they have no job
-	Gifts       bool          // clients export holds to each other, during and after the faults
-	Revokes     bool          // clients revoke each other's holds
-	Parks       bool          // nodes can park, so MinHold and Export do not renew
-	Batches     bool          // nodes take several keys in one message
-	Readers     bool          // clients read and write one key, during and after the faults
-	Brief       bool          // the run ends with the programs, without the checks of progress
-	Source      bool          // tokens come from elsewhere, through fencing.Middleware
+
+	// Shortens makes a release shorten the lifetime of the key's token counter, as
+	// redis.Options.CounterLife does.
+	Shortens bool
+
+	Waiters  bool          // nodes notify waiters of releases
+	Queues   bool          // nodes keep a queue of waiters, if Waiters and Clocks are set too
+	Identify bool          // nodes report their identity
+	Clocks   bool          // the quorum ignores nodes whose clocks are ahead
+	Several  bool          // all clients take several locks at once, during and after the faults
+	Every    time.Duration // the MinHold of the clients' job; zero if they have no job
+	Gifts    bool          // clients export holds to each other, during and after the faults
+	Revokes  bool          // clients revoke each other's holds
+
+	// Parks makes the nodes support Park, so that MinHold and Export keep a key locked without
+	// renewals.
+	Parks bool
+
+	Batches bool // nodes take several keys in one message
+	Readers bool // clients read and write one key, during and after the faults
+	Brief   bool // the run ends with the programs, without the checks of progress
+	Source  bool // tokens come from elsewhere, through fencing.Middleware
 }
 
 // NodePlan is the initial state of a node.
@@ -189,12 +197,14 @@ func (p *Plan) drawNode(r *randStream) NodePlan {
 		n.Rate = r.plusOrMinus(60_000)
 	}
 	if r.percent(40) {
-		// Start the counter ahead of the clock, so that the nodes' tokens differ and have to be
-		// raised. The lead is no more than a client could cause, unless the counter is never lost.
+		// Start the token counter ahead of the clock, so that the nodes grant different tokens and
+		// the quorum has to raise the smaller ones. If the counter can get lost, put it no further
+		// ahead than a client could.
 		ahead := maxFloorDistance
 		switch {
 		case p.Wild == Forgetful:
-			ahead = time.Microsecond // otherwise a holder after the wipe would get a smaller token
+			// With a counter further ahead, tokens would go backwards when the node loses its data.
+			ahead = time.Microsecond
 		case p.Life == day && p.Mode != Amnesia:
 			ahead = 2 * faultsEnd
 		}
@@ -207,8 +217,8 @@ func (p *Plan) drawClient(r *randStream) ClientPlan {
 	c := ClientPlan{Rate: r.plusOrMinus(4000), Loss: []int{0, 1, 3, 6}[r.intN(4)], Retry: r.percent(50)}
 	switch {
 	case p.Wild == Forgetful || p.Mode == Jump:
-		// No offset: in these modes the tokens, or the median of the clocks, depend on the clients'
-		// clocks too.
+		// Give the client's clock no offset. In these modes, an offset would affect the tokens, or
+		// the median with which the quorum compares each node's clock.
 	case r.percent(30):
 		c.Offset = []time.Duration{-time.Hour, -10 * time.Second, 150 * ms, 10 * time.Second, time.Hour}[r.intN(5)]
 	default:

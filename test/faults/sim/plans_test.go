@@ -41,8 +41,9 @@ var farAheadCounter = sim.Stamp(10 * time.Second)
 // regressionPlans are sequences of events that each break a flawed design. Letters stand for
 // clients, with A for client 0, and numbers stand for nodes.
 var regressionPlans = map[string]func() sim.Plan{
-	// The counters of {0,1,3} are ahead of the clock. A gets the next token from {0,1}, and a
-	// smaller token from node 2, which is cut off before A can raise it. B reaches {2,3,4}.
+	// The token counters of nodes {0,1,3} are ahead of the clock. A gets a large token from {0,1},
+	// and a smaller token from node 2. A is cut off from node 2 before it can raise the token
+	// there. B can reach only {2,3,4}.
 	"majority of the granting": func() sim.Plan {
 		p := faultlessPlan(5, clientWith(holdOnce(ms, ms, 1)), clientWith(holdOnce(80*ms, ms, 1)))
 		for _, i := range []int{0, 1, 3} {

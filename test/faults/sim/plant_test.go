@@ -24,7 +24,7 @@ type scope struct {
 // in narrows the scope to a function, for code that occurs elsewhere too.
 func (s scope) in(function string) scope { return scope{s.dir, function} }
 
-// overlayWith returns an overlay for go build with the edits.
+// overlayWith returns a file for go build -overlay that applies the edits.
 func overlayWith(t *testing.T, edits []edit) string {
 	t.Helper()
 	var all []planter.Edit

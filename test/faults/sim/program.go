@@ -152,7 +152,8 @@ func (u *stepRun) hold(h *mutex.Hold, unlock func(context.Context) error) {
 	u.useRecordedHold(u.c.w.log.begin(u.c, u.step.Key, h.Token()), h, unlock)
 }
 
-// useRecordedHold is like hold, for a hold that the ledger has already recorded. A reader writes nothing.
+// useRecordedHold is like hold, for a hold that the ledger has already recorded. A reader writes
+// nothing.
 func (u *stepRun) useRecordedHold(rec *hold, h *mutex.Hold, unlock func(context.Context) error) {
 	c := u.c
 	rec.session = u.session
@@ -212,7 +213,9 @@ func (c *client) checkGetsLock(key int) {
 	m := c.currentSession().Mutex(keyName(key))
 	h, err := m.Hold(ctx)
 	if err != nil && w.plan.Mode == Jump {
-		h, err = m.Hold(ctx) // the first call may only just have found out whose clock is ahead
+		// Try again. The quorum may have needed the first call to learn which node's clock has
+		// jumped.
+		h, err = m.Hold(ctx)
 	}
 	switch {
 	case err != nil && !w.plan.promisesProgress():

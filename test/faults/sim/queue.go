@@ -81,8 +81,8 @@ func (n *node) queue(key int) *queue {
 	return q
 }
 
-// admitTicket reports whether the ticket may take a free lock. It may unless the lock is reserved for an
-// earlier ticket.
+// admitTicket reports whether the ticket may take a free lock. It may unless the lock is reserved
+// for an earlier ticket.
 func (n *node) admitTicket(key int, ticket string) bool {
 	q := n.queue(key)
 	if q.reservedFor != "" && compareTickets(q.reservedFor, ticket) < 0 {

@@ -11,7 +11,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// drawReaders draws the programs that read and write one key, and which nodes share it.
+// drawReaders adds random programs that use one read-write lock, and chooses which nodes support
+// shared leases.
 func (p *Plan) drawReaders() {
 	r := newRandStream(p.Seed, 40)
 	if p.Readers = r.percent(35); !p.Readers {
@@ -168,8 +169,9 @@ func (w *world) checkReaders() {
 		w.readTogether(live, patience)
 	}
 	if p.Clocks && (p.Waiters && p.Queues && sharing == 0 || (p.Queues || !p.Waiters) && sharing == len(p.Nodes)) {
-		// Allow more time: with a token source, each reader may get a different token. Readers then
-		// check the turnstile, the key by which a waiting writer stops them, only after 32 leases.
+		// Allow more time. A waiting writer stops new readers by locking a second key, the
+		// turnstile. With a token source each reader may get a different token, and then readers
+		// check the turnstile only once in 32 leases.
 		if p.Source && !p.Waiters {
 			patience += 32 * p.TTL / 6
 		}

@@ -18,7 +18,8 @@ func (n *node) revoke(key int, token backend.Token) reply {
 		return n.revokeReaders(key, token)
 	}
 	r := reply{status: statusYes, clock: now}
-	// Keep the client, so that its suspension still shortens the term.
+	// The placeholder owner belongs to the holder's client, so that suspending that client still
+	// shortens the lock's term.
 	nobody := owner{l.Holder.client, key, -int(token)}
 	switch {
 	case l.Holder == noOwner, l.Holder != nobody && n.tokenOf(key) != token:

@@ -51,7 +51,8 @@ func TestSeededFaults(t *testing.T) {
 	findFaults(t, faultsForDuels, "-duels")
 }
 
-// findFaults plants each fault in a subtest, and runs the plans that the flag selects.
+// findFaults checks, in a subtest for each fault, that the simulation detects it. The argument
+// plans is a command-line flag that selects the kind of plans to run.
 func findFaults(t *testing.T, faults []plantedFault, plans string) {
 	for _, f := range faults {
 		t.Run(strings.ReplaceAll(f.name, " ", "-"), func(t *testing.T) {

@@ -162,18 +162,20 @@ func TestSimultaneousIdentityRequestsAreDeterministic(t *testing.T) {
 func TestSeedsThatBrokeALaw(t *testing.T) {
 	skipIfSingleSeed(t)
 	for _, s := range []int64{
-		100000293, 100000752, 100059936, 100189880, // an acquire followed a refill that was undone
-		100074268, 100189612, 100371180, // MinHold of a grant that came late
-		100020348, 100365712, 100029991, 100345424, // a false alarm of the checks
+		// An acquire came after a renewal had restored the lock on a node, and that restoration had
+		// been undone.
+		100000293, 100000752, 100059936, 100189880,
+		100074268, 100189612, 100371180, // MinHold applied to a grant that arrived late
+		100020348, 100365712, 100029991, 100345424, // the checks reported a false violation
 	} {
 		for _, b := range sim.Run(t, sim.Make(s).Former(), false).Breaches {
 			t.Errorf("former seed %d: %v", s, b)
 		}
 	}
 	for _, s := range []int64{
-		7030036039,             // a raise claimed tokens that belonged to another owner
+		7030036039,             // a client that raised its token claimed another owner's tokens
 		7110012488, 7110141747, // a lease was renewed while its clean-up was in flight
-		7090016184, // a false alarm of the checks
+		7090016184, // the checks reported a false violation
 	} {
 		for _, b := range sim.Run(t, sim.Make(s).Prompt(), false).Breaches {
 			t.Errorf("seed %d: %v", s, b)

@@ -15,11 +15,13 @@ type suspension struct{ at, by time.Duration }
 // suspend simulates a suspension of the client's machine. Its monotonic clock, which drives all of
 // the library's timers, stops meanwhile, but the nodes' clocks go on.
 //
-// The bubble has only one clock, so the suspension is simulated from that machine's point of view:
-// no time passes, its locks on the nodes end earlier by the given time, and its kernel reports how
-// long it slept. Measured by the client's own clock, exclusion depends on nothing else, so the
-// other clocks don't matter to it. The field For of a Sleep is the time in which the others go on:
-// the process is stopped for that time, as by a Stop.
+// A synctest bubble has only one clock, so suspend simulates what that machine sees: no time
+// passes, its locks on the nodes end earlier by the given time, and its kernel reports how long it
+// slept. Only these effects matter for exclusion as the client's own clock measures it, so the
+// other clocks need no change.
+//
+// To let the other clients run meanwhile, a Sleep fault also stops the process for Fault.For, as a
+// Stop fault does.
 func (c *client) suspend(by time.Duration) {
 	c.mu.Lock()
 	c.suspensions = append(c.suspensions, suspension{c.w.now(), by})
@@ -48,9 +50,9 @@ func (c *client) replaceClock(s *mutex.Session) {
 	(*clock.Clock)(unexportedField(reflect.ValueOf(s), "clock").UnsafePointer()).Simulate(func() time.Duration { return c.suspendedSince(-1) })
 }
 
-// useDeterministicOwners makes the session's lease owners deterministic, with a separate random stream for
-// each key. With a single stream, Go's scheduler would decide which semaphore slot gets which
-// owner, and with it which jitter.
+// useDeterministicOwners makes the session's lease owners deterministic, with a separate random
+// stream for each key. With a single stream, Go's scheduler would decide which semaphore slot gets
+// which owner, and with it which jitter.
 func (c *client) useDeterministicOwners(s *mutex.Session) {
 	acquirer := unexportedField(reflect.ValueOf(s), "acquirer")
 	*(*func(string) string)(unexportedField(acquirer, "ownerFor").Addr().UnsafePointer()) = func(key string) string {
@@ -114,8 +116,9 @@ func (l *ledger) deductSuspension(client int, by time.Duration) {
 	l.event("client", client, "slept for "+roundToMicros(by).String())
 }
 
-// reliableUntil returns the time, now at the latest, until which a holder that watches only its
-// context could rely on the hold. After a suspension, that can be before the context ends.
+// reliableUntil returns the last moment so far at which the holder could rely on the hold, assuming
+// that it watches only its context. That is normally now. After a suspension, the hold may have
+// expired before the context ends.
 func (h *hold) reliableUntil() time.Time {
 	now := h.w.now()
 	if h.w.clients[h.client].suspendedSince(h.start) > 0 {

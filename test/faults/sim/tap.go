@@ -95,7 +95,8 @@ func (t *tap) Wait(ctx context.Context, want backend.Lease) (backend.Lease, erro
 func (t *tap) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	key, op := keyOf(e.Key), len(e.Op) // the lengths of the names tell the ops apart well enough
 	if e.Op == mutex.OpEnded && (isMultiKeyPart(key) || e.Reader) {
-		// The scheduler chooses which goroutine reports this event, so it must take no time.
+		// Don't pause here. The scheduler chooses which goroutine reports this event, so a pause
+		// would make the run nondeterministic.
 		return ctx, func(error) {}
 	}
 	t.c.schedulePoint(9, key, op)

@@ -41,7 +41,7 @@ type Report struct {
 	Hash     uint64 // a hash of all events and their instants
 	Attempts int
 	Holds    int
-	Turns    int // holds of a lease that another goroutine had before
+	Turns    int // holds that took over another goroutine's lease
 	Reads    int // holds of readers
 	Together int // pairs of overlapping readers of different clients
 	Writes   int
@@ -187,8 +187,9 @@ func (w *world) waitAndCheckNothingLeft() {
 	w.checkNothingLeft()
 }
 
-// close closes each client right after it has had a lock once more. Close must release a lease that
-// lingers, but not one that MinHold keeps. The bubble fails if a goroutine is left.
+// close lets each client lock and unlock once more, and closes it right afterwards. Close must
+// release a lease that is kept for Linger, but not a lease that is kept for MinHold. Package
+// synctest fails the run if a goroutine is left.
 func (w *world) close() {
 	for _, c := range w.clients {
 		if !c.isDead() && c.plan.MinHold == 0 && !w.plan.Brief {

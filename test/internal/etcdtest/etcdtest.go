@@ -48,8 +48,8 @@ type Options struct {
 	Separable bool
 }
 
-// Cluster is a running cluster without data. Its shortest lease is one second, or five if it is
-// Separable.
+// Cluster is a running etcd cluster that starts empty. The minimum TTL of its leases is one second,
+// or five seconds with Options.Separable.
 type Cluster struct {
 	Members []*Member
 	Version string // for example "etcd 3.7.4"
@@ -61,7 +61,7 @@ type Cluster struct {
 
 // Member is one process of a cluster.
 type Member struct {
-	Addr string // the host and port for clients, without TLS
+	Addr string // the host:port on which the member serves clients, without TLS
 
 	cluster        *Cluster
 	name           string

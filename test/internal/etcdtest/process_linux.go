@@ -17,7 +17,7 @@ func start(cmd *exec.Cmd) (exited chan struct{}, err error) {
 	started, exited := make(chan error), make(chan struct{})
 	go func() {
 		defer close(exited)
-		runtime.LockOSThread() // the signal is sent when this thread ends
+		runtime.LockOSThread() // Pdeathsig kills the server when this thread ends
 		defer runtime.UnlockOSThread()
 		started <- cmd.Start()
 		_ = cmd.Wait()

@@ -24,10 +24,12 @@ var fixedBounds = []fixedBound{
 	{kinds: "slow-keys/*", figure: lostLocks, worstAllowed: 0},
 	{kinds: "spell/*", figure: lostLocks, worstAllowed: 0},
 
-	// A caller that backs off loses its place in the store's queue, because reserved places would
-	// leave the lock idle (see the load "crowd"). On cas it also loses its priority once a later
-	// waiter is served, and an in-memory quorum serves waiters in no order. So those two stores
-	// have no bound on smallestShare.
+	// A caller that backs off loses its place in the store's queue, because keeping the place would
+	// leave the lock idle (see the load "crowd").
+	//
+	// Only the memory store has a bound on smallestShare. On cas, such a caller also loses its
+	// priority once a later waiter is served. An in-memory quorum does not order its waiters at
+	// all.
 	{kinds: "pausing-loop/*", figure: failedCalls, worstAllowed: 2},
 	{kinds: "pausing-loop/*", figure: lostLocks, worstAllowed: 0},
 	{kinds: "pausing-loop/memory", figure: smallestShare, worstAllowed: 50},

@@ -102,8 +102,8 @@ func (c comparison) run(t *testing.T) {
 // known regressions.
 func wantKnownRegressionsDetected(t *testing.T, bad, good *builtVersion) {
 	for kind, f := range map[string]figure{
-		"slowdown/cas":     lostLocks,   // the limiter mistakes uneven latency for overload
-		"hiccup/memory":    failedCalls, // the limiter does not recover
+		"slowdown/cas":     lostLocks,   // the request limiter mistakes jitter for overload
+		"hiccup/memory":    failedCalls, // the request limiter does not recover from a slowdown
 		"crowd/memory":     utilization, // abandoned places in the queue keep the lock idle
 		"long-read/memory": failedCalls, // abandoned places in the queue block readers
 	} {

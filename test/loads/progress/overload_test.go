@@ -253,8 +253,8 @@ func (f *overloadRun) longTTLJobAndLeader() []*mutex.Hold {
 	return append(own, long...)
 }
 
-// smallJobsAndLeader runs many small jobs beside a leader. With a TTL of 3 s, each process's share
-// of the store is less than one call in flight.
+// smallJobsAndLeader runs many small jobs beside a leader. With a TTL of 3 s, even one call in
+// flight exceeds a process's share of the store's capacity.
 func (f *overloadRun) smallJobsAndLeader() []*mutex.Hold {
 	own := f.mustLockKeys(f.newSession(2), "own/", 2, f.ttl)
 	var jobs []*mutex.Session
@@ -265,8 +265,8 @@ func (f *overloadRun) smallJobsAndLeader() []*mutex.Hold {
 	return own
 }
 
-// allHoldAndWait runs a load in which each process holds some locks and waits for many others. No single
-// process can end this overload by sending fewer requests.
+// allHoldAndWait runs a load in which each process holds some locks and waits for many others. No
+// single process can end this overload by sending fewer requests.
 func (f *overloadRun) allHoldAndWait() (own []*mutex.Hold) {
 	taken := f.keysHeldElsewhere(500)
 	var peers []*mutex.Session
@@ -279,8 +279,8 @@ func (f *overloadRun) allHoldAndWait() (own []*mutex.Hold) {
 	return own
 }
 
-// leaderAndStandbys returns a load with one leader, and standbys that wait for the given number of keys.
-// The standbys hold nothing, so they have no renewals that could come late.
+// leaderAndStandbys returns a load with one leader, and standbys that wait for the given number of
+// keys. The standbys hold no locks, so no late renewal tells them of the overload.
 func leaderAndStandbys(keys int) func(*overloadRun) []*mutex.Hold {
 	return func(f *overloadRun) []*mutex.Hold {
 		taken := f.keysHeldElsewhere(keys)
@@ -294,9 +294,9 @@ func leaderAndStandbys(keys int) func(*overloadRun) []*mutex.Hold {
 	}
 }
 
-// leaderWithManyLocks has a leader take so many locks at once that their renewals need half of the store's
-// capacity: 1,000 with a TTL of 10 s. The standby holds ten locks, and waits for the leader's
-// locks.
+// leaderWithManyLocks has a leader take so many locks at once that their renewals need half of the
+// store's capacity: 1,000 with a TTL of 10 s. The standby holds ten locks, and waits for the
+// leader's locks.
 func (f *overloadRun) leaderWithManyLocks() []*mutex.Hold {
 	many := make([]*mutex.Hold, f.requestsPerSecond*int(f.ttl.Seconds())/12)
 	leader, standby := f.newSession(len(many)), f.newSession(10)

@@ -18,8 +18,8 @@ var callBudgets = []callBudget{
 	{program: idleProgram},
 	{program: leaderProgram},
 
-	// The spans, and then the requests on one server, sentinels, a cluster, a quorum, PostgreSQL
-	// and etcd. Waiters on PostgreSQL poll, up to ten times in a hold.
+	// The request limits are for one server, sentinels, a cluster, a quorum, PostgreSQL and etcd,
+	// in that order. Waiters on PostgreSQL poll, up to ten times during one hold.
 	{program: mutexProgram, spans: 7, requests: requestsByStore{3, 6, 6, 18, 22, 7}},
 	{program: rwMutexProgram, spans: 7, requests: requestsByStore{4, 6, 6, 20, 22, 7}},
 	{program: semaphoreProgram, spans: 7, requests: requestsByStore{11, 12, 12, 36, 26, 14}},
@@ -35,7 +35,8 @@ func budgetOf(c callBudget, s storeKind, h health) budget {
 	b := budget{
 		requests: allowance{perCall: c.requests.on(s), perSecond: 3 * s.serversPerLock(), fixed: 3 * s.serversPerLock()},
 		spans:    allowance{perCall: c.spans, perSecond: 1, fixed: 1},
-		// A pool grows up to the client's four pipelines and two spares.
+		// A connection pool may grow until it has a connection for each of the client's four
+		// pipelines, and two spare connections.
 		opened: allowance{fixed: 5 * s.serversPerLock()},
 	}
 	switch c.program {
@@ -43,9 +44,10 @@ func budgetOf(c callBudget, s storeKind, h health) budget {
 		b.requests.perSecond = 1
 		b.spans = allowance{}
 	case givingUpProgram:
-		// The spans of the Lock, its wait and its current request fail.
+		// A Lock that gives up has three failed spans: for the Lock, its wait, and its current
+		// request.
 		b.failedSpans = allowance{perCall: 3}
-		b.opened.fixed *= 2 // requests that are left to finish keep their connections meanwhile
+		b.opened.fixed *= 2 // an abandoned request occupies its connection until it finishes
 	}
 	switch {
 	case h == nodeDown && s == sentinels:
@@ -57,8 +59,8 @@ func budgetOf(c callBudget, s storeKind, h health) budget {
 	case h == nodeDown:
 		b.stderr = allowance{perSecond: 2, fixed: 3} // go-redis logs each failed dial
 		b.slog = allowance{fixed: 1}
-	// While the store is down, the back-offs of locks, renewals, releases and the subscription set
-	// the pace.
+	// While the store is down, the number of spans depends on how often locks, renewals, releases
+	// and the subscription are retried.
 	case h == storeDown && c.program != idleProgram:
 		b.stderr = allowance{fixed: 1}
 		b.slog = allowance{fixed: 1}
@@ -117,8 +119,8 @@ const (
 	// settlingTime is the time that a program gets to notice that a node is down, and to say so.
 	settlingTime = 4 * time.Second
 
-	// harmlessStallLimit is the shortest stall of the machine that excuses an exceeded budget. A
-	// longer stall can make the store seem unresponsive for half a second, after which a client may
+	// If the machine stalls for harmlessStallLimit or longer, the test excuses an exceeded budget.
+	// Such a stall can make the store seem unresponsive for half a second, after which a client may
 	// report it as unhealthy.
 	harmlessStallLimit = 150 * time.Millisecond
 )

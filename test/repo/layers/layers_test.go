@@ -110,7 +110,7 @@ func mayImport(name, imported string) bool {
 	// Each pool package must link only its own Redis client library.
 	case isWithin(name, redsyncPools):
 		return imported == redsyncPools
-	// These parts have to stay independent.
+	// The Redis backend's internal packages must not import the backend or each other.
 	case isWithin(name, "backend/redis/internal") && isWithin(imported, "backend/redis"):
 		return false
 	case from == storeLayer && isWithin(imported, baseStorePackages...):

@@ -26,7 +26,7 @@ func acceptOrder(ctx context.Context, s *mutex.Session, queue chan<- string, ord
 	return nil
 }
 
-// fulfilOrder does the rest, in the worker's process.
+// fulfilOrder runs in the worker's process, and completes an order that acceptOrder has queued.
 func fulfilOrder(ctx context.Context, s *mutex.Session, message string) error {
 	h, err := s.Import(ctx, mutex.Credential(message))
 	if err != nil {

@@ -53,7 +53,7 @@ func run(r *report, args []string) error {
 // maxSilence is the longest time without output.
 const maxSilence = 15 * time.Second
 
-// readEvents reports the events that go test writes as JSON.
+// readEvents decodes the JSON events of go test from in, and adds them to r.
 func readEvents(r *report, in io.Reader) error {
 	events, ended := make(chan event), make(chan error, 1)
 	go func() {

@@ -164,7 +164,8 @@ func (r *report) handleTestEvent(s *packageRun, e event) {
 		t.paused = e.Action == "pause"
 		return
 	case "pass":
-		// Package testing reports a test that skips in a synctest bubble as passed.
+		// If a test calls Skip inside a synctest bubble, package testing reports it as passed. So
+		// look for a skip message in its output.
 		id := testID{e.Package, e.Test}
 		if why := skipReason(t.printed.String()); strings.HasPrefix(why, notCheckedPrefix) {
 			r.skip(id, why)

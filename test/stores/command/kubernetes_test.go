@@ -37,8 +37,8 @@ func testKubernetesCredentials(t *testing.T, c *kubetest.Cluster) {
 
 	hostWithUser(`{exec: {apiVersion: client.authentication.k8s.io/v1beta1, command: echo, args: ["token: *`+testSecret+`"]}}`).wantLockFails(69, "did not print an ExecCredential")
 
-	// The plugin's token has always expired, so the plugin runs for each request, even while the
-	// job runs.
+	// The credential plugin returns a token that has already expired. So each request runs the
+	// plugin again, even while the job is running.
 	plugin := h.writeFile("plugin", fmt.Sprintf(`echo >>calls; echo '{"apiVersion": "client.authentication.k8s.io/v1beta1", "kind": "ExecCredential",
 		"status": {"token": %q, "expirationTimestamp": "2001-01-01T00:00:00Z"}}'`, n.Config.BearerToken))
 	hostWithUser(fmt.Sprintf("{exec: {apiVersion: client.authentication.k8s.io/v1beta1, command: sh, args: [%q]}}", plugin)).mustRun(

@@ -16,8 +16,8 @@ import (
 	"testing"
 )
 
-// firstCommitWithAllStores is the first released commit that has SQL, Kubernetes, etcd and S3. Its
-// waiters queue in the lock's own record.
+// firstCommitWithAllStores is the first released commit that supports SQL, Kubernetes, etcd and S3.
+// In that version, the queue of waiters is stored in the same record as the lock.
 const firstCommitWithAllStores = "dd2b8bc"
 
 // firstCommitWithQueueRecord is the first released commit in which package cas stores its queue of

@@ -96,7 +96,7 @@ func testInspectionCreatesNothing(t *testing.T, s *deployment) {
 	if s.sql != nil || s.name == "SQLite" {
 		said = "no lock has been taken here yet"
 	}
-	const quarantine = 30 * time.Second // servers that have run for longer may be trusted
+	const quarantine = 30 * time.Second // how long a quorum distrusts a newly started server
 	before := 0
 	// New servers look as if they had lost their locks, so they can't prove that a key is free.
 	if len(s.redisAddrs) > 1 {
@@ -182,7 +182,9 @@ func testRenewedCertificates(t *testing.T, s *deployment) {
 	// After this output, no connection is still being set up with the old files.
 	watch.awaitOutput("renewed  held")
 
-	if s.kube != nil { // client-go reads the authority on a schedule of its own
+	// On Kubernetes, keep the old server certificate, since the test can't control when client-go
+	// reloads the CA file.
+	if s.kube != nil {
 		f.useCertificates(old, renewed)
 	} else {
 		f.useCertificates(renewed, renewed)

@@ -133,7 +133,8 @@ func testManyHolds(t *testing.T, s *deployment) {
 func testManyHoldsOfASession(t *testing.T, s *deployment) {
 	effort.Long(t, "that a session keeps up with the renewals of 1,000 holds")
 	w := new(faultDialer)
-	// New acquisitions wait behind the renewals, which can take minutes on a busy machine.
+	// Set a long Patience. New acquisitions wait behind the renewals, and on a busy machine that
+	// wait can take minutes.
 	locks := openSession(t, s.connect(t, clientConfig{dialer: w}), mutex.Options{RenewEvery: 20 * time.Second, Patience: longTTL})
 	mustRunConcurrently(t, 1000, func(i int) error {
 		h, err := locks.Mutex(fmt.Sprint("renewed-", i)).Hold(t.Context())
@@ -169,7 +170,8 @@ func testManyWaiters(t *testing.T, s *deployment) {
 			if err != nil {
 				return err
 			}
-			// Redis hands a lock over with a first term of 2 s, which a stall can outlast.
+			// Ignore an error from Unlock if the hold is about to expire. Redis gives a waiter a
+			// first term of only 2 s, and the machine may stall for longer.
 			until := h.Until()
 			if err := h.Unlock(t.Context()); time.Until(until) > time.Second {
 				return err

@@ -288,7 +288,7 @@ func testEtcdWaitersShareOneLogin(t *testing.T, _ *deployment) {
 	// Start a separate cluster, since another test's change to any user can cause a login.
 	e, ctx := newEtcdFixture(t, deployEtcd(t).etcd.Endpoints(), "app"), t.Context()
 	b := e.newBackend()
-	const depth = 10 // more waiters than the front of a queue holds
+	const depth = 10 // waiters per key; more than the backend's queueFrontSize
 	// The second round shows that the watch stream outlives its waiters.
 	for _, keys := range []int{30, 1} {
 		var holders []backend.Lease
@@ -331,8 +331,8 @@ func testEtcdProxy(t *testing.T, s *deployment) {
 	e := newEtcdFixture(t, []string{s.etcd.Proxy(t)}, "app", count)
 	b := e.newBackend()
 
-	// A call that waited for the proxy's own keep-alive would take a third of the term, and time
-	// out.
+	// The proxy answers a keep-alive only after a third of the term. Use a long term, so that a
+	// call times out if it waits for that answer.
 	want := etcdLease("key")
 	want.TTL = time.Hour
 	held, err := b.Acquire(ctx, want)
@@ -357,7 +357,8 @@ func testEtcdProxy(t *testing.T, s *deployment) {
 	must(t, b.Release(ctx, held))
 	turn()
 
-	// Readers share a token, and each renews by moving its entry.
+	// Readers share a token. Behind the proxy, each reader renews by moving its entry to a new etcd
+	// lease.
 	readers := []backend.Lease{etcdLease("read"), etcdLease("read")}
 	for i, r := range readers {
 		r.Reader = true
@@ -488,8 +489,8 @@ func testEtcdTokenOffsetFollowsTheClock(t *testing.T, s *deployment) {
 		held = next
 	}
 
-	// A backend raises the stored token offset only once, and not at all if tokens are already
-	// ahead of its clock.
+	// A token is an etcd revision plus a stored offset. Each backend raises that offset only once,
+	// to bring tokens up to its clock, and not at all if they are already ahead.
 	before := offset()
 	if e.mustAcquire(b, "later"); offset() != before {
 		t.Errorf("a second grant has changed the offset from %s to %s", before, offset())

@@ -181,7 +181,7 @@ func testRedisSwitchover(t *testing.T, _ *deployment) {
 	name.Store(&next)
 	must(t, retryWhileUnavailable(t, func() error {
 		err := acquire(64)
-		// LOADING is temporary, and can occur on any connection.
+		// Tolerate Redis's LOADING error, since it is temporary and can occur on any connection.
 		if err != nil && !strings.Contains(err.Error(), "LOADING") {
 			t.Errorf("the first try after the switchover failed: %v", err)
 		}

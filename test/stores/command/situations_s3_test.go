@@ -136,7 +136,7 @@ func testS3Encryption(t *testing.T, s *deployment) {
 
 func testS3Checksum(t *testing.T, s *deployment) {
 	must(t, lockAndUnlock(t, openS3(t, &s3.Options{Timeout: waitLimit}, s.strictS3(t, func(r *http.Request) (int, string) {
-		// Only demand the header, since MinIO checks its value.
+		// Check only that the header is present. MinIO verifies its value.
 		if r.Method == http.MethodPut && r.Header.Get("Content-Md5") == "" {
 			return http.StatusBadRequest, "InvalidRequest"
 		}

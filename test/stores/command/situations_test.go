@@ -28,7 +28,7 @@ type situation struct {
 	commonTest func(*testing.T, *deployment)
 }
 
-// storeTrait is a property of a store that lets situations occur.
+// storeTrait is a property that a store must have for some situations to apply to it.
 type storeTrait uint
 
 const (
@@ -40,7 +40,7 @@ const (
 	traitNativeLock                                 // the ecosystem's own lock uses the same names
 	traitNotifications                              // the means of waking waiters may be forbidden
 	traitConditionalWrites                          // a gateway can refuse each conditional write
-	traitToolSettings                               // its tools take parameters, files or headers
+	traitToolSettings                               // native tools take parameters, files or headers
 )
 
 var (
@@ -164,8 +164,8 @@ type clientConfig struct {
 	wrongPassword bool
 }
 
-// connect is like open, but fills in defaults: a new faultDialer, and a time-out that outlasts any
-// stall.
+// connect calls s.open with defaults for the unset fields of c: a new faultDialer, and a time-out
+// that is long enough for a busy machine.
 func (s *deployment) connect(t *testing.T, c clientConfig) backend.Backend {
 	t.Helper()
 	if c.dialer == nil {

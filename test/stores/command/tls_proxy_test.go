@@ -132,7 +132,8 @@ func relayMySQLLogin(raw, client, server net.Conn) error {
 		relay(raw, server, greeting),
 		relay(io.Discard, raw, func([]byte) {}),
 		relay(server, client, func(p []byte) { p[3], p[5] = p[3]-1, p[5]&^ssl }),
-		// The reply is an OK packet, since the user has the default authentication plugin.
+		// The server's reply ends the login with an OK packet, since the user has the default
+		// authentication plugin.
 		relay(client, server, func(p []byte) { p[3]++ }),
 	)
 }

@@ -117,7 +117,7 @@ func lockOnce(t *testing.T, key string, urls []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Unlock does not wait out an overload, so its outcome may be unknown.
+	// During an overload, Unlock may give up before it knows whether the lock was released.
 	if err := h.Unlock(t.Context()); backend.IsDefinite(err) {
 		t.Error(err)
 	} else if err != nil {

@@ -119,8 +119,8 @@ func TestHoldSurvivesACrashingOrFrozenNode(t *testing.T) {
 		sick := servers[2]
 		for _, disturb := range []func(){sick.Kill, sick.Restart, sick.Freeze, sick.Thaw, sick.Kill, sick.Restart} {
 			disturb()
-			// Wait for several renewals and tries, since the first of each may have begun before
-			// the event.
+			// Wait for several renewals, and several attempts by the intruder. The first renewal
+			// and the first attempt may have begun before the fault.
 			for range 3 {
 				for until, tried := h.Until(), tries.Load(); !h.Until().After(until) || tries.Load() == tried; {
 					select {
@@ -294,7 +294,7 @@ func BenchmarkCycle(b *testing.B) {
 					// Thaw before the clients are closed, since closing waits for the server.
 					b.Cleanup(s.Thaw)
 				}
-				timeCycles(b, m, 1000) // until the quorum sets the frozen nodes aside
+				timeCycles(b, m, 1000) // warm up until the quorum stops using frozen nodes
 				b.ResetTimer()
 				took := timeCycles(b, m, b.N)
 				b.ReportMetric(float64(took[len(took)/2].Microseconds()), "µs/median")

@@ -35,7 +35,8 @@ func TestWaitersOutliveARestart(t *testing.T) {
 		for range waiters {
 			go func() { results <- shop.Do(ctx, func(context.Context) error { return nil }) }()
 		}
-		time.Sleep(100 * time.Millisecond) // some wait at the server, and some for the local lock
+		// Let the goroutines start waiting, some at the server and the others inside the process.
+		time.Sleep(100 * time.Millisecond)
 		s.Stop()
 		s.Restart()
 		if err := holder.Unlock(ctx); err != nil {

@@ -35,8 +35,8 @@ func TestLocksSurviveAFailedMember(t *testing.T) {
 	t.Run("ElectionProlongsAPark", func(t *testing.T) { testElectionProlongsAPark(t, c) })
 }
 
-// TestLocksSurviveAPartitionedMember does not run in parallel, since this process carries the
-// members' messages.
+// TestLocksSurviveAPartitionedMember does not run in parallel with other tests, since the etcd
+// members talk to each other through proxies in this process.
 func TestLocksSurviveAPartitionedMember(t *testing.T) {
 	effort.Long(t, "locks beside a member that is cut off")
 	c := etcdtest.Start(t, etcdtest.Options{Members: 3, Separable: true})
@@ -135,9 +135,9 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, pickMember func(test
 	call(func(bool) error { return b.Renew(ctx, held) })
 }
 
-// newRetrierForElections returns a function that makes a call and requires it to succeed. A stall of the
-// leader causes an election, so the function repeats a failed call if, and only if, an election has
-// taken place.
+// newRetrierForElections returns a function that makes a call and requires it to succeed. A stall
+// of the leader causes an election, so the function repeats a failed call if, and only if, an
+// election has taken place.
 func newRetrierForElections(t *testing.T, c *etcdtest.Cluster) func(call func(again bool) error) {
 	term := c.Term(t)
 	return func(call func(again bool) error) {

@@ -16,7 +16,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-// In make long, TestConformance runs on three members, with the faults of a minority.
+// TestConformance normally uses one etcd member. In "make long" it uses three, and also lets one of
+// them fail.
 func TestConformance(t *testing.T) {
 	if !effort.IsLong() {
 		c := etcdtest.Start(t, etcdtest.Options{})

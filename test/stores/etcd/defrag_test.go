@@ -29,8 +29,8 @@ func TestHoldsSurviveDefragmentation(t *testing.T) {
 	t.Run("AtTheQuota", func(t *testing.T) { testDefragmentationAtTheQuota(t, c) })
 }
 
-// While the leader is being defragmented, a writer, a reader and a waiter move to new etcd leases,
-// and survive the end of their old ones.
+// While the etcd leader is being defragmented, it answers no keep-alives. A writer, a reader and a
+// waiter must then move their entries to new etcd leases, and survive the expiry of the old leases.
 func testDefragmentationOfTheLeader(t *testing.T, c *etcdtest.Cluster) {
 	ctx := t.Context()
 	b := newBackend(t, c.Client(t), etcd.Options{Prefix: t.Name()})
@@ -88,8 +88,9 @@ func testDefragmentationOfTheLeader(t *testing.T, c *etcdtest.Cluster) {
 	}
 }
 
-// A full cluster grants no lease, so doc/stores/etcd.md tells operators to move the leadership
-// before they defragment.
+// A cluster that has reached its storage quota grants no new etcd leases. So doc/stores/etcd.md
+// tells operators to make another member the leader before they defragment. This test follows that
+// advice.
 func testDefragmentationAtTheQuota(t *testing.T, c *etcdtest.Cluster) {
 	effort.Long(t, "the defragmentation of a full cluster")
 	ctx := t.Context()

@@ -49,7 +49,8 @@ type interceptor struct {
 
 	dropKeepAlive atomic.Bool // the next keep-alive fails without reaching the server
 
-	// imitateProxy makes keep-alives end as they do behind etcd's gRPC proxy.
+	// imitateProxy makes keep-alive requests fail as cancelled, as they do behind etcd's gRPC
+	// proxy.
 	imitateProxy atomic.Bool
 
 	mu          sync.Mutex

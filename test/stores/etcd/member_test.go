@@ -122,8 +122,8 @@ func testClientRetryLeavesNoEntry(t *testing.T, s fixture) {
 	s.wantNoKeys(t)
 }
 
-// A delayed write creates an entry on an etcd lease that its owner has already asked to revoke.
-// That entry must not count as a grant.
+// An owner asks etcd to revoke its lease. Before that request arrives, a delayed write creates a
+// queue entry on the same lease. That entry must not count as a grant.
 func testLateRevocation(t *testing.T, s fixture) {
 	ctx, want := t.Context(), newLease("key", longTTL)
 	other := mustAcquire(t, s.peer, newLease("key", longTTL))
@@ -202,8 +202,8 @@ func testRenewalOutlastsPark(t *testing.T, s fixture) {
 	s.wantLockedForTerm(t, held)
 }
 
-// If an owner waits for a lock that it already holds, Wait must return the existing grant.
-// Acquiring through the peer simulates a grant that the backend has forgotten.
+// If an owner waits for a lock that it already holds, Wait must return the existing grant. The test
+// acquires through s.peer, to simulate that s.b has forgotten the grant.
 func testWaitByTheHolderReturnsItsGrant(t *testing.T, s fixture) {
 	want := newLease("key", longTTL)
 	held := mustAcquire(t, s.peer, want)
@@ -263,8 +263,9 @@ func testLateTransfer(t *testing.T, s fixture) {
 	must(t, s.peer.Renew(t.Context(), from))
 }
 
-// A delayed Release request must not free a lock that was renewed since. Acquiring through the peer
-// simulates a lease that the backend has forgotten, as happens when a lock stays parked for long.
+// A delayed Release request must not free a lock that was renewed in the meantime. The test also
+// acquires through s.peer, to simulate that s.b has forgotten the lease. That happens when a lock
+// stays parked for a long time.
 func testLateRelease(t *testing.T, s fixture) {
 	for key, granter := range map[string]*etcd.Backend{"known": s.b, "forgotten": s.peer} {
 		held := mustAcquire(t, granter, newLease(key, longTTL))
@@ -276,8 +277,8 @@ func testLateRelease(t *testing.T, s fixture) {
 	}
 }
 
-// If Release can't read the lock, it may report success only if the owner can't have an entry
-// there.
+// If the lock's stored data is unreadable, Release must fail, unless it is certain that the owner
+// has no entry in the queue.
 func testReleaseOfAnUnknownOwner(t *testing.T, s fixture) {
 	ctx, want := t.Context(), newLease("key", longTTL)
 	mustAcquire(t, s.peer, want)
@@ -291,8 +292,8 @@ func testReleaseOfAnUnknownOwner(t *testing.T, s fixture) {
 	must(t, s.b.Release(ctx, newLease("key", longTTL)))
 }
 
-// A repeated grant keeps its old token, so the next new grant still has to raise its token to the
-// clock.
+// A backend normally brings tokens up to the clock at its first grant. If that grant only repeats
+// an existing one, it keeps the old token, so the next new grant has to catch up with the clock.
 func testTokenFollowsClockAfterARepeatedGrant(t *testing.T, s fixture) {
 	began, want := backend.Token(time.Now().UnixMicro()), newLease("key", longTTL)
 	want.Token = 1 << 40
@@ -450,7 +451,8 @@ func testSpareLeaseIsGone(t *testing.T, s fixture) {
 	wantHeld(t, s.peer, "key")
 }
 
-// Renewals for a shorter term must not keep a longer lease alive.
+// If a holder renews with a shorter TTL than it was granted, the backend must not keep prolonging
+// the original, longer etcd lease.
 func testShorterTerm(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.b, newLease("key", longTTL+2*time.Second))
 	shorter, granted := held, time.Now()
@@ -466,8 +468,8 @@ func testShorterTerm(t *testing.T, s fixture) {
 	}
 }
 
-// Waiters must get the lock in order, even though the queue is longer than its front section, some
-// waiters give up, holders raise their tokens, and etcd's history is compacted.
+// Waiters must get the lock in order, even though there are more of them than the backend's
+// queueFrontSize, some give up, holders raise their tokens, and etcd's history is compacted.
 func testWaitersAreServedInOrder(t *testing.T, s fixture) {
 	ctx := t.Context()
 	held := mustAcquire(t, s.b, newLease("key", longTTL))
@@ -550,7 +552,7 @@ func testSilentWatch(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.peer, newLease("key", longTTL))
 	turn := startWaiter(t.Context(), t, s.b, newLease("key", longTTL))
 	<-watching
-	time.Sleep(200 * time.Millisecond) // allow for a read that may follow
+	time.Sleep(200 * time.Millisecond) // the waiter may read the queue after its watch starts
 	must(t, s.peer.Release(t.Context(), held))
 	awaitGrant(t, turn)
 }
@@ -624,7 +626,7 @@ func testRaisingAnotherKeysTokenHasNoEffect(t *testing.T, s fixture) {
 }
 
 // Escaping is part of the stored format: a client that escaped names differently would not exclude
-// released clients.
+// clients of earlier versions.
 func testEscaping(t *testing.T, s fixture) {
 	mustAcquire(t, s.b, newLease("aZ9-._~$&+:=@ !\"#%'()*,/;<>?[\\]^`{|}\x7f\xffä", longTTL))
 	const want = "aZ9-._~$&+:=@%20%21%22%23%25%27%28%29%2A%2C%2F%3B%3C%3E%3F%5B%5C%5D%5E%60%7B%7C%7D%7F%FF%C3%A4/queue/"
@@ -720,7 +722,7 @@ func testListPages(t *testing.T, s fixture) {
 	for i := range n {
 		mustAcquire(t, s.b, newLease(fmt.Sprintf("%03d", i), 10*longTTL))
 	}
-	// The entries of this lock span two pages.
+	// Add a waiter, so that this lock's entries span two of the pages that List reads.
 	startWaiter(t.Context(), t, s.b, newLease("255", longTTL))
 	all, err := s.peer.List(t.Context(), "")
 	if must(t, err); len(all) != n || all[255].Key != "255" || all[255].Waiting != 1 || all[255].Left <= 2*longTTL {

@@ -95,7 +95,8 @@ func testThousandReaders(t *testing.T, s fixture) {
 	awaitGrant(t, writer)
 }
 
-// A reader whose entry is gone must not mistake a later entry in the same slot for its grant.
+// A reader whose entry has expired waits again. It must not mistake its new entry, which has the
+// same etcd key, for its earlier grant.
 func testLostReaderWaitsAgain(t *testing.T, s fixture) {
 	reader := mustAcquire(t, s.b, newReader())
 	expireReaderLeases(t, s)
@@ -159,7 +160,7 @@ func testRevokedReadersKeepNewOnesOut(t *testing.T, s fixture) {
 }
 
 // Consecutive readers in the queue must get the lock together. The queue holds, in order: a reader,
-// a writer, more readers than fit into its front section, a writer and a reader.
+// a writer, twelve readers (more than the backend's queueFrontSize), a writer and a reader.
 func testReadersEnterTogether(t *testing.T, s fixture) {
 	early := mustAcquire(t, s.b, newReader())
 	gone := mustAcquire(t, s.b, newReader())
@@ -233,7 +234,8 @@ func testLateReader(t *testing.T, s fixture) {
 }
 
 func testReaderCostsWhatAWriterDoes(t *testing.T, s fixture) {
-	// A first cycle raises the offset, and leaves a spare lease.
+	// Warm up: the first lock and unlock raise the stored token offset, and leave an etcd lease for
+	// reuse.
 	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newReader())))
 	mustAcquire(t, s.b, newReader())
 	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newReader())))

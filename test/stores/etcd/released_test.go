@@ -122,7 +122,7 @@ func testContention(t *testing.T, s fixture, program string) {
 			return err
 		}
 		defer locks.Close(t.Context())
-		for range 3 { // each hold reuses the same slot
+		for range 3 { // each hold reuses the same etcd key
 			h, err := locks.Mutex("key").Hold(ctx)
 			if err != nil {
 				return err

@@ -39,7 +39,8 @@ func TestNothingIsLeftBehind(t *testing.T) {
 		t.Errorf("got the keys %v and the leases %v (%v), want none", keys, leases, err)
 	}
 
-	// A process that dies leaves nothing either, and raised tokens leave one key for all locks.
+	// The keys and leases of a process that dies must disappear too. Raising tokens leaves only one
+	// key behind: the token offset, which all locks share.
 	for i := range 3 {
 		want := newLease(fmt.Sprint(i), 3*time.Second)
 		want.Token = 1000 << i

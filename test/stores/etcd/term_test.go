@@ -29,7 +29,8 @@ func (s fixture) grantedTTL(t *testing.T, id clientv3.LeaseID) time.Duration {
 	return time.Duration(resp.GrantedTTL) * time.Second
 }
 
-// termAndParkLeases returns the etcd leases of the holder's term and park.
+// termAndParkLeases returns the holder's two etcd leases: the lease for its term, and the lease
+// that Park created.
 func (s fixture) termAndParkLeases(t *testing.T) (term, park clientv3.LeaseID) {
 	t.Helper()
 	resp, err := s.client.Get(t.Context(), s.prefix+"locks/key/queue/", clientv3.WithFirstCreate()...)
@@ -44,9 +45,9 @@ func (s fixture) termAndParkLeases(t *testing.T) (term, park clientv3.LeaseID) {
 	return parse(record.Term), parse(record.Park)
 }
 
-// A repeated Acquire creates a new etcd lease, but finds the lock's entry on the old lease. Keeping
-// one lease alive does not prolong the other, yet each grant must last its whole term. Acquiring
-// through the peer simulates a grant that the backend has forgotten.
+// The test acquires through s.peer, to simulate that s.b has forgotten the grant. When s.b repeats
+// the Acquire, it creates a new etcd lease, but finds the lock's entry on the old lease. A
+// keep-alive prolongs only one of the two leases, yet each grant must last its whole term.
 func testEntryOnAnotherLease(t *testing.T, s fixture) {
 	want := newLease("key", longTTL)
 	mustAcquire(t, s.peer, want)
@@ -92,7 +93,8 @@ func testWaitForLongerTerm(t *testing.T, s fixture) {
 			case *pb.LeaseKeepAliveResponse:
 				err = release()
 			case *pb.TxnResponse:
-				// End the term when the waiter sees only itself.
+				// Revoke the waiter's etcd lease once the waiter has read that it is alone in the
+				// queue.
 				if ends && r.Responses[0].GetResponseRange().GetCount() == 1 && len(r.Responses) == 5 {
 					err = endTerm()
 				}
@@ -114,15 +116,15 @@ func testWaitForLongerTerm(t *testing.T, s fixture) {
 	}
 }
 
-// Behind a proxy, a waiter renews its place in the queue with a write. If a delayed write arrives
-// just before the next write, the entry ends up on the older etcd lease, and the granted term has
-// to count from that lease's start.
+// Behind a proxy, a waiter renews its queue entry with a write that moves it to a new etcd lease.
+// If one such write is delayed until just before the next, the entry ends up on the older of the
+// two leases. The granted term must then count from the start of that older lease.
 func testDelayedWaiterRenewalBeforeGrant(t *testing.T, s fixture) {
 	ctx := t.Context()
 	s.imitateProxy.Store(true)
 	held := mustAcquire(t, s.peer, newLease("key", longTTL))
 	other := pb.NewKVClient(newInterceptor(t, s.client.Endpoints()).client.ActiveConnection())
-	var made sync.Map // maps each etcd lease to a time just after its start
+	var made sync.Map // maps each etcd lease ID to the time when etcd's grant of it arrived
 	s.onReceive(func(m any) {
 		granted, ok := m.(*pb.LeaseGrantResponse)
 		if !ok {

@@ -39,7 +39,8 @@ func testEachRoleVerbIsRequired(t *testing.T, c testCluster) {
 		o := kubernetes.Options{Report: func(err error) { reported <- err }}
 		c.deleteAllLeases(t)
 		admin := openBackend(t, c.Admin, c.Name, kubernetes.Options{Retain: -1})
-		// Without a control record the store counts as new, and no sweep is due.
+		// Check creates the store's control record. Without that record, the backend would treat
+		// the store as new, and would not sweep unused Leases.
 		must(t, admin.Check(t.Context()))
 		mustAcquire(t, admin, key, "holder")
 		b := c.newBackend(t, o)
@@ -125,8 +126,8 @@ func testThrottled(t *testing.T, c testCluster) {
     resourceRules: [{verbs: ["*"], apiGroups: ["*"], resources: ["*"], namespaces: ["*"]}]}]}}`
 	c.Kubectl(t, "---\n"+jail, "create", "-f", "-")
 
-	// Even a priority level without seats runs one request at a time. Occupy that slot with an
-	// unfinished upload.
+	// Even a priority level with no concurrency shares runs one request at a time. Keep it busy
+	// with an upload that does not finish.
 	uploader := restClient(t, c.Config)
 	uploads, endUploads := context.WithCancel(t.Context())
 	defer endUploads()

@@ -148,7 +148,8 @@ func testDeletedObject(t *testing.T, server *s3test.Server) {
 	between, err = other.Acquire(t.Context(), newLease("k"))
 	must(t, err)
 	deleteAll(t, client, *bucket)
-	must(t, one.Release(t.Context(), stale)) // may bring back a counter below between's token
+	// This Release may recreate the object with a token counter below between.Token.
+	must(t, one.Release(t.Context(), stale))
 	if next, err := other.Acquire(t.Context(), newLease("k")); err != nil || next.Token <= between.Token {
 		t.Errorf("got the token %d and %v, want more than %d", next.Token, err, between.Token)
 	}
@@ -160,7 +161,8 @@ func testSkewedClient(t *testing.T, server *s3test.Server) {
 	o := &s3.Options{Prefix: "skewed"}
 	skewed := func(correct bool) *awss3.Client {
 		return server.Client(t, func(o *awss3.Options) {
-			// An idle connection would stop the clock.
+			// Disable keep-alives, since an idle connection would keep synctest's clock from
+			// advancing.
 			o.HTTPClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 			o.DisableClockSkewCorrection = !correct
 		})

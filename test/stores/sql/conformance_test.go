@@ -55,8 +55,8 @@ func testConformance(t *testing.T, d *database) {
 			return client(t, db)
 		}
 		h.Peer = func(t testing.TB, _ backend.Backend) backend.Backend { return h.New(t) }
-		// A lock on the file would not stop readers, so this occupies each client's only
-		// connection.
+		// Pause SQLite by occupying each client's only connection. Locking the database file would
+		// not block reads.
 		h.Faults.Pause = func(t testing.TB, _ backend.Backend) func() {
 			var occupied []*sql.Conn
 			for db := range pools.Range {

@@ -139,7 +139,8 @@ func testPgBouncerErrors(t *testing.T, d *database) {
 	must(t, err)
 	wantError(t, d.tryAcquire(t, small.DSN(small.Addr), o), backend.ErrUnavailable)
 	must(t, tx.Rollback())
-	// Repeat the call, since a stall can exceed the pooler's time-out too.
+	// Retry, since on a busy machine the call can exceed the pooler's time-out even though the
+	// connection is free.
 	eventually(t, "the pooler answers", func() bool {
 		err = d.tryAcquire(t, small.DSN(small.Addr), o)
 		return !errors.Is(err, backend.ErrUnavailable)

@@ -163,7 +163,8 @@ func testFirstUseAfterALeakedSearchPath(t *testing.T, d *database) {
 		must(t, try(sqltest.Open(t, driver, dsn(pooler))))
 		wantError(t, try(sqltest.Open(t, driver, dsn(d.primary))), backend.ErrHeld)
 
-		// Without a pooler, a SET can only come from the program itself, so the backend follows it.
+		// Without a pooler, only the program itself can have set search_path, so the backend uses
+		// that path.
 		table = uniqueName()
 		tenant := sqltest.Open(t, driver, dsn(d.primary))
 		tenant.SetMaxOpenConns(1)

@@ -72,7 +72,7 @@ func testListen(t *testing.T, d *database) {
 		mustExec(t, db, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'listener'")
 		eventually(t, "the failure is reported", func() bool { return reports.Load() == 1 })
 	})
-	if effort.IsLong() { // a new listener starts after seconds
+	if effort.IsLong() { // slow, since the backend takes seconds to replace a failed listener
 		mustHandOver(t, holder, b, func() { eventually(t, "a new listener hears its test", heard(test)) })
 		eventually(t, "the waiter is notified", heard(waiter))
 	}

@@ -72,13 +72,16 @@ func testStatementCounts(t *testing.T, d *database) {
 	}
 	b, ctx := d.newBackend(t, db, sqldb.Options{Table: uniqueName()}), t.Context()
 	must(t, b.Check(ctx))
-	// Some calls take extra statements: a slow request invalidates the estimate of the server's
-	// clock, a grant reads once a second, and MySQL is asked again whether it is writable. So
-	// expect repeats f until it has seen ten pairs of consecutive calls with the exact count.
+	// expect checks that f normally takes want statements. It repeats f until it has seen ten pairs
+	// of consecutive calls with exactly that count, because some calls take more: a slow request
+	// invalidates the estimate of the server's clock, Acquire reads the row once a second, and the
+	// backend rechecks whether MySQL is writable.
+	//
 	// TestFreeKeyIsLockedAndReleasedWithoutARead in package cas counts all calls, in virtual time.
 	expect := func(what string, want int64, f func()) {
 		t.Helper()
-		// slack is how slow a request may be without invalidating the estimate.
+		// slack is how long a request may take without invalidating the backend's estimate of the
+		// server's clock.
 		const slack = 50 * time.Millisecond
 		var before, pairs, quick int64
 		for deadline := time.Now().Add(waitLimit); pairs < 10; {
@@ -147,7 +150,7 @@ func testTokensAfterDeletions(t *testing.T, d *database) {
 	clients := []backend.Backend{d.newBackend(t, db, o), d.newBackend(t, db, o)}
 	var last backend.Token
 	for i := range 20 {
-		// Use a new key, since a client reads first if it last saw the key held.
+		// Use a new key. If a client last saw a key held, its Acquire reads the row before writing.
 		key := uniqueName()
 		for _, b := range []backend.Backend{clients[i%2], clients[1-i%2]} {
 			held := mustAcquire(t, b, key, "a")

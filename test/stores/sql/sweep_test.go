@@ -53,7 +53,7 @@ func testListAndSweep(t *testing.T, d *database) {
 		t.Errorf("List reads %d rows, want the %d that have an owner", read, len(keys))
 	}
 
-	// Make a sweep due.
+	// Backdate the control record, so that the next backend starts a sweep of unused rows.
 	mustExec(t, db, fmt.Sprintf("UPDATE %s SET record = %s WHERE name = "+literal, table, old, "distmutex-control"))
 	next := d.newBackend(t, db, sqldb.Options{Table: table, Report: func(err error) { t.Error(err) }})
 	mustAcquire(t, next, "new", "a")

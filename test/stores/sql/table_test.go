@@ -21,7 +21,7 @@ func testFirstUse(t *testing.T, d *database) {
 	for range 3 {
 		table, dsn := uniqueName(), d.dsn
 		if d.server == nil {
-			dsn = sqliteDSN(t) // there is no file either
+			dsn = sqliteDSN(t) // on SQLite, the database file does not exist yet either
 		}
 		errs := make([]error, 6)
 		var wg sync.WaitGroup
@@ -148,7 +148,8 @@ func testInspectCountsReaders(t *testing.T, d *database) {
 			t.Fatalf("Inspect: %+v, %v; want Held %v with %d readers", seen, err, held, readers)
 		}
 	}
-	// After this cycle, the first reader's grant needs no read.
+	// Lock and unlock once, so that the first reader's Acquire writes the row without reading it
+	// first.
 	must(t, b.Release(ctx, mustAcquire(t, b, "k", "writer")))
 	var readers []backend.Lease
 	for _, owner := range []string{"a", "b", "c"} {

@@ -35,9 +35,9 @@ type Client struct {
 	AlwaysBusy bool // for tests: Busy is true for any number of requests
 
 	// At most one of these is set, to the go-redis client with its concrete type.
-	single  *goredis.Client        // the same client as Redis
-	cluster *goredis.ClusterClient // Redis, or the client that it wraps
-	ring    *goredis.Ring          // Redis, or the client that it wraps
+	single  *goredis.Client        // the client in the Redis field
+	cluster *goredis.ClusterClient // the client in the Redis field, unwrapped if needed
+	ring    *goredis.Ring          // the client in the Redis field, unwrapped if needed
 
 	soleNode  *Node      // nil unless there is one primary
 	pipelines *pipeliner // the pipeliner of soleNode
@@ -51,13 +51,13 @@ type Client struct {
 	cancelLifetime context.CancelFunc
 
 	dials               dialPacer // used only if Redis is owned and has one address
-	owned               bool      // Close closes Redis
+	owned               bool      // Close also closes the go-redis client
 	spare               spareClient
 	poolsBeingFlushed   sync.Map    // the set of connPools that are being flushed
 	credentialsAccepted atomic.Bool // a server has accepted the credentials once
 
-	// helloProbeAnswered is set once the server has answered a probe of RefusesHello, which shows that the
-	// client's TLS settings are right.
+	// helloProbeAnswered is set once the server has answered a probe of RefusesHello, which shows
+	// that the client's TLS settings are right.
 	helloProbeAnswered atomic.Bool
 }
 

@@ -23,8 +23,9 @@ func (c *Client) isOpen() bool {
 	var err error
 	switch {
 	case c.Below == Cluster:
-		// Test with an empty subscription, which picks one of the current nodes. A command would be
-		// routed by the slot map, possibly to the node whose client was closed.
+		// Ping through a subscription without channels, for which go-redis picks one of the
+		// cluster's current nodes. An ordinary command would be routed by the slot map, possibly to
+		// a former node whose client go-redis has closed.
 		sub := c.cluster.Subscribe(ended)
 		defer sub.Close()
 		err = sub.Ping(ended)

@@ -33,7 +33,8 @@ func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder)
 		switch err := cmd.Err(); {
 		case IsRedirect(err):
 			n.redirectedAt.Store(new(time.Now()))
-		case err == nil, !IsTemporary(err), IsDial(err): // a pipeline has repeated its dial already
+		// Don't resend after a dial error, since the pipeline has already retried the dial.
+		case err == nil, !IsTemporary(err), IsDial(err):
 			continue
 		}
 		again = append(again, cmd)
@@ -45,8 +46,8 @@ func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder)
 	return c.doInOwnPipeline(ctx, again...)
 }
 
-// executeShared sends a pipeline of a node. It goes through the whole client, which runs the
-// program's hooks and follows redirections.
+// executeShared sends one node's shared pipeline. It uses the top-level go-redis client instead of
+// the node's client, so that the program's hooks run and redirections are followed.
 func (c *Client) executeShared(ctx context.Context, cmds []goredis.Cmder, pipelined bool) {
 	if c.Topology == Cluster {
 		cmds = slices.Clone(cmds)

@@ -38,8 +38,9 @@ func (c *Client) DialSoon() {
 	c.dials.dialSoonRequested = true
 }
 
-// DialHook implements goredis.Hook. It turns a failed dial into a connection that fails at its
-// first use, since the pool can't be told not to count failed dials.
+// DialHook implements goredis.Hook. It hides a failed dial from go-redis's pool, by returning a
+// connection that fails at its first use. The pool would otherwise count the failures and apply its
+// own limit on dials, which can't be turned off.
 func (d *dialPacer) DialHook(dial goredis.DialHook) goredis.DialHook {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if err := d.beginDial(); err != nil {

@@ -14,8 +14,8 @@ import (
 )
 
 // finishGrace is how long a request may go on after its context has ended. It covers a round trip
-// to any healthy server. A release has one second, so half of that is left if it has to wait for
-// the request.
+// to any healthy server. It is half of a release's one-second time limit, so a release that has to
+// wait for such a request still has time to run.
 const finishGrace = 500 * time.Millisecond
 
 // Outlast returns a context for go-redis that has the values of ctx and no deadline, and ends

@@ -45,8 +45,8 @@ func (c *Client) flushIdleConns(p connPool, maxConns uint32) {
 }
 
 // flusherFor returns a function that calls flushIdleConns on the pool that doInOwnPipeline uses for
-// cmds. It sets no limit: each such request takes its own connection, so the whole pool may be
-// idle.
+// cmds. The function flushes all idle connections, however many. Each call of doInOwnPipeline takes
+// its own connection, so the pool may be full of idle ones.
 func (c *Client) flusherFor(cmds []goredis.Cmder) func() {
 	var key string
 	if len(cmds) > 0 {

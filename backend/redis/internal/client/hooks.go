@@ -7,10 +7,10 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// execute sends commands through the whole client, and so through the program's hooks. Hooks may
-// change the arguments in place, for example to put a prefix before each key. Such a change must
-// happen once, however often a command is sent. So execute leaves the arguments as it found them,
-// and a caller may send the same commands again.
+// execute sends commands through the top-level go-redis client, and so through the program's hooks.
+// Hooks may change the arguments in place, for example to put a prefix before each key. Such a
+// change must happen once, however often a command is sent. So execute restores the original
+// arguments before it returns, and a caller may send the same commands again.
 func (c *Client) execute(ctx context.Context, cmds []goredis.Cmder, pipelined bool) {
 	defer c.reloadSlots(cmds)
 	if c.owned { // an owned client has no hook that changes commands

@@ -72,8 +72,8 @@ func sentinelsRefuseLogin(text string) bool {
 }
 
 // transportMismatch finds out whether a server that gave no reply speaks TLS while the client does
-// not, or the other way round. It waits for the client's dial time-out, and at least for
-// dialTimeout, which also limits the wait for a client without a time-out.
+// not, or the other way round. The timeout parameter is the client's dial time-out, if it has one.
+// The check gives up after timeout or the constant dialTimeout, whichever is longer.
 func transportMismatch(ctx context.Context, err error, addr string, timeout time.Duration, secured bool) error {
 	if IsReply(err) || IsDial(err) || ctx.Err() != nil {
 		return nil // the server answered as expected, or can't be reached

@@ -22,16 +22,18 @@ type pipeline struct {
 
 	mu sync.Mutex
 
-	// done is created on demand by doneChan, which saves an allocation if the reply is prompt and
-	// the caller's context is lazy.
+	// done is closed when the pipeline ends. doneChan creates it on demand, which saves an
+	// allocation if the reply is prompt and the caller's context is lazy (see contextWatchDelay).
 	done chan struct{}
 
 	doneOrSlow sync.WaitGroup // ends with the pipeline, or after contextWatchDelay if that is earlier
 	slowTimer  *time.Timer
 
 	// users counts the callers that have not given up, and one more while requests can be added.
-	users   atomic.Int32
-	expired chan struct{} // closed finishGrace after users has reached zero
+	users atomic.Int32
+
+	// expired is closed once the users count has been zero for the duration finishGrace.
+	expired chan struct{}
 }
 
 // contextWatchDelay is how long a caller with a lazy context waits for a reply before it also
@@ -62,11 +64,11 @@ func (p *pipeline) add(r request) {
 	p.users.Add(1)
 }
 
-// wait returns when the pipeline has ended, or ctx has. If both have, it reports the end of ctx,
-// since whoever has ended ctx may not expect a lock any more.
+// wait blocks until the pipeline or ctx has ended. If both have, it returns ctx's error, since a
+// caller that has cancelled may no longer expect a lock.
 //
-// It watches a lazy context only once the reply is late, so most of them never have to make their
-// Done channel. That saves a sixth of a busy client's processor time.
+// A lazy context allocates its Done channel on first use, so wait asks for that channel only if the
+// reply is late. That saves a sixth of a busy client's processor time.
 func (p *pipeline) wait(ctx context.Context) error {
 	if lazy.Is(ctx) {
 		p.doneOrSlow.Wait()
@@ -225,7 +227,8 @@ func execute(ctx context.Context, client goredis.UniversalClient, cmds []goredis
 	}
 	if len(cmds) == 1 && !pipelined {
 		_ = client.Process(ctx, cmds[0])
-		_ = cmds[0].Err() // wait for the reply, since the Process of an AsyncAutoPipeline does not
+		// Err blocks until the reply arrives. With an AsyncAutoPipeline, Process returns earlier.
+		_ = cmds[0].Err()
 		return
 	}
 	pipe := client.Pipeline()

@@ -51,8 +51,9 @@ const (
 	minCapacity = 8
 	maxCapacity = 256
 
-	// maxFlushedConns limits the connections that one flush uses, and is more than the senders
-	// need. Without a limit, each flush would make the pool of a slow server grow.
+	// maxFlushedConns limits how many idle connections one call of flushIdleConns occupies. It is
+	// more than the senders need. Without a limit, each call would grow the connection pool if the
+	// server is slow.
 	maxFlushedConns = 16
 )
 
@@ -89,9 +90,9 @@ func (p *pipeliner) isFull(last *pipeline) bool {
 	return last.sends > 0 || len(last.requests) >= p.capacity()
 }
 
-// capacity returns how many requests the last waiting pipeline may take: its share of all requests.
-// If one pipeline took them all, the server and the callers would take turns being idle. A burst is
-// not split into more pipelines than can be sent at once.
+// capacity returns how many requests the last waiting pipeline may hold. It divides the requests
+// evenly among the senders: with one large pipeline, the callers would be idle while the server
+// works, and vice versa. A burst is not split into more pipelines than can be sent at once.
 func (p *pipeliner) capacity() int {
 	if len(p.waiting) >= maxSenders {
 		return maxCapacity
@@ -139,7 +140,8 @@ func (p *pipeliner) resetSpareTimer() {
 	}
 }
 
-// startSpare starts a spare sender, if a pipeline still needs one and one is left.
+// startSpare starts a spare sender if a pipeline still has no sender, unless all spare senders are
+// already running.
 func (p *pipeliner) startSpare() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

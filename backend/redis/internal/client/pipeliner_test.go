@@ -33,7 +33,8 @@ func (d *latencyHook) ProcessPipelineHook(goredis.ProcessPipelineHook) goredis.P
 	}
 }
 
-// measureBurstLatencies makes n calls at one instant, one after the other, and returns how long each took.
+// measureBurstLatencies makes n calls at one instant, one after the other, and returns how long
+// each took.
 func measureBurstLatencies(t *testing.T, n int, takes func(n int32) time.Duration) []time.Duration {
 	redis := goredis.NewClient(&goredis.Options{
 		Dialer: func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no server") },

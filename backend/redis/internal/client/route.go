@@ -132,8 +132,8 @@ func firstKey(args []any) (key string) {
 }
 
 // Subscriber returns the subscriber that is connected to key's primary, since PUBLISH counts only
-// the subscribers of its own server. With a single primary that is the parameter all. Otherwise
-// each shard gets its own subscriber, with the same settings as all.
+// the subscribers of its own server. If there is a single primary, it returns the given subscriber.
+// Otherwise each shard gets its own subscriber, which copies the settings of the given one.
 func (c *Client) Subscriber(key string, all *wake.Subscriber) (*wake.Subscriber, error) {
 	n := c.routeUnwrapped(key)
 	switch {

@@ -11,8 +11,8 @@ import (
 // of prefix{0}, prefix{1} and so on whose slot belongs to that shard. Clients that know the same
 // slots agree on it, and need no request to find it.
 
-// maxShardTags limits the search for a shard's key. The search can fail only for a shard with very
-// few slots.
+// maxShardTags is how many hash tags ({0}, {1} and so on) are tried to find a key on a given shard.
+// The search can fail only for a shard with very few slots.
 const maxShardTags = 1 << 16
 
 func taggedKey(prefix string, tag int) string { return prefix + "{" + strconv.Itoa(tag) + "}" }

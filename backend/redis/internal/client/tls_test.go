@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// startTLS starts a server whose certificate is valid for example.com, and returns how it is
-// reached at localhost.
+// startTLS starts a server whose certificate is valid for example.com. It returns the server's
+// localhost address, and a client config that trusts the certificate.
 func startTLS(t *testing.T, auth tls.ClientAuthType) (addr string, trust *tls.Config) {
 	t.Helper()
 	s := httptest.NewUnstartedServer(http.NotFoundHandler())

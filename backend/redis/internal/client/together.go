@@ -41,14 +41,15 @@ func (c *Client) Together(ctx context.Context, n int, call func(ctx context.Cont
 	}
 }
 
-// memberContext is the context of one call of Together.
+// memberContext is the context that Together passes to each of the calls that it runs (its
+// members).
 type memberContext struct {
 	context.Context
 	client   *Client
 	arrivals chan<- *memberContext
 	answer   chan error
 
-	// cmds or part is the call's request for the next round.
+	// The request for the next shared pipeline is either in cmds or in part.
 	cmds []goredis.Cmder
 	part *Part
 }
@@ -62,8 +63,8 @@ func (c *Client) memberOf(ctx context.Context) *memberContext {
 	return nil
 }
 
-// send passes a member's request to Together, and waits until its round has been answered. It
-// implements Do and Share for a member.
+// send hands a request to Together, and waits until the shared pipeline has been answered. Do and
+// Share use it when their context is a memberContext.
 func (m *memberContext) send(cmds []goredis.Cmder, part *Part) error {
 	m.cmds = cmds
 	m.part = part

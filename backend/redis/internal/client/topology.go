@@ -18,7 +18,7 @@ const (
 	Opaque    Topology = iota // not known: an AutoPipeliner, or a type of the program
 	Direct                    // the client has one address
 	Sentinels                 // the client asks sentinels for the primary
-	Cluster                   // the key's slot decides
+	Cluster                   // the key's hash slot chooses a node of a Redis Cluster
 	Ring                      // a hash of the key chooses among independent servers
 )
 
@@ -77,7 +77,8 @@ func topologyAt(addr string) Topology {
 	return Direct
 }
 
-// Single reports whether there is one address, which is the Name.
+// Single reports whether the client connects directly to one address. If so, c.Name is that
+// address.
 func (c *Client) Single() bool { return c.Topology == Direct }
 
 // Sharded reports whether the client is known to spread keys over several primaries.

@@ -21,8 +21,8 @@ const (
 	dialTimeout = time.Second
 	readTimeout = time.Second
 
-	// maxRedirects is how often a call is repeated while a cluster moves the key, within
-	// somewhat less than a second.
+	// maxRedirects is how many times a call is retried while a cluster moves its key. Together the
+	// retries take a little less than a second.
 	maxRedirects = 5
 
 	// sentinelDialSteps is how many time-outs a dial behind sentinels may take. Within that dial
@@ -190,8 +190,8 @@ func newSentinelClient(scheme, rest string, base TLSSource) (*Client, error) {
 	setDefaultTimeouts(&o.DialTimeout, &o.ReadTimeout)
 	o.TLSConfig, o.Dialer = base.apply(withoutServerName(o.TLSConfig), o.DialTimeout, hostsOf(o.SentinelAddrs)...)
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // see newServerClient
-	// Allow a whole dial several time-outs. The Dialer still has the original time-out for each
-	// connection.
+	// Raise DialTimeout, since it covers both asking the sentinels and connecting to the primary.
+	// The Dialer still applies the original time-out to each connection.
 	if o.DialTimeout > 0 {
 		o.DialTimeout = sentinelDialSteps * max(o.DialTimeout, o.ReadTimeout)
 	}
@@ -236,7 +236,7 @@ func parseMultiHostURL(scheme, rest, port string) (*url.URL, error) {
 	}
 	for _, k := range []string{"pool_size", "pipeline_pool_size", "min_idle_conns", "max_idle_conns", "max_active_conns"} {
 		if n, err := strconv.ParseInt(cmp.Or(q.Get(k), "0"), 10, 32); err != nil || n < -1 {
-			// Such a value makes go-redis panic, for some options only when it connects.
+			// An out-of-range value makes go-redis panic, in some cases not until it connects.
 			return nil, errOption
 		}
 	}

@@ -73,7 +73,8 @@ func (g *Guard) DeclareNew(ctx context.Context) error {
 		m.maxTTL = g.MaxTTL
 		written, err := wasWritten(conn.Eval(ctx, markerLua, []string{MarkerKey}, "", m.String(), "1"))
 		if err == nil {
-			g.quorumUsed.Store(true) // any quarantine from now on follows a loss
+			// From now on, a quarantine means that a server has lost data, not that it is new.
+			g.quorumUsed.Store(true)
 		}
 		if err == nil && !written {
 			err = fmt.Errorf("%w: another client has just declared or used it", ErrNotNew)

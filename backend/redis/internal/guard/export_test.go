@@ -42,8 +42,9 @@ type Snapshot struct {
 	Marker        string
 }
 
-// Judge returns the marker that a server should have, and the rest of its quarantine. The client
-// last saw the given generation at the time seen by the server's clock, and local by its own.
+// Judge returns the marker that a server should have, and its remaining quarantine. serverTime and
+// localTime say when the client last saw the given generation, by the server's clock and by its
+// own.
 func Judge(s Snapshot, generation string, serverTime, localTime time.Time, maxTTL time.Duration) (m string, left time.Duration) {
 	got, intact := snapshot{
 		runID: s.RunID, replID: s.ReplID, promoted: s.Promoted, durable: s.Durable, uptime: s.Uptime,

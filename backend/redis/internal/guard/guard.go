@@ -52,8 +52,8 @@ type Guard struct {
 	mu      sync.Mutex
 	current *Process // nil if the server is not identified
 
-	// identityFirstUsedAt is when the result of the last identity check was first used, by a call of Name.
-	// It is zero until then.
+	// identityFirstUsedAt is when the result of the last identity check was first used, by a call
+	// of Name. It is zero until then.
 	identityFirstUsedAt time.Time
 
 	stale       bool   // a call has failed since the last check
@@ -127,10 +127,10 @@ func (g *Guard) Failed() {
 	g.stale = true
 }
 
-// Answered records a reply of p. It returns an error that says why the reply does not count, or nil
-// if it counts. server is the time in the reply, which the server read between the local times sent
-// and got. Call it after the reply: a later loss of locks shows as another process or another
-// marker.
+// Answered records a reply from p. It returns nil if the reply counts towards the quorum, and
+// otherwise the reason. The parameter server is the server's time in the reply; sent and got are
+// the local times of the request and the reply. Call Answered after the reply has arrived. If the
+// server loses locks later, the guard notices a changed process or marker.
 func (g *Guard) Answered(p *Process, server, sent, got time.Time) error {
 	reconsider := g.watchClock(server, sent, got)
 	g.mu.Lock()
@@ -155,15 +155,15 @@ func (g *Guard) Quarantined(p *Process, now time.Time) error {
 	case err != nil:
 		return err
 	case g.current == nil || g.current.generation != p.generation || g.current.runID != p.runID,
-		// Until the quorum has compared its ID, p may be the server of another node too.
+		// The quorum has not checked this run ID yet, so two nodes might lead to the same server.
 		g.reportedID != "" && g.reportedID != p.runID:
 		return &quorum.UncountedError{Reason: quorum.Recovering}
 	}
 	return nil
 }
 
-// quarantineLocked returns the quarantine of a server that has kept all locks since intactSince, or
-// nil.
+// quarantineLocked returns a *quorum.UncountedError if the server is still quarantined, given that
+// it has lost no locks since intactSince. Otherwise it returns nil.
 func (g *Guard) quarantineLocked(intactSince, now time.Time) error {
 	recovering := intactSince.Add(Quarantine(g.clocks.longestTTL())).Sub(now)
 	ahead := g.skewedUntil.Sub(now)
@@ -189,12 +189,13 @@ func (g *Guard) Clock() (ahead, within time.Duration, ok bool) {
 // identityCacheTTL is the time for which Fresh returns the result of a check.
 const identityCacheTTL = time.Second
 
-// Fresh returns the current process if the result of the last check is still fresh, and otherwise
-// nil. The result is fresh until a call fails, or until identityCacheTTL after its first use.
+// Fresh returns the server process that the last identity check found, or nil if that result is
+// stale. It becomes stale when a call fails, or identityCacheTTL after its first use.
 //
-// While a node is quarantined, a quorum asks for its identity with each lock. That needs no new
-// check each time, because replies are bound to the named process. A check that outlasted its
-// caller is kept for the next call; otherwise a slow server would never be identified.
+// While a node is quarantined, a quorum asks for the node's identity with each lock. A cached
+// answer is safe, because only replies from the process last passed to Name count. The result is
+// cached even if the check's caller has given up; otherwise a slow server would never be
+// identified.
 func (g *Guard) Fresh() *Process {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -205,8 +206,8 @@ func (g *Guard) Fresh() *Process {
 	return g.current
 }
 
-// Name returns the run_id of p, which the quorum compares with those of the other nodes. From now
-// on the replies of another process count only after Name was called for that process.
+// Name returns the run_id of p, which the quorum compares with the IDs of its other nodes. It also
+// records the ID: replies from any other process don't count until that process is passed to Name.
 func (g *Guard) Name(p *Process) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()

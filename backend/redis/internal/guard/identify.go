@@ -14,8 +14,8 @@ import (
 //go:embed marker.lua
 var markerLua string
 
-// infoLua returns the error of a server whose scripts may not call INFO, as on managed services.
-// The script of a guarded server has to call INFO.
+// infoLua is a script that tests whether scripts may call INFO, and returns the error text if not.
+// The guard's script needs INFO, but managed services deny it to scripts.
 const infoLua = `local reply = redis.pcall('INFO', 'replication')
 return type(reply) == 'table' and reply.err or ''`
 
@@ -23,7 +23,8 @@ var (
 	// ErrSwitched is the error of a server that was replaced while it was checked.
 	ErrSwitched = errors.New("another server answers at this address than a moment ago")
 
-	// ErrUnsettled is the error of a server that is replaced or emptied again and again.
+	// ErrUnsettled is returned if a server was replaced or emptied during every attempt to identify
+	// it.
 	ErrUnsettled = errors.New("the server was replaced or emptied each time it was checked")
 )
 
@@ -58,7 +59,8 @@ func (g *Guard) onConn(ctx context.Context, f func(*goredis.Tx) error) (unguarda
 		return f(conn)
 	})
 	switch {
-	// Only nil and ErrUnsupported count here, since any other error may be temporary.
+	// Watch did not call f. Conclude that it is unimplemented only if it returned nil or
+	// ErrUnsupported, since any other error may be temporary.
 	case !called && (err == nil || errors.Is(err, errors.ErrUnsupported)):
 		return "the client does not implement Watch", nil
 	case err == nil:
@@ -137,7 +139,8 @@ func (g *Guard) snapshot(ctx context.Context, conn *goredis.Tx) (snapshot, error
 		s.unguardableReason = "scripts may not call INFO: " + refusal
 	}
 	if text.InCluster() && s.unguardableReason == "" {
-		return snapshot{}, errClusterNode // no script may name both the marker and a lock
+		// A cluster does not let one script access both the marker's key and a lock's key.
+		return snapshot{}, errClusterNode
 	}
 	s.serverTime = clock.Val()
 	s.localTime = sent
@@ -148,8 +151,8 @@ func (g *Guard) snapshot(ctx context.Context, conn *goredis.Tx) (snapshot, error
 	return s, nil
 }
 
-// installMarkerAndScripts writes the marker, if it has changed, and loads the scripts. It returns false if
-// another client wrote a marker meanwhile.
+// installMarkerAndScripts writes the marker, if it has changed, and loads the scripts. It returns
+// false if another client wrote a marker meanwhile.
 func (g *Guard) installMarkerAndScripts(ctx context.Context, conn *goredis.Tx, s snapshot, p *Process, scripts ...string) (bool, error) {
 	write := p.Marker != s.markerText
 	var written *goredis.Cmd

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// allowedSkew is by how much the clocks of two machines may differ.
+	// allowedSkew is the largest tolerated difference between the clocks of two machines.
 	allowedSkew = time.Second
 
 	// maxMarkerWriteDelay is the longest time that writing a new marker may take. Other clients
@@ -79,9 +79,9 @@ func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact 
 		// The server was restarted, emptied or promoted, so the quarantine begins now.
 		m = s.newGeneration(s.serverTime, s.localTime)
 	case older && s.ageAtMost(m) > s.localTime.Sub(known.localTime)+maxMarkerWriteDelay:
-		// An older copy of the data is back, so the quarantine begins now. A marker that only seems
-		// older, because the server's clock was set back, is kept. Otherwise each client that
-		// returns would begin a new quarantine.
+		// The server was restored from an older copy of its data, so the quarantine begins now. The
+		// age check excludes a marker that only seems older because the server's clock was set
+		// back. Without that check, each returning client would begin a new quarantine.
 		m = s.newGeneration(s.serverTime, s.localTime)
 	}
 	m.runID = s.runID

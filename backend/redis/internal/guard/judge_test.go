@@ -34,7 +34,7 @@ func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 		for name, tc := range map[string]struct {
 			snapshot        guard.Snapshot
 			generation      string        // the generation that the client knows
-			seen            time.Time     // when the client last saw it
+			seen            time.Time     // when the client last saw that generation
 			left            time.Duration // the expected rest of the quarantine
 			keepsGeneration bool
 		}{
@@ -224,8 +224,7 @@ func TestClockWatchDetectsAClockThatRanAhead(t *testing.T) {
 	}
 }
 
-// slewedReadings returns ten minutes of readings of a clock that runs fast. The parameter each is
-// its gain per second.
+// slewedReadings returns ten minutes of readings of a clock that runs fast by gainPerSecond.
 func slewedReadings(gainPerSecond time.Duration) (looks []struct{ at, ahead, trip time.Duration }) {
 	for i := range 600 {
 		looks = append(looks, struct{ at, ahead, trip time.Duration }{time.Duration(i) * time.Second, time.Duration(i) * gainPerSecond, time.Millisecond})
@@ -255,7 +254,7 @@ func TestStoppedLocalClockQuarantinesNoServer(t *testing.T) {
 		if got := f.Ahead(); got != nil {
 			t.Errorf("after a while %v are set aside", got)
 		}
-		see(m, 2*m, m) // all that have answered gained a minute
+		see(m, 2*m, m) // three servers answer, and each clock has gained a minute
 		if got := f.Ahead(); got != nil {
 			t.Errorf("we stood still: %v are set aside", got)
 		}

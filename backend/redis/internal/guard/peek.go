@@ -29,8 +29,8 @@ func (g *Guard) quarantineOf(s snapshot, now time.Time) error {
 	since := g.intactSince
 	switch {
 	case s.marker.runID != s.runID && g.reportedID != s.runID && s.hasLongUptime(m.maxTTL):
-		// Ignore a restart that was so long ago that all lost locks have expired. Only an Acquire
-		// would start the quarantine, and there may never be one.
+		// Ignore a restart so old that all lost locks have expired. Peek would otherwise report a
+		// quarantine that might never end, since only an Acquire starts its countdown.
 	case m.generation != g.known.generation && now.Add(-intact).After(since):
 		since = now.Add(-intact)
 	}

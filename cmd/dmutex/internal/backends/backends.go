@@ -48,7 +48,9 @@ var storeKinds = []storeKind{
 // target is the servers or files that a configuration names. Creating a target sends no request.
 type target interface {
 	open(ctx context.Context, log *slog.Logger) (Backend, error)
-	examine(ctx context.Context, lock string) []doctor.Finding // doctor takes the named lock
+
+	// examine checks the servers or files. lock is the name of the lock that dmutex doctor takes.
+	examine(ctx context.Context, lock string) []doctor.Finding
 }
 
 // setting is a value, and where the user wrote it.

@@ -28,7 +28,7 @@ type pemFile struct {
 	wasRead bool
 }
 
-// loadCertificates returns nil if no file is named.
+// loadCertificates reads the given PEM files. It returns nil if none of them has a path.
 func loadCertificates(ca, cert, key pemFile) (*certificates, error) {
 	switch {
 	case cmp.Or(ca.value, cert.value, key.value) == "":
@@ -41,7 +41,7 @@ func loadCertificates(ca, cert, key pemFile) (*certificates, error) {
 }
 
 // withEnvDefaults returns c, with its missing files taken from the store's own environment
-// variables, whose names are ca, cert and key. c may be nil.
+// variables. The arguments are the names of those variables. c may be nil.
 func (c *certificates) withEnvDefaults(ca, cert, key string) (*certificates, error) {
 	variable := func(name string) pemFile { return pemFile{setting: flagSetting(name, os.Getenv(name))} }
 	all := [...]pemFile{variable(ca), variable(cert), variable(key)}

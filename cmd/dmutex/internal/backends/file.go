@@ -169,8 +169,9 @@ var (
 	shellExpansion     = regexp.MustCompile("\\$[A-Za-z_{(]|`")
 )
 
-// unquote returns what follows the = without quotes and comment: one value, or several in quotes.
-// There are no escapes. If shell is set, it refuses what a shell would expand.
+// unquote parses raw, the text after the = of a line, and strips its quotes and any comment. The
+// text is either one value, or several quoted values. There are no escapes. If shell is set,
+// unquote rejects text that a shell would expand.
 func unquote(raw string, shell bool) (values []string, err error) {
 	errExpansion := errors.New("variables and commands are not expanded: write the value itself, in single quotes if it has a $")
 	rest := trimInvisible(raw)

@@ -41,8 +41,9 @@ type settings struct {
 }
 
 // Resolve returns the configuration from the flags, or else from the environment, or else from a
-// config file. There is no default backend: with local locks a job would run on every host. Resolve
-// calls warn if it ignores a config file that the user may have meant.
+// config file. There is no default backend: if dmutex fell back to local locks, a job meant for one
+// host would run on every host. Resolve calls warn if it ignores a config file that the user may
+// have meant.
 func (f Flags) Resolve(warn func(string)) (Config, error) {
 	s, err := f.readFirstSource(warn)
 	if err != nil {
@@ -188,8 +189,8 @@ func readDefaultFile(warn func(string)) (settings, error) {
 	return readConfigFile(files[i])
 }
 
-// findIgnoredConfigFile returns a config file in $XDG_CONFIG_HOME or $HOME that is none of the default
-// files, or "" if there is none.
+// findIgnoredConfigFile returns a config file in $XDG_CONFIG_HOME or $HOME that is none of the
+// default files, or "" if there is none.
 func findIgnoredConfigFile(defaults []string) string {
 	for _, dir := range []string{os.Getenv("XDG_CONFIG_HOME"), filepath.Join(os.Getenv("HOME"), ".config")} {
 		path := filepath.Join(dir, configFileName)
@@ -204,15 +205,15 @@ func findIgnoredConfigFile(defaults []string) string {
 	return ""
 }
 
-// passwordParameter also matches sslpassword and sentinel_password, but not
-// allowCleartextPasswords. In a query, + may stand for a space.
+// passwordParameter matches a query parameter that sets a password. That includes sslpassword and
+// sentinel_password, but not allowCleartextPasswords. In a query, + may stand for a space.
 var passwordParameter = regexp.MustCompile(`(?i)password[\s+]*=`)
 
 // hasPassword reports whether a URL has a password, or might have one.
 func hasPassword(u string) bool {
 	_, query, _ := strings.Cut(u, "?")
 	for pair := range strings.SplitSeq(query, "&") {
-		// Every store's parser refuses or drops a pair with a bad escape.
+		// Ignore errors, since every store's parser refuses or drops a parameter with a bad escape.
 		if plain, err := url.PathUnescape(pair); err == nil {
 			pair = plain
 		}

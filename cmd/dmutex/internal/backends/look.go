@@ -18,7 +18,7 @@ import (
 // commands must avoid that, because whoever ran them would become the owner. The other targets
 // write nothing for Inspect and List.
 type autoCreatingTarget interface {
-	// openExisting returns a backend that creates nothing for Inspect and List.
+	// openExisting returns a backend that serves Inspect and List without creating anything.
 	openExisting(ctx context.Context, log *slog.Logger) (*readOnlyBackend, error)
 }
 

@@ -9,10 +9,10 @@ import (
 	"github.com/distmutex/distmutex/backend/move"
 )
 
-// moveToSettings returns the settings that name the new store during a move, if any. The precedence is
-// the same as for the password: the flag, the --config file, the environment, a default file. The
-// variable applies even with --backend, since a job that ignored it would not exclude the jobs that
-// have moved.
+// moveToSettings returns the settings that name the new store during a move, if any. The precedence
+// is the same as for the password: the flag, the --config file, the environment, a default file.
+// MoveToVariable applies even with --backend. A job that ignored it could run at the same time as
+// the jobs that already use the new store.
 func (f Flags) moveToSettings(s settings) ([]setting, error) {
 	switch variable := os.Getenv(MoveToVariable); {
 	case len(f.MoveTo) > 0:

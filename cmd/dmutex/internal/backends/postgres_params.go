@@ -16,8 +16,9 @@ import (
 // and the server refuses them. This file handles those parameters, whether they come from the URL
 // or from a service file.
 
-// ignoredPostgresParams affect neither the server, nor the table, nor security. dmutex has its own
-// time-outs, never uses GSSAPI or compression, and uses the one host that takes writes.
+// ignoredPostgresParams lists the parameters that dmutex ignores, since they don't affect security
+// or the choice of server or table. dmutex has its own time-outs, never uses GSSAPI or compression,
+// and uses the one host that takes writes.
 var ignoredPostgresParams = []string{
 	"keepalives", "keepalives_idle", "keepalives_interval", "keepalives_count", "tcp_user_timeout",
 	"sslcompression", "gsslib", "gssdelegation", "load_balance_hosts",
@@ -29,8 +30,9 @@ var refusedPostgresParams = []string{
 	"oauth_issuer", "oauth_client_id", "oauth_client_secret", "oauth_scope",
 }
 
-// criticalPostgresParams choose the server or the table, or secure the connection. Their
-// misspellings need no check here, since the server refuses a setting that it does not know.
+// criticalPostgresParams lists the parameters that choose the server or the table, or secure the
+// connection. dmutex checks that none follows a wrong separator. It need not check for
+// misspellings, since the server refuses a setting that it does not know.
 var criticalPostgresParams = []string{
 	"table", "host", "hostaddr", "port", "dbname", "user", "service", "options", "search_path", "target_session_attrs",
 	"sslmode", "sslrootcert", "sslcert", "sslkey", "ssl_min_protocol_version", "channel_binding", "require_auth",
@@ -75,8 +77,9 @@ func applyLibpqParams(l parsedURL, config *pgx.ConnConfig) error {
 	return nil
 }
 
-// setHostAddresses makes config dial these addresses. The hosts' names still count for certificates
-// and ~/.pgpass. It reports whether the addresses fit the hosts.
+// setHostAddresses makes config dial the given IP addresses instead of its hosts. The host names
+// are still used for certificates and ~/.pgpass. It reports whether there is exactly one valid or
+// empty address for each host, and no host is a socket.
 func setHostAddresses(config *pgconn.Config, addresses []string) bool {
 	tries, triesOfHost := postgresHosts(config), 1
 	if n := len(postgresTLS(config)); n > 0 && n < len(tries) {

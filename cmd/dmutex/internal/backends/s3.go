@@ -32,7 +32,8 @@ type s3Target struct {
 	options s3.Options
 }
 
-// parseS3 reads s3://BUCKET/PREFIX. The SDK adds the AWS variables and ~/.aws.
+// parseS3 parses s3://BUCKET/PREFIX. The SDK reads further settings from the AWS environment
+// variables and ~/.aws.
 func parseS3(c Config) (target, error) {
 	l, err := c.parseURL()
 	if err != nil {
@@ -100,7 +101,7 @@ func s3Client(l parsedURL, c Config) (*awss3.Client, error) {
 // certReloadingClient creates a new HTTP client whenever the certificates have changed. An
 // http.Transport has no per-connection hook for TLS settings that also works through a proxy.
 type certReloadingClient struct {
-	base  *awshttp.BuildableClient // it may have the profile's ca_bundle
+	base  *awshttp.BuildableClient // the SDK's client; may trust the AWS profile's ca_bundle
 	certs *certificates
 
 	mu     sync.Mutex
@@ -129,7 +130,7 @@ func (d redactingCredentials) Retrieve(ctx context.Context) (aws.Credentials, er
 	credentials, err := d.CredentialsProvider.Retrieve(ctx)
 	if _, ok := errors.AsType[*processcreds.ProviderError](err); ok && strings.Contains(err.Error(), "process output") {
 		err = errors.New("the profile's credential_process did not print credentials in the JSON format of AWS")
-	} else if err != nil && aws.IsCredentialsProvider(d.CredentialsProvider, (*ec2rolecreds.Provider)(nil)) { // the end of the SDK's chain
+	} else if err != nil && aws.IsCredentialsProvider(d.CredentialsProvider, (*ec2rolecreds.Provider)(nil)) { // EC2 is the SDK's last resort
 		err = fmt.Errorf("there are no credentials in AWS_ACCESS_KEY_ID, AWS_PROFILE or ~/.aws, and the machine has none: %w", err)
 	}
 	return credentials, err

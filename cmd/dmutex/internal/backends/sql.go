@@ -38,7 +38,7 @@ func (d *sqlTarget) openPool() *sql.DB {
 	db := sql.OpenDB(d.connector)
 	size := 4
 	if d.dialect == sqldb.SQLite {
-		size = 1 // its writers exclude each other anyway
+		size = 1 // SQLite allows only one writer at a time anyway
 	}
 	db.SetMaxOpenConns(size)
 	db.SetMaxIdleConns(size)

@@ -75,8 +75,8 @@ func awaitReadLock(ctx context.Context, file *os.File) error {
 	}
 }
 
-// readerConn is a connection that serves only one statement, since writers may come and go between
-// statements.
+// readerConn is a connection that serves only one statement. The way to open the file depends on
+// whether it has a writer, and that may change between statements.
 type readerConn struct {
 	driver.Conn
 	lockedFile *os.File

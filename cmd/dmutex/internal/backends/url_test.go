@@ -13,13 +13,13 @@ import (
 	"time"
 )
 
-// isolateEnv replaces the environment with the given variables and an empty home folder. Resolve
-// sends no requests.
+// isolateEnv replaces the environment with the given variables and an empty home folder. The tests
+// need no isolation from the network, since Resolve sends no requests.
 func isolateEnv(t *testing.T, env ...string) (home string) {
 	home = t.TempDir()
 	for _, pair := range os.Environ() {
 		if name, _, _ := strings.Cut(pair, "="); name != "" {
-			t.Setenv(name, "") // restores it after the test
+			t.Setenv(name, "") // makes t restore the variable after the test
 			os.Unsetenv(name)
 		}
 	}

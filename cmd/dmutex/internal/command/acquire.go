@@ -92,7 +92,8 @@ func (a *acquireRequest) execute(ctx context.Context, w io.Writer) error {
 		} else if err = a.print(w, credential, g.token, until); err != nil {
 			err = exitErrorf(codeUnreachable, "the credential could not be printed: %w", err)
 		}
-		if err != nil { // without the credential, nobody else could release the lock
+		// Release the lock on failure. The credential was not printed, so nobody else could do so.
+		if err != nil {
 			return errors.Join(err, releaseCredential(ctx, s, credential))
 		}
 		return nil

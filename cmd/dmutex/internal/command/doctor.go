@@ -52,7 +52,8 @@ func doctorCommand() *cli.Command {
 	}
 }
 
-// examineStores checks each store, and during a move both together.
+// examineStores checks each store. During a move, it also checks the old and the new store
+// together.
 func examineStores(ctx context.Context, config backends.Config, name string) (report doctor.Report, err error) {
 	stores := config.Stores()
 	if len(stores) == 1 {

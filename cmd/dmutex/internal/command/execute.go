@@ -54,7 +54,8 @@ func (r *runRequest) runJob(s *session, g grant, path string, signals chan os.Si
 	took := time.Since(granted)
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
-	loss := g.Unlock(ctx) // after any error but ErrLost, the lock expires
+	// If Unlock fails with an error other than ErrLost, the lock is left to expire.
+	loss := g.Unlock(ctx)
 	warnings.Wait()
 
 	e := r.exitErrorAfterJob(j, end, took, loss)
@@ -97,7 +98,7 @@ func (r *runRequest) exitErrorAfterJob(j *job.Job, end supervise.Outcome, took t
 	return e
 }
 
-// whyLost says how the lock was lost, or would have been.
+// whyLost returns a message that says why the lock was lost, or was about to expire.
 func (r *runRequest) whyLost(loss error) string {
 	l, ok := errors.AsType[*mutex.LostError](loss)
 	switch {

@@ -9,7 +9,8 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/backends"
 )
 
-// The exit codes of dmutex itself. Those that sysexits.h defines mean the same there.
+// These are the exit codes of dmutex itself. Codes that also appear in sysexits.h have the same
+// meaning as there.
 const (
 	codeUsage       = 64
 	codeUnreachable = 69

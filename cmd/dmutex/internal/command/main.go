@@ -57,7 +57,7 @@ func moveCommandFirst(root *cli.Command, args []string) ([]string, error) {
 		flag, _, hasValue := strings.Cut(args[i], "=")
 		takes, known := takesValue[strings.TrimLeft(flag, "-")]
 		if !known && i == 1 {
-			return args, nil // such as --help
+			return args, nil // not an option of a command: --help, for example
 		} else if slices.Contains([]string{"--help", "-h", "--version", "-v"}, flag) {
 			return slices.Concat(args[:1], args[i:]), nil
 		} else if !known {
@@ -99,7 +99,8 @@ func rootCommand(args []string) *cli.Command {
 			revokeCommand(), doctorCommand(), declareNewCommand(), storesCommand(), manCommand(), helpCommand(),
 		},
 		EnableShellCompletion: true,
-		// The library would add a help command to each command, and no lock could be named help.
+		// Otherwise package cli would add a help subcommand to each command, and no lock could be
+		// named "help".
 		HideHelpCommand: true,
 		ExitErrHandler:  func(context.Context, *cli.Command, error) {},
 		Action:          showHelp,

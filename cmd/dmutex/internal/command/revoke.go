@@ -83,7 +83,8 @@ func revokeHold(ctx context.Context, s *session, was lockStatus) error {
 	if was.Token == 0 || was.Endless {
 		return exitErrorf(codeUsage, "%s", was.cannotRevokeAdvice(false))
 	}
-	if isTerminal(os.Stderr) { // silence for a whole term looks like a hang
+	// Tell the user about the wait. Revoke may take a whole term, which would look like a hang.
+	if isTerminal(os.Stderr) {
 		defer time.AfterFunc(time.Second, func() { printMessage(was.revokeWaitMessage()) }).Stop()
 	}
 	switch err := s.Revoke(ctx, was.Name, was.Token); {

@@ -89,8 +89,9 @@ func runCommand(processArgs []string) *cli.Command {
 func (r *runRequest) readArguments(args, processArgs []string) error {
 	switch {
 	case processArgs[len(processArgs)-len(args)-1] == "--" && (len(args) < 2 || args[1] != "--" || !strings.HasPrefix(args[0], "-")):
-		// NAME is missing, as in dmutex run $UNSET -- echo rm x, which must not run rm. Only a name
-		// that looks like an option needs a -- before it, and no command looks like an option.
+		// NAME is missing. For example, "dmutex run $UNSET -- echo rm x" must not lock "echo" and
+		// run rm. A -- before NAME is allowed only if NAME begins with a dash, which no command
+		// does.
 		return exitErrorf(codeUsage, "the name of the lock is missing before --: write %s", runUsage)
 	case len(args) > 1 && args[1] == "--":
 		args = append(args[:1:1], args[2:]...)

@@ -192,7 +192,7 @@ type heldLock interface {
 
 // withLock waits for the lock as the flags say, and calls f while it is held. A signal ends the
 // wait. It returns f's error, or an *exitError that says why f was not called. If the backend has
-// failed, that message begins with consequence.
+// failed, the error message begins with the text in consequence, such as "job was not run".
 func (r *lockRequest) withLock(ctx context.Context, s *session, signals <-chan os.Signal, consequence string, f func(grant) error) (err error) {
 	if r.maxWait > 0 {
 		var cancel context.CancelFunc
@@ -295,7 +295,7 @@ func (r *lockRequest) lockSlot(ctx context.Context, s *session, f func(grant)) e
 		return errors.Is(err, backend.ErrUnavailable) && backend.UnavailableFor(err) < time.Until(giveUp)
 	}
 	for r.isTryLock() && mayEndInTime(err) && sleepContext(ctx, 250*time.Millisecond) {
-		hs, err = acquire(ctx, 1) // TryAcquire does not wait for a server
+		hs, err = acquire(ctx, 1) // retry, since TryAcquire does not wait out an outage
 	}
 	if err != nil {
 		return err

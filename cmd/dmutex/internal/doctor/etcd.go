@@ -37,7 +37,7 @@ func Etcd(ctx context.Context, connect func() (*clientv3.Client, error), prefix,
 	first := slices.IndexFunc(members, func(m etcdMember) bool { return m.status.GetLeader() != 0 })
 	for _, m := range members {
 		for _, f := range m.findings {
-			// If any member has a leader, this member is not why locks fail.
+			// As long as some member has a leader, this member's problem does not prevent locking.
 			f.preventsLocking = f.preventsLocking && first < 0
 			all = append(all, f)
 		}
@@ -57,7 +57,7 @@ func Etcd(ctx context.Context, connect func() (*clientv3.Client, error), prefix,
 type etcdMember struct {
 	serverFindings
 	status *pb.StatusResponse // nil if it is not known
-	denied bool               // it answers, but does not tell this user its status
+	denied bool               // the member answers, but this user may not read its status
 }
 
 func (m *etcdMember) check(ctx context.Context, client *clientv3.Client) {

@@ -29,7 +29,8 @@ func checkPrefix(ctx context.Context, kv clientv3.KV, prefix string, cluster *se
 	}
 }
 
-// hasLocks reports whether the etcd backend has stored its offset key or a lock under prefix.
+// hasLocks reports whether the etcd backend has stored data under prefix: a lock, or the key
+// "offset" from which it computes tokens.
 func hasLocks(ctx context.Context, kv clientv3.KV, prefix string) bool {
 	if offset, err := kv.Get(ctx, prefix+"offset"); err == nil && len(offset.Kvs) > 0 {
 		return true

@@ -32,7 +32,7 @@ func Redis(ctx context.Context, o *redis.Options, urls []string) (all []Finding)
 func checkRedisServer(ctx context.Context, options *redis.Options, url string, quorum bool, servers map[string]string) []Finding {
 	b, refusal := redis.Open(ctx, options, url)
 	if _, invalid := errors.AsType[*backend.InvalidError](refusal); invalid {
-		return nil // the caller's own Open reports it
+		return nil // the caller reports this error when it opens the backend
 	}
 	o, err := goredis.ParseURL(withoutLockParams(url))
 	if refusal == nil {
@@ -56,7 +56,7 @@ func checkRedisServer(ctx context.Context, options *redis.Options, url string, q
 	if !s.checkLatency(ctx) {
 		return s.findings
 	}
-	d, _ := b.(*redis.Backend).Deployment(ctx) // check reports a failure of INFO
+	d, _ := b.(*redis.Backend).Deployment(ctx) // if INFO fails, s.check reports that below
 	s.hasQuarantine = d.Quarantine > 0
 	s.check(ctx)
 	if !quorum && (s.hasQuarantine || d.Online > 0) {

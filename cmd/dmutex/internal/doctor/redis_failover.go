@@ -14,7 +14,7 @@ import (
 func checkClusterOrSentinels(ctx context.Context, o *redis.Options, address string) []Finding {
 	b, err := redis.Open(ctx, o, address)
 	if err != nil {
-		return nil // the caller's own Open reports it
+		return nil // the caller reports this error when it opens the backend
 	}
 	defer b.Close(ctx)
 	d, err := b.(*redis.Backend).Deployment(ctx)

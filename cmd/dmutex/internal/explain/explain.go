@@ -81,7 +81,7 @@ func walkErrors(err error, visit func(error)) {
 // directCauses returns the errors that err wraps directly. Some may be nil.
 func directCauses(err error) []error {
 	switch e := err.(type) {
-	case *backend.QuorumError: // its Unwrap leaves some out
+	case *backend.QuorumError: // QuorumError.Unwrap omits the errors of some nodes
 		return e.Nodes
 	case interface{ Unwrap() []error }:
 		return e.Unwrap()

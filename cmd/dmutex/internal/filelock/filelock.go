@@ -218,8 +218,8 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	})
 }
 
-// extend starts the term of l, which ends no sooner than least. It raises a writer's token to
-// l.Token.
+// extend starts a new term of l.TTL. If the time least is later than that term's end, the hold
+// lasts until then. extend also raises a writer's token to l.Token.
 func (h *hold) extend(l backend.Lease, least time.Time) error {
 	now := time.Now()
 	to := lockState{h.token, least}

@@ -26,7 +26,7 @@ type holderDescription struct {
 
 	// Only a reader's file has these fields.
 	Run   time.Time `json:"run,omitzero"`    // when the current unbroken run of readers began
-	First bool      `json:"first,omitempty"` // this reader began that run
+	First bool      `json:"first,omitempty"` // this reader was the first of that run
 }
 
 // Describe notes in the file who has locked it.

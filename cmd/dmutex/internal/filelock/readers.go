@@ -106,7 +106,7 @@ type turnstile string
 
 // turnstileTTL is how long a turnstile stays closed after a writer has died or stopped. It is
 // several times the longest pause between two tries of a writer. All clients must agree on it,
-// since isClosed ignores a time that is twice as far ahead.
+// since isClosed treats a turnstile as open if its expiry is 2*turnstileTTL or more away.
 const turnstileTTL = time.Second
 
 // turnstileOf returns the turnstile that waiting writers close to hold back new readers. Its file

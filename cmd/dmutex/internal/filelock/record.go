@@ -130,7 +130,7 @@ func (r *lockedFile) readState() (s lockState, err error) {
 	line := make([]byte, stateLength)
 	n, err := r.ReadAt(line, 0)
 	if n == 0 && errors.Is(err, io.EOF) {
-		return s, nil // a new file
+		return s, nil // the file is new, and has no state yet
 	}
 	var ends int64
 	if _, err := fmt.Sscanf(string(line[:n]), stateFormat, &s.token, &ends); err != nil {

@@ -49,8 +49,8 @@ func (b *Backend) yieldToLegacyWriters(ctx context.Context, path string, others 
 }
 
 // blockReadersWhileWriterPolls closes the turnstile t to new readers whenever w sees a writer try
-// to lock. It ends when stop is called or the attempts cease. The next reader will notice any later
-// writer, and without a next reader that writer needs no help.
+// to lock. It ends when stop is called or the attempts cease. A writer that comes later does not
+// starve: either the next reader notices it, or no reader comes and the lock becomes free.
 func blockReadersWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
@@ -71,10 +71,10 @@ func blockReadersWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
 	}
 }
 
-// shouldPauseNewReaders reports whether new readers should stay out, in case a writer is waiting that they can't
-// watch for. run is how long readers have held the lock without a break. A gap is due in the last
-// tenth of the first minute, of the first two minutes, the first four, and so on, so eventually a
-// gap outlasts the readers' holds.
+// shouldPauseNewReaders reports whether new readers should stay out, to leave a gap for a waiting
+// writer that they can't detect. run is how long readers have held the lock without a break. The
+// gaps are the last tenth of the first 1, 2, 4, … minutes of the run. They keep growing, so
+// eventually a gap outlasts the readers' holds.
 func shouldPauseNewReaders(run time.Duration) bool {
 	period := time.Minute << bits.Len64(uint64(max(run, 0)/time.Minute))
 	return run >= period-period/10

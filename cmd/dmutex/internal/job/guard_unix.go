@@ -80,7 +80,7 @@ func (g *guard) send(o guardMessage) {
 	if g == nil {
 		return
 	}
-	line, _ := json.Marshal(o) // it has only numbers and strings
+	line, _ := json.Marshal(o) // can't fail: the message has only numbers and strings
 	if pipe, err := g.pipe.SyscallConn(); err == nil {
 		_ = pipe.Control(func(fd uintptr) {
 			_ = unix.SetNonblock(int(fd), true)
@@ -101,8 +101,8 @@ func Guard(args []string) bool {
 	for orders := bufio.NewReader(os.Stdin); ; {
 		if last.Deadline != 0 && orders.Buffered() == 0 && !stdinReadableBefore(last.Deadline) {
 			last.Tree.kill()
-			// Keep killing while the job is starting: a delayed dmutex may still start the command,
-			// and be stopped before it tells the guard.
+			// While the job is starting, repeat the kill. A delayed dmutex may still start the
+			// command, and then be suspended before it can send the command's PID to the guard.
 			for last.Tree.Starting && !stdinReadableBefore(monotonicNow()+scanInterval) {
 				last.Tree.kill()
 			}

@@ -58,7 +58,8 @@ func Find(name string) (string, error) {
 }
 
 func startError(name string, err error) *NotRun {
-	if errors.Is(err, syscall.ENOENT) { // the command's own file exists
+	// The command's own file exists, so ENOENT refers to its interpreter.
+	if errors.Is(err, syscall.ENOENT) {
 		return &NotRun{127, fmt.Errorf("%s: the interpreter that it names does not exist", name)}
 	}
 	if errors.Is(err, syscall.ENOEXEC) {

@@ -136,7 +136,7 @@ func (j *Job) Follow() {
 	j.joinSharedGroup()
 	j.tree.Group, j.group = j.tree.Command, j.tree.Command
 	// In a pipeline, keep the terminal and relay its signals, since a pager may need the terminal.
-	// A calling script that only waits does not.
+	// Otherwise the job can have it: a script that only waits for dmutex needs no terminal.
 	j.relaysSignals = inPipeline()
 	if !j.relaysSignals && j.tty.inForeground() {
 		j.Resume()
@@ -257,7 +257,8 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 		return // the command wanted the terminal, and can have it now
 	}
 	if session, err := unix.Getsid(0); err != nil || session == j.originalGroup {
-		// No shell started this process group, so no shell would continue it. Continue it here.
+		// No shell started this process group, so no shell would send it SIGCONT. Send that signal
+		// here instead of suspending.
 		if j.sharesProcessGroup() {
 			_ = syscall.Kill(-j.originalGroup, syscall.SIGCONT)
 		}
@@ -277,7 +278,8 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 	// Ctrl-Z.
 	defer ignoreSignal(syscall.SIGCONT, signals)()
 	if j.sharesProcessGroup() {
-		// In the job's group, this process would get a copy of each Ctrl-Z.
+		// Ignore SIGTSTP. This process is about to join the job's group, where it would get a copy
+		// of each Ctrl-Z.
 		defer ignoreSignal(syscall.SIGTSTP, signals)()
 		j.joinSharedGroup()
 		// Stop only if the command is still stopped. The rest of the process group was stopped by
@@ -305,7 +307,7 @@ func (j *Job) stoppedCommand() (process, bool) {
 	return process{}, false
 }
 
-// ignoreSignal discards a signal until restore is called. From then on, c is notified of it.
+// ignoreSignal discards the signal s until restore is called. After restore, s is delivered to c.
 func ignoreSignal(s os.Signal, c chan<- os.Signal) (restore func()) {
 	if signal.Ignored(s) {
 		return func() {}
@@ -335,9 +337,10 @@ func (j *Job) stopProcesses(all []process, s syscall.Signal) (denied []Process) 
 	return j.tree.sendSignal(all, s)
 }
 
-// awaitNestedDmutexStop gives each dmutex within the job time to stop itself. Where stopSelfIf is
-// not atomic, a dmutex that is stopped just before it stops itself could stop again after fg. The
-// wait is limited, since a dmutex that the terminal's signal has not reached never stops itself.
+// awaitNestedDmutexStop gives each dmutex within the job time to stop itself. That matters on
+// systems where stopSelfIf is not atomic. If this process stopped a nested dmutex that was about to
+// stop itself, that dmutex could stop a second time after fg. The wait is limited, since a dmutex
+// never stops itself if the terminal's signal has not reached it.
 func (j *Job) awaitNestedDmutexStop() {
 	for end := time.Now().Add(500 * time.Millisecond); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		all := j.tree.scan()
@@ -352,8 +355,9 @@ func (j *Job) awaitNestedDmutexStop() {
 // Resume continues the command's process group and the processes that dmutex has stopped. If dmutex
 // has the terminal, Resume gives it to the job.
 //
-// It skips the processes that fg or a nested dmutex continues. A second SIGCONT would undo a Ctrl-Z
-// that was typed since the first, but only for a part of the pipeline, and the shell would hang.
+// It skips the processes that get their SIGCONT from fg or from a nested dmutex. The user may have
+// typed Ctrl-Z again since then. A second SIGCONT would undo that for only a part of the pipeline,
+// and the shell would hang.
 func (j *Job) Resume() {
 	afterFg := j.resumedByFg && j.HasTerminal()
 	// Scan before handing over the terminal. Otherwise the SIGCONT below would discard a Ctrl-Z

@@ -8,12 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stopSelfIf stops this process if needed reports true, and returns when it is continued. A SIGCONT
-// that arrives after needed was called cancels the stop, however late this process runs. SIGTSTP
-// has to be ignored.
+// stopSelfIf stops this process if needed reports true, and returns when it is continued. The
+// caller must be ignoring SIGTSTP.
 //
-// For that, the stop signal is sent first, and stays blocked during the check: SIGCONT discards
-// pending stop signals. It is SIGTSTP, since SIGSTOP can't be blocked.
+// A SIGCONT that arrives after needed was called cancels the stop, however late this process runs.
+// To achieve that, stopSelfIf sends the stop signal first, and keeps it blocked while it calls
+// needed: SIGCONT discards pending stop signals. It uses SIGTSTP, since SIGSTOP can't be blocked.
 func stopSelfIf(needed func() bool) {
 	ignoring, err := swapSigaction(unix.SIGTSTP, sigaction{})
 	if err != nil {

@@ -31,10 +31,10 @@ type processTree struct {
 	// that dmutex inherited through exec.
 	Foreign []int
 
-	// Mark is an environment entry that identifies the job's processes. If the job shares a process
-	// group, Shared is that group, and Mark distinguishes the job's orphans from the other programs
-	// in it. While Starting is set, the command's PID is not known, and a process with Mark belongs
-	// to the job in any group.
+	// Shared is the process group that the job shares with other programs, if any. Starting is set
+	// while the command's PID is not known yet. Mark is an environment entry that identifies the
+	// job's processes. It distinguishes the job's orphans from the other programs in Shared. While
+	// Starting is set, every process with Mark belongs to the job, whatever its group.
 	Shared   int
 	Starting bool
 	Mark     string

@@ -16,7 +16,8 @@ var helperReapDelay = 200 * time.Millisecond
 // waitChild waits until the command or an adopted process ends or stops, and returns its PID.
 //
 // Meanwhile a backend's client may start a helper process to renew its credentials. The client
-// fails if someone else reaps that helper. Helpers are in this process's group, and the job is not.
+// fails if someone else reaps that helper, so waitChild gives the client time to do so. It
+// recognizes helpers by their process group: they are in this process's group, and the job is not.
 func waitChild(command int, status *syscall.WaitStatus) (int, error) {
 	for {
 		pid, err := peekChild(unix.P_ALL, 0, unix.WEXITED|unix.WSTOPPED)

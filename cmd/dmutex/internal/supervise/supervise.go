@@ -49,14 +49,15 @@ type Outcome struct {
 
 // Run waits for the end of a job that was started under a lock, and passes signals on to it.
 //
-// If the lock is not renewed, Run asks the job to stop killAfter before the lock ends, and kills it
-// just before that end. If the lock was taken away, Run kills the job at once.
+// If the lock is not renewed, Run asks the job to stop when the lock has only killAfter left, and
+// kills the job just before the lock ends. If the lock was taken away, Run kills the job at once.
 //
 // If the command fails or a signal ends it, Run stops the rest of the job too, within killAfter. If
-// it ends by itself with exit code 0, the processes that it leaves behind live on.
+// the command ends by itself with exit code 0, the processes that it leaves behind live on.
 //
-// Run calls denied, which must not block, once for each process that it may not signal. It waits
-// for such a process while the lock lasts, or until another signal asks it to end.
+// Run calls denied once for each process that it has no permission to signal. denied must not
+// block. Run waits for such a process while the lock lasts, or until dmutex gets another
+// termination signal.
 func Run(lock Lock, j *job.Job, signals chan os.Signal, killAfter time.Duration, denied func(job.Process)) Outcome {
 	s := supervisor{lock: lock, job: j, killAfter: killAfter, onDenied: denied}
 	defer j.Leave()
@@ -73,8 +74,8 @@ func Run(lock Lock, j *job.Job, signals chan os.Signal, killAfter time.Duration,
 			case lock.Err() != nil || !s.killedAt.IsZero():
 			case byItself && e.Code == 0:
 				return s.outcome(false)
-			// The command failed. It may have exited on a Ctrl-C, which this process does not see,
-			// so stop its remaining processes soon.
+			// The command failed, so stop its remaining processes soon. The cause may have been a
+			// Ctrl-C, which this process does not see.
 			case byItself:
 				s.stopRemainingAt = time.Now().Add(min(lingerTime, killAfter/2))
 			default:
@@ -128,8 +129,8 @@ type supervisor struct {
 
 	relayedCtrlC      bool
 	toldToEnd         bool      // the job got a signal that ends most programs
-	signalled         bool      // dmutex got such a signal, and passed it on
-	signalledAfterEnd bool      // dmutex got such a signal after the command had ended
+	signalled         bool      // dmutex got a termination signal, and passed it on
+	signalledAfterEnd bool      // dmutex got a termination signal after the command had ended
 	expiring          bool      // the job is being stopped because the lock ends
 	killedAt          time.Time // when the job was first killed
 	deniedPIDs        []int     // the processes that could not be signalled
@@ -195,8 +196,8 @@ func (s *supervisor) stop() {
 	s.reportDenied(s.job.Stop())
 }
 
-// kill kills the job. Each check calls it again, since a process may have been about to start
-// another.
+// kill kills the job. enforceDeadlines calls it repeatedly, since a process may have been about to
+// start another.
 func (s *supervisor) kill() {
 	if s.killedAt.IsZero() {
 		s.killedAt = time.Now()

@@ -13,7 +13,7 @@ import (
 // Client is one client of the backend.
 type Client struct {
 	Basic    backend.Backend // serves Acquire, Renew and Release
-	Optional *backend.Stack  // serves the other calls
+	Optional *backend.Stack  // serves the calls of the optional interfaces
 }
 
 type verb string

@@ -105,9 +105,9 @@ func (p *player) declinesTerm(c *call) bool {
 	return failed && (!c.subject.granted || c.lease.TTL != p.ownerOf(c.subject).lease.TTL)
 }
 
-// giveUp stops the sequence after a call whose outcome is unknown. That is a fault only if the call
-// keeps failing, although the store is neither out of service nor full, and most of its term is
-// left.
+// giveUp stops the sequence after a call whose outcome is unknown, and retries that call. It
+// returns a fault only if the call keeps failing while most of its term is left, and the store is
+// neither out of service nor full.
 func (p *player) giveUp(ctx context.Context, failed call) *model.Fault {
 	p.stopped = true
 	hasTerm := slices.Contains([]verb{acquireVerb, renewVerb, transferVerb, parkVerb}, failed.verb)

@@ -16,8 +16,8 @@ type Limits struct {
 	Unfenced bool // tokens are zero, or mean nothing
 	Endless  bool // a lease may outlast its term by any time
 
-	// A lease whose TTL is at most Term must be gone Late after it expires. Longer leases have no
-	// such deadline: the contract allows any delay, and the harness bounds it only for Term.
+	// Late is how long a key may stay locked after its lease expires, if the TTL is at most Term.
+	// Longer leases have no bound: the contract allows any delay, and the harness covers only Term.
 	Term, Late time.Duration
 }
 
@@ -46,22 +46,22 @@ type hold struct {
 
 	// The token is in this range. A Renew that asserts a larger token need not change it.
 	minToken, maxToken backend.Token
-	firstToken         backend.Token // a park keeps the token that it began with
+	firstToken         backend.Token // the hold's first token, which a park may keep
 
 	longestTerm time.Duration // the longest term that the owner has asked for
 
 	termEnd, parkEnd time.Time // the key was promised to stay locked until these times
-	validUntil       time.Time // the end of the validity; a repeated Acquire promises more
+	validUntil       time.Time // the lease's Until; a repeated Acquire can promise longer
 	expiresBy        time.Time // the latest time at which the hold may end
 }
 
 func (h *hold) promisedUntil() time.Time { return later(h.termEnd, h.parkEnd) }
 
-// surelyLocksKeyDuring reports whether h must have locked the key throughout c; mayLockKeyDuring, if it may have.
+// These report whether h must have locked the key throughout c, and whether it may have.
 func (h *hold) surelyLocksKeyDuring(c *call) bool { return c.answered.Before(h.promisedUntil()) }
 func (h *hold) mayLockKeyDuring(c *call) bool     { return c.asked.Before(h.expiresBy) }
 
-// surelyOwnsKeyDuring reports whether h must have been the holder throughout c; mayOwnKeyDuring, if it may have.
+// These report whether h must have been the holder throughout c, and whether it may have.
 func (h *hold) surelyOwnsKeyDuring(c *call) bool { return h.surelyLocksKeyDuring(c) && !h.revoked }
 func (h *hold) mayOwnKeyDuring(c *call) bool     { return h.mayLockKeyDuring(c) && !h.revoked && !h.lost }
 
@@ -211,7 +211,7 @@ func (s *keyState) allowNewTerm(h *hold, c *call) {
 	s.extendExpiryBound(h, c, h.longestTerm)
 }
 
-// extendExpiryBound notes that c may have locked the key for h for the duration d.
+// extendExpiryBound moves h.expiresBy later, since c may have locked the key for the duration d.
 func (s *keyState) extendExpiryBound(h *hold, c *call, d time.Duration) {
 	h.expiresBy = later(h.expiresBy, s.latestEnd(c.answered, d))
 }

@@ -22,7 +22,7 @@ type Config struct {
 
 	ShortestTerm time.Duration
 	LongestTerm  time.Duration // the longest term that the backend accepts
-	LongestPause time.Duration // a step that would wait longer does not wait
+	LongestPause time.Duration // longer pauses are skipped
 }
 
 // owner is a caller, with the lease that it knows of.
@@ -30,7 +30,7 @@ type owner struct {
 	*hold
 	client  Client
 	lease   backend.Lease // the last grant or renewal, or else the attempt
-	retired bool          // it may not acquire any more
+	retired bool          // the owner must not call Acquire again
 }
 
 // player plays one sequence.
@@ -119,7 +119,7 @@ func (p *player) latestHoldEnd(end func(*hold) time.Time) time.Time {
 	return latest
 }
 
-// sleepUntilNearExpiry sleeps until just one more call fits in before the key may expire.
+// sleepUntilNearExpiry sleeps until there is just time for one call before the key may expire.
 func (p *player) sleepUntilNearExpiry(s Step) {
 	if p.lastGranted != nil {
 		lead := scaleByFraction(p.lastGranted.lease.TTL, s) + 2*p.lastLatency + time.Millisecond

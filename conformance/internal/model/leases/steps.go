@@ -1,9 +1,9 @@
 // Package leases compares a backend with a model of the contract of package backend.
 //
-// A sequence makes one call at a time, on a key of its own. The model knows two times of each hold:
-// until when it was promised, and by when it has to be over. Between the two, the hold may or may
-// not exist. A call counts as early only if it returned before a time, and as late only if it began
-// after a time, so no stall of the machine can make a correct answer look wrong.
+// A sequence makes one call at a time, on a key of its own. For each hold, the model knows the
+// earliest and the latest time at which it may end. Between the two, the hold may or may not exist.
+// A call counts as before such a time only if it returned before it, and as after only if it began
+// after it. So a stall of the machine can't make a correct answer look wrong.
 //
 //	steps.go    the random steps
 //	player.go   turns steps into calls
@@ -12,7 +12,7 @@
 //	model.go    the state of the key, and the rules of Acquire, Renew and Release
 //	optional.go the rules of Park, Transfer, Revoke and Inspect
 //
-// Wait is left out, since a queue of waiters may refuse any call.
+// Wait is left out, since a backend with queued waiters may refuse any call.
 package leases
 
 import (
@@ -53,7 +53,7 @@ const (
 	farToken
 )
 
-// startChoice is the Start of a call.
+// startChoice selects the Lease.Start that a call passes.
 type startChoice int
 
 const (
@@ -62,19 +62,19 @@ const (
 	startedEarlier
 )
 
-// Step is one call or pause. The zero value of each option is the usual call. The player skips a
-// step that the contract forbids at that point, or that the backend does not offer.
+// Step is one call or pause. Fields that are left zero select an ordinary call. The player skips a
+// step that the contract forbids at that point, or that the backend does not support.
 type Step struct {
 	action      action
 	ownerChoice int           // zero picks the last grant's owner; other numbers pick any owner
-	peer        bool          // a new owner uses the second client
+	peer        bool          // if the step creates an owner, it uses Config.Peer
 	term        time.Duration // zero is the owner's last term, or the shortest for a new owner
 
-	// fraction is the part of the remaining time that a pause takes, or the part of the last term
-	// by which acquireBeforeEnd is early or pausePastExpiry is late.
+	// fraction scales a sleep. A pause lasts this fraction of the remaining time. acquireBeforeEnd
+	// is early, and pausePastExpiry is late, by this fraction of the last term.
 	fraction float64
 
-	shortenBy float64 // if set, the term is the promised time left, less this fraction
+	shortenBy float64 // if not zero, the TTL is the lease's time left * (1 - shortenBy)
 	token     tokenChoice
 	start     startChoice
 	reader    bool
@@ -133,7 +133,7 @@ type generator struct {
 	*rand.Rand
 	actions    []action
 	readers    bool
-	shortTerms bool // use only the shortest term, since no other term has to expire
+	shortTerms bool // use only the shortest term: longer ones need not expire on time
 }
 
 // chooseMix leaves some actions out and makes others frequent, so that long runs of one call occur

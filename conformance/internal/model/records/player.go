@@ -31,7 +31,7 @@ type player struct {
 	stopped bool // set after a fault, or a call with an unknown outcome
 }
 
-// request is a step's call. Its context is cancelled when the step is over.
+// request has the context and the client for a step's call. The context ends with the step.
 type request struct {
 	ctx    context.Context
 	store  cas.Store
@@ -112,8 +112,8 @@ func (p *player) withOneContext(s Step, call func(request) *model.Fault, times i
 	}
 }
 
-// logAnswer logs a call, and reports whether it has an answer to judge. If not, the sequence stops,
-// and the result is a fault unless the store is out of service or full.
+// logAnswer logs a call, and reports whether it has an answer to judge. If not, logAnswer stops the
+// sequence, and also returns a fault unless the store is out of service or full.
 func (p *player) logAnswer(q request, asked time.Time, question, answer string, err error) (bool, *model.Fault) {
 	if err != nil {
 		answer = fmt.Sprintf("%.300s", err)

@@ -35,8 +35,8 @@ const (
 	noVersion
 )
 
-// Step is one call or pause. The zero value of each option is the usual call. The player skips a
-// step that the store does not offer.
+// Step is one call or pause. Fields that are left zero select an ordinary call. The player skips a
+// step that the store does not support.
 type Step struct {
 	action  action
 	key     int  // 0 or 1

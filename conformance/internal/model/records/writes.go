@@ -16,8 +16,8 @@ import (
 // maxPadding keeps a record below cas.MaxRecord.
 const maxPadding = cas.MaxRecord - 1000
 
-// newRecordParts returns a unique record, split where its tokens belong. The record is valid, since a
-// store may parse it, and other clients may share the store.
+// newRecordParts returns a unique record in parts, which the caller joins with a token. The record
+// has to be valid, since a store may parse it, and other clients may share the store.
 func newRecordParts(s Step) [][]byte {
 	head := fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":`, rand.Text())
 	tail := "}"
@@ -82,7 +82,7 @@ func (p *player) swap(q request, r *record, version, data string) *model.Fault {
 	return model.Faultf(model.Exclusion, "%s has that version and nobody else writes it, want no conflict", r.name)
 }
 
-// mayCreate reports whether a Swap may succeed whatever its version is.
+// mayCreate reports whether a Swap may create the missing record r even with a wrong version.
 func mayCreate(s cas.Store, r *record) bool {
 	_, deletes := s.(cas.Deleter)
 	_, deletesBatches := s.(cas.BatchDeleter)
@@ -150,7 +150,7 @@ func (p *player) remove(q request, r *record, version string) *model.Fault {
 		return f
 	}
 	switch {
-	case r.version == "": // either answer will do
+	case r.version == "": // there is no record, so both nil and ErrConflict are correct
 	case version != r.version && err == nil:
 		return model.Faultf(model.Exclusion, "%s has the version %.40q, want cas.ErrConflict", r.name, r.version)
 	case version == r.version:
@@ -186,7 +186,7 @@ func (p *player) removeBatch(q request, versions map[*record]string) *model.Faul
 		return f
 	}
 	clear(passed)
-	if err != nil || deleted > len(matching) { // a request that arrives twice counts fewer
+	if err != nil || deleted > len(matching) { // a resent request may report fewer deletions
 		return model.Faultf(model.NoOrphans, "want %d removed, and no error", len(matching))
 	}
 	for _, r := range matching {

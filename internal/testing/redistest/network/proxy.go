@@ -41,7 +41,7 @@ type Proxy struct {
 	lag          lag
 	traffic      Traffic
 	trafficHeld  [2]bool       // indexed by direction
-	changed      chan struct{} // closed when held has changed
+	changed      chan struct{} // closed when trafficHeld has changed
 	losses       []*plannedLoss
 	heldRequests []*heldRequest
 	rng          *rand.Rand

@@ -1,4 +1,4 @@
-// This file replaces program/connect.go, to run the program on sessions.
+// This file replaces program/connect.go, so that the adapters lock through a mutex.Session.
 
 package main
 

@@ -78,7 +78,7 @@ func run(ctx context.Context, mode, key string, urls []string) error {
 	return errors.Join(lines.Err(), s.Close(ctx), b.Close(ctx))
 }
 
-// hold has the lock until unlock is closed.
+// hold acquires the lock, and keeps it until the channel unlock is closed.
 func hold(ctx context.Context, m *mutex.Leased, worker string, unlock <-chan struct{}) {
 	h, err := m.Hold(ctx)
 	if err != nil {

@@ -31,7 +31,8 @@ func main() {
 
 func run(ctx context.Context, mode, key string, urls []string) error {
 	options := &redis.Options{Unordered: true}
-	// A released version without this option always leaves gaps.
+	// Use reflection, since a released version may lack Options.Gaps. Such a version always acts as
+	// if the option were set.
 	if gaps := reflect.ValueOf(options).Elem().FieldByName("Gaps"); gaps.IsValid() {
 		gaps.SetBool(mode == "gaps")
 	}

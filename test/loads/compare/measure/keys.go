@@ -101,8 +101,8 @@ func lockWhileOtherCallsHang(w *simulation, leastRate, mostRate int) {
 	w.useFreeKeysAtRate(s, drawParam(w, "rate", 20, 100), length, sec)
 }
 
-// waitersGiveUpLoad has many waiters give up at once. Soon afterwards their keys are unlocked, and another
-// process wants them.
+// waitersGiveUpLoad has many waiters give up at once. Soon afterwards their keys are unlocked, and
+// another process wants them.
 func waitersGiveUpLoad(w *simulation) {
 	const waitFor = 4 * sec
 	s := w.newHolder(10)

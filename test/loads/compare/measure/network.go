@@ -41,7 +41,7 @@ func (n *network) setLatency(l latency) {
 	n.latency = l
 }
 
-// slowDown adds d to the round trips of the requests that are slow.
+// slowDown adds d to the round trip of each request for which isSlow returns true.
 func (n *network) slowDown(d time.Duration, isSlow func(request) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

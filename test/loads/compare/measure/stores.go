@@ -30,7 +30,9 @@ func newMemory() clientFactory {
 			}
 			r := request{key: c.Keys()[0], writes: !c.Wait && c.Op != backend.OpInspect}
 			cut := send(ctx, r, func() { reply, err = c.Next(ctx) })
-			if cut != nil && !errors.Is(err, cut) { // a Wait that ctx has ended keeps its own reply
+			// If the call has itself returned ctx's error, as a cancelled Wait does, keep its
+			// reply.
+			if cut != nil && !errors.Is(err, cut) {
 				return backend.Reply{}, cut
 			}
 			return reply, err

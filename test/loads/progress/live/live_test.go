@@ -43,8 +43,8 @@ type server struct {
 	addr    string
 	connect func(t *testing.T, way route) (backend.Backend, error)
 
-	// maxIdleShareWithDeadWaiters replaces the bound on the lock's idle time in the load "dead waiters",
-	// unless it is zero.
+	// maxIdleShareWithDeadWaiters replaces the bound on the lock's idle time in the load "dead
+	// waiters", unless it is zero.
 	maxIdleShareWithDeadWaiters float64
 
 	// maxWaiterRequests, if set, raises the limit on the requests that a waiter may send while it

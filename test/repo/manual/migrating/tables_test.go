@@ -19,8 +19,9 @@ func TestEveryCallInTheTablesIsRun(t *testing.T) {
 		cells := strings.Split(row, "|")
 		ours := cells[len(cells)-2]
 		for _, call := range code.FindAllStringSubmatch(ours, -1) {
-			// A bare Unlock in the table must not match h.Unlock(ctx), since a mutex's Unlock
-			// differs: it ends anybody's hold.
+			// A plain "Unlock" in the table means the mutex's method, so it must not match
+			// h.Unlock(ctx). The two differ: a mutex's Unlock ends the current hold, whoever took
+			// it.
 			if !regexp.MustCompile(`[^.\w]` + regexp.QuoteMeta(call[1]) + `\W`).MatchString(run) {
 				t.Errorf("calls_test.go does not run %s", call[0])
 			}

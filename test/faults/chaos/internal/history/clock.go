@@ -38,9 +38,9 @@ func (c Clock) Now() int64 { return machine.ReadClock(unix.CLOCK_BOOTTIME) }
 // suspension.
 const suspendThreshold = 10 * time.Millisecond
 
-// Of converts the instant that ask returns from this process's clock to the machine's. If the
-// machine was suspended meanwhile, it calls ask again, since the instant could be on either side of
-// the suspension.
+// Of calls ask, and converts its result from this process's clock to the machine's clock. If the
+// machine was suspended during the call, it calls ask again, since the result could date from
+// before or after the suspension.
 func (c Clock) Of(ask func() time.Time) int64 {
 	for before := suspendedTime(); ; {
 		t := ask()

@@ -44,10 +44,11 @@ func lockModel(fenced bool) porcupine.Model {
 // checked with its neighbours. Leaving holds out never makes a correct history look wrong.
 const windowSize = 40
 
-// CheckLinearizable checks holds with porcupine, window by window. A grant happens between its call
-// and its return. A hold ends after its release was sent or, if it expired, at any time after its
-// validity. Expiry is legal, and so is a key that stays locked without a holder. If a process was
-// stopped as it got a grant, the validity may end before the grant is logged.
+// CheckLinearizable uses the porcupine checker to test that the holds are linearizable, windowSize
+// holds at a time. A grant takes effect between its call and its return. A hold ends after its
+// release was sent or, if it expired, at any time after its validity ended. Expiry is legal, and so
+// is a key that stays locked without a holder. If a process was stopped just as it got a grant, the
+// validity may end before the grant is logged.
 func CheckLinearizable(all []Hold, fenced bool) (found []Violation, windows int) {
 	m := lockModel(fenced)
 	for key, holds := range grantsByKey(all) {

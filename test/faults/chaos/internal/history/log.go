@@ -18,8 +18,8 @@ const (
 	Grant  = "grant"  // logged with the token and the end of validity, just after the grant
 	Refuse = "refuse" // logged with the class of the error, if the lock was not granted
 
-	// Believe is logged with the end of validity. The hold was valid at the instant of logging or
-	// later.
+	// Believe means that the holder checked its hold, at the event's time or later, and found it
+	// valid. It is logged with the end of validity.
 	Believe = "believe"
 
 	Lose    = "lose"    // logged with the end of validity, just after the holder learned of a loss
@@ -63,7 +63,7 @@ type Hold struct {
 	Returned int64 // when the holder saw the grant
 	Refused  string
 	Token    int64
-	Until    int64 // the end of validity that the holder was shown last
+	Until    int64 // the end of validity, as last reported to the holder
 	Believed int64 // when the holder last checked the hold and found it valid
 	Lost     int64
 	Released int64
@@ -173,7 +173,7 @@ func (h *Hold) applyEvent(f []string) (err error) {
 	return err
 }
 
-// Grants returns the granted holds, in the order in which their holders were told.
+// Grants returns the granted holds, sorted by the time at which the holder saw the grant.
 func Grants(all []Hold) []Hold {
 	granted := slices.DeleteFunc(slices.Clone(all), func(h Hold) bool { return !h.Granted() })
 	slices.SortFunc(granted, func(a, b Hold) int { return cmp.Compare(a.Returned, b.Returned) })

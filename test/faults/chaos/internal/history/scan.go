@@ -26,7 +26,7 @@ func (v Violation) String() string {
 	return s
 }
 
-// The values of Violation.Law. Each describes how a law was broken.
+// These are the values of Violation.Law. Each describes a broken guarantee.
 const (
 	HoldsOverlap = "two held the lock at once"
 	TokenFell    = "a later hold has no larger token"

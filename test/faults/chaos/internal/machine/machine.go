@@ -153,12 +153,13 @@ type (
 	}
 )
 
-// serveClockCalls answers the process's clock readings, one at a time. The process may be stopped or
-// killed at any time, and repeats its reading when it continues.
+// serveClockCalls answers the process's clock_gettime calls, one at a time. The process may be
+// stopped or killed at any time. A stopped process repeats its call when it continues.
 func (m *Machine) serveClockCalls() {
 	runtime.LockOSThread() // never unlocked, so no other goroutine inherits the thread's priority
 	atOnce := unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_FIFO, Priority: 1}
-	unix.SchedSetAttr(0, &atOnce, 0) // if this is not allowed, reading the clock is slow
+	// Ask for real-time priority. If that is denied, the process reads its clock slowly.
+	unix.SchedSetAttr(0, &atOnce, 0)
 	defer m.markGone()
 	for {
 		var q seccompRequest

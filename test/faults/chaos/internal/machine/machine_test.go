@@ -139,7 +139,7 @@ func TestMonotonicClockStopsWhileSuspended(t *testing.T) {
 		}
 	}
 	begun = time.Now()
-	p.suspendFor(time.Second) // while the child is in time.Sleep
+	p.suspendFor(time.Second) // the child is in time.Sleep during this suspension
 	if p.readDurations(&napped); time.Duration(napped) < childSleep || time.Since(begun) < time.Second+childSleep/2 {
 		t.Errorf("it slept for %v by its clock, and %v of ours", time.Duration(napped), time.Since(begun))
 	}
@@ -177,7 +177,7 @@ func TestAdoptFailsIfTheProcessEnds(t *testing.T) {
 	}
 }
 
-// A process continues after Enter, however busy it was.
+// A process must not hang after it has called Enter, however busy it was at that moment.
 func TestBusyProcessIsAdopted(t *testing.T) {
 	for range 20 {
 		p := startChild(t, busyChild)

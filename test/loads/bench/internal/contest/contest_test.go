@@ -83,7 +83,8 @@ func TestBenchmarkMeasuresEveryKindOfScenario(t *testing.T) {
 			}
 		}
 	}
-	// A client that bypassed the links would send nothing over them.
+	// Check that no client bypasses the delay proxies: they must have counted requests from every
+	// peer.
 	for _, name := range namesOf(usualHoldScenarios) {
 		for peer := range all[name] {
 			if n := quantile(all.values(name, peer, requestsPerLockColumn.key), 0); !(n > 0) {

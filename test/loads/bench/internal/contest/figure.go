@@ -32,9 +32,9 @@ func (f figure) withRange() string {
 	return fmt.Sprintf("%s (%s–%s)", f, formatRounded(f.low), formatRounded(f.high))
 }
 
-// formatRatioTo formats the ratio of two figures, with two significant digits and at most two decimals,
-// or returns "–" if either is missing. It divides the rounded values that the table shows, so that
-// a reader can check the result.
+// formatRatioTo formats the ratio of two figures, with two significant digits and at most two
+// decimals, or returns "–" if either is missing. It divides the rounded values that the table
+// shows, so that a reader can check the result.
 func (f figure) formatRatioTo(other figure) string {
 	shown := func(f figure) float64 { return floatOrZero(strings.ReplaceAll(formatRounded(f.value), ",", "")) }
 	v := shown(f) / shown(other)

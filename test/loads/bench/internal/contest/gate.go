@@ -10,7 +10,7 @@ import (
 // more requests as more callers wait, until the machine is overloaded.
 type gatedClient struct {
 	Client
-	gateByKey sync.Map // maps each key to its channel gateLock.first
+	gateByKey sync.Map // maps each key to the channel that its gateLocks share
 }
 
 func withLocalQueue(c Client) *gatedClient { return &gatedClient{Client: c} }

@@ -18,7 +18,7 @@ var (
 
 	openLoadColumns = []column{waitMedianColumn, waitP99Column, failedCallsColumn, requestsPerLockColumn, handOverColumn, clientCPUColumn, serverCPUColumn}
 
-	// To save time, no library runs with its defaults under the short holds.
+	// To save time, shortHoldScenarios leaves out the untuned libraries.
 	usualHoldScenarios = withUntunedPeers(onEachDeployment(5*time.Millisecond, traffic{Calls: 250, PerSecond: 100}))
 	shortHoldScenarios = onEachDeployment(time.Millisecond, traffic{Calls: 330, PerSecond: 330})
 

@@ -111,7 +111,8 @@ func TestWaitTablesPoolAllRoundsAndShowEveryPeer(t *testing.T) {
 	wantContains(t, readmeWaitTable(a), "| one key, one server | 8 / 22 | 1 / 888 | 2 / 11 |")
 	wantContains(t, plot(a), ">22<", ">11<", ">33<", "from the best round to the worst")
 
-	// Without pooling, the middle round would give a 99th percentile of 1.
+	// Percentiles must be computed over the calls of all rounds together. The median round alone
+	// would give a 99th percentile of 1.
 	a[usualHoldScenarios[0].name][distmutexPeer] = []roundRecord{roundWith(1, 1), roundWith(1, 1), roundWith(50, 50)}
 	wantContains(t, a.waitTable(usualHoldScenarios), "| **distmutex** | 1 (1–50) | 50 (1–50) |")
 

@@ -24,7 +24,8 @@ func nativeLockScenario(on storeKind, processes int) scenario {
 		sc.name = "etcd-" + itoa(processes)
 		sc.title = "etcd, " + who
 		sc.peers = []string{concurrencyPeer, distmutexPeer}
-		// etcd serves a new watch that starts at a past revision only every 100 ms.
+		// Use longer rounds, since etcd takes up to 100 ms to serve a new watch that starts at a
+		// past revision.
 		sc.minRoundLength *= 2
 	} else {
 		sc.name = "postgres-" + itoa(processes)

@@ -35,8 +35,8 @@ func (a results) plotRows() (rows []plotRow) {
 	return rows
 }
 
-// plot draws the waits with the usual holds, in a panel for the median and one for the 99th
-// percentile.
+// plot returns an SVG of the wait times in usualHoldScenarios, with one panel for the median and
+// one for the 99th percentile.
 func plot(a results) string {
 	const top, bottom = 46, 36
 	rows := a.plotRows()

@@ -70,8 +70,8 @@ func (sc scenario) withLink(link time.Duration) scenario {
 	return sc
 }
 
-// withTopology converts a single-server scenario to sentinels or a cluster. It leaves out the bare
-// client and Unsharded, which the single-server scenario covers.
+// withTopology converts a single-server scenario to sentinels or a cluster. It leaves out barePeer
+// and distmutexUnshardedPeer, since the single-server scenario already measures them.
 func (sc scenario) withTopology(t topology) scenario {
 	sc.name = fmt.Sprintf("%s-%s", t, sc.name)
 	sc.title = fmt.Sprintf("%s, %s", t, sc.title)
@@ -99,7 +99,7 @@ func namesOf(all []scenario) (names []string) {
 	return names
 }
 
-// findScenario returns the scenario with a name.
+// findScenario returns the scenario with the given name.
 func findScenario(name string) (sc scenario, found bool) {
 	i := slices.IndexFunc(scenarios, func(sc scenario) bool { return sc.name == name })
 	if i < 0 {
@@ -128,7 +128,8 @@ var closedLoopScenarios = []scenario{
 
 	{name: "nodes", title: "5 nodes, 1 goroutine, free key", peers: quorumPeers, servers: 5, processes: 1,
 		job: oneGoroutine.job, columns: nodeColumns},
-	// This job does not set Patient, since a Lock may wait a long time for the dead node.
+	// A Lock may wait a long time for the dead node. So Patient is not set, and the end of the
+	// round cancels the Lock.
 	{name: "dead1", title: "5 nodes, one dead", peers: quorumPeers, servers: 5, processes: 1, fault: func(s *serverSet) { s.primaries[0].Kill() },
 		job: jobSpec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true}, columns: []column{rateColumn, rateRatioColumn, cycleMedianColumn, cycleP99Column, slowestCycleColumn, firstCycleColumn}},
 	{name: "nodes-processes", title: "5 nodes, 16 processes, one key", peers: quorumPeers[1:], servers: 5, processes: 16, minRoundLength: 2 * contendedRoundLength,

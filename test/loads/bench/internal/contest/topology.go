@@ -70,8 +70,8 @@ func monitorThroughLink(ctx context.Context, sentinels []string, l *delayLink) e
 	return nil
 }
 
-// announceProxyPorts has each node of a cluster announce the port of its link, and waits until every
-// node knows every link.
+// announceProxyPorts has each node of a cluster announce the port of its delay proxy, and waits
+// until every node knows every proxy.
 func announceProxyPorts(ctx context.Context, s *serverSet) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()

@@ -129,8 +129,8 @@ func TestMixedFleet(t *testing.T) {
 	}
 }
 
-// Released clients see a group of readers as one holder, whose term covers the terms of all
-// readers.
+// Clients of the earlier version see a group of readers as one holder, whose term covers the terms
+// of all readers.
 func TestReleasedClientBesideReaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, ctx := &table{rows: map[string]cas.Entry{}}, t.Context()
@@ -177,8 +177,8 @@ func TestReleasedClientBesideReaders(t *testing.T) {
 	})
 }
 
-// After a waiter misses its turn, the following turns are short, which a released waiter does not
-// expect.
+// After a waiter misses its turn, the next waiters get less time to take the lock. A distant waiter
+// of the earlier version does not know that rule, but must still be served in order.
 func TestFarReleasedWaiterBehindDeadOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := &table{rows: map[string]cas.Entry{}}

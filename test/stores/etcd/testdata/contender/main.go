@@ -33,7 +33,7 @@ func main() {
 	goOn := make(chan struct{})
 	for range 6 {
 		m := must(mutex.NewSession(b, &mutex.Options{TTL: time.Minute})).Mutex("key")
-		for range 2 { // a hand-over raises the token
+		for range 2 { // two goroutines, since passing the lock between them raises the token
 			go func() {
 				for {
 					h := must(m.Hold(context.Background()))
