@@ -70,8 +70,8 @@ var acceptedGaps = []acceptedGap{
 }
 
 // expiredInAnOutage reports whether a hold has expired while two requests in a row timed out. That
-// is an outage of over two seconds, and the first lease after a hand-over tolerates only one: see
-// doc/stores/redis.md.
+// is an outage of over two seconds, and the first lease after a hand-over lasts only two seconds: see
+// passedTerm in package redis.
 func (r *run) expiredInAnOutage(err error) bool {
 	lost, ok := errors.AsType[*mutex.LostError](err)
 	p := r.wire.plan
