@@ -118,8 +118,8 @@ func keyTTLs(ctx context.Context, c *goredis.Client) (map[string]time.Duration, 
 	lives := make(map[string]*goredis.DurationCmd)
 	pipe := c.Pipeline()
 	scan := c.Scan(ctx, 0, "*", 1000).Iterator()
-	for scan.Next(ctx) {
-		lives[scan.Val()] = pipe.PTTL(ctx, scan.Val())
+	for key := range scan.Vals(ctx) {
+		lives[key] = pipe.PTTL(ctx, key)
 	}
 	if err := scan.Err(); err != nil || len(lives) == 0 {
 		return nil, err

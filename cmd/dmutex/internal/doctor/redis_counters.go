@@ -58,14 +58,19 @@ func (s *redisChecker) checkCounters(ctx context.Context) {
 // returns keys in the order of their hashes, so its first pages are a fair sample.
 func (s *redisChecker) sampleCounters(ctx context.Context) (share, size float64, err error) {
 	var seen, counters, bytes float64
-	for keys := s.client.Scan(ctx, 0, "", sampledKeys).Iterator(); seen < sampledKeys; seen++ {
-		if !keys.Next(ctx) {
-			err = keys.Err()
-			break
+	var cursor uint64
+	for seen < sampledKeys {
+		var keys []string
+		keys, cursor, err = s.client.Scan(ctx, cursor, "", sampledKeys).Result()
+		for _, key := range keys {
+			seen++
+			if strings.HasPrefix(key, counterPrefix) {
+				counters++
+				bytes += float64(len(key) + counterOverhead)
+			}
 		}
-		if strings.HasPrefix(keys.Val(), counterPrefix) {
-			counters++
-			bytes += float64(len(keys.Val()) + counterOverhead)
+		if err != nil || cursor == 0 {
+			break
 		}
 	}
 	return counters / max(seen, 1), bytes / max(counters, 1), err
