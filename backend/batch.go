@@ -28,10 +28,10 @@ const (
 // makes single calls, but may ask again for each batch. So if a backend needed a request to learn
 // that it must decline, it remembers the result.
 type Batcher interface {
-	// Batches reports whether self, the backend on which the caller invokes this method, supports
-	// batches. It returns false if self is not the receiver, or if all batches would be declined.
-	// So a wrapper that only inherits the method by embedding a Batcher reports false, and batches
-	// can't bypass the methods that the wrapper overrides. Batches sends no request.
+	// Batches reports whether self supports batches. A caller passes the backend itself, as in
+	// b.Batches(b). Batches returns false if self is not the receiver, or if all batches would be
+	// declined. So a wrapper that only inherits the method by embedding a Batcher reports false,
+	// and batches can't bypass the methods that the wrapper overrides. Batches sends no request.
 	Batches(self Backend) bool
 
 	// AcquireBatch makes one Acquire for each of 1 to MaxBatch leases with different keys, and
@@ -49,8 +49,8 @@ type Batcher interface {
 	// Probe returns a stamp for each of 1 to MaxProbe valid keys, in the same order. It changes
 	// nothing. The result is a hint, not a snapshot, so no lock may depend on it.
 	//
-	// Waiters call Probe several times a second. A backend that would need a request for each key
-	// declines.
+	// Waiters call Probe several times a second, so a backend that would need a request for each
+	// key returns errors.ErrUnsupported instead.
 	Probe(ctx context.Context, keys []string) ([]Stamp, error)
 }
 
@@ -60,8 +60,9 @@ type Result struct {
 	Err   error
 }
 
-// ErrPostponed means that the outcome of one lease of a batch is unknown, and that a layer did not
-// retry it, since that would delay the other results. The caller should retry it with Acquire.
+// ErrPostponed means that the outcome of one lease of a batch is unknown. A layer chose not to
+// retry that lease, since a retry would delay the results of the other leases. The caller should
+// retry the lease with Acquire.
 var ErrPostponed = errors.New("the lease is to be repeated outside its batch")
 
 // Stamp is the state of a key in a Probe: zero if it is free, and another value if it is held,

@@ -25,8 +25,9 @@ type Receipt struct{ r *receipt.Receipt }
 // call.
 func BeginRelease(ctx context.Context) Receipt { return Receipt{receipt.Begin(ctx)} }
 
-// NoteGone records that the store did not have the lease. Call it only if no request of this
-// Release can have freed the key, not even a copy that a client library has sent by itself.
+// NoteGone records that the store did not have the lease. Call it only if you are sure that this
+// Release has not freed the key itself, through an earlier request or through a duplicate that a
+// client library has sent.
 func (r Receipt) NoteGone() { r.r.NoteGone() }
 
 // WithReceipt returns the context for one Release, and its receipt. A backend that combines other
@@ -60,7 +61,7 @@ func ReleaseAfterPark(ctx context.Context) { repair.ReleaseOnTime(ctx) }
 // WillWait reports whether the reader that has called Acquire with ctx will call Wait if it is
 // refused. It returns false for writers.
 //
-// A backend whose readers compete to write to the store can refuse such a reader early. That is
-// better than a slow Acquire, which looks like an outage, and the time spent in Wait does not use
-// up the lease's term.
+// If the writes of readers can conflict in the store, the backend may refuse such a reader early,
+// and let it keep trying in Wait. That has two advantages: a slow Acquire would look like an
+// outage, and the time spent in Wait does not use up the lease's term.
 func WillWait(ctx context.Context) bool { return willwait.IsMarked(ctx) }

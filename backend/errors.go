@@ -61,9 +61,9 @@ type RepeatedError interface {
 	error
 
 	// SentAgain reports whether an earlier attempt may have reached the server. If so, the call is
-	// not [Unsent], and a Release that returned ErrLost may have freed the key itself, so Unlock
-	// reports no loss. SentAgain must therefore return false for a Release whose first attempt got
-	// ErrLost.
+	// not [Unsent]. Also, Unlock then reports no loss if Release returns ErrLost, since the earlier
+	// attempt may have freed the key. So if the first attempt of a Release already got ErrLost,
+	// SentAgain must return false, or it would hide a real loss.
 	SentAgain() bool
 }
 

@@ -47,7 +47,8 @@ func Unavailable(err error) error {
 func classifyError(ctx context.Context, err error) error {
 	ended := ctx.Err()
 	if deadline, ok := ctx.Deadline(); ended == nil && ok && !time.Now().Before(deadline) {
-		// A socket with this deadline can notice it before ctx does.
+		// The deadline has passed, although ctx does not report it yet. A socket with the same
+		// deadline can time out first, so treat ctx as ended.
 		ended = context.DeadlineExceeded
 	}
 	switch {
@@ -69,7 +70,8 @@ var connectionErrnos = []syscall.Errno{syscall.ECONNREFUSED, syscall.ECONNRESET,
 
 func isConnectionError(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
-		// crypto/tls uses these two names for its alerts.
+		// Every OpError is a connection error, except for TLS alerts, which crypto/tls reports with
+		// these two values of Op.
 		return op.Op != "remote error" && op.Op != "local error"
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok && slices.Contains(connectionErrnos, errno) {

@@ -50,9 +50,9 @@ type Inspection struct {
 	Leftovers int
 
 	// Readers is the number of shared leases that hold the key. If there are any, Left is the
-	// longest of their terms, and Holder is nil or describes one of the readers. Revoke with Token
-	// ends all shared leases, including those granted after this inspection. That works at least as
-	// long as the oldest of the readers holds the key.
+	// longest of their terms, and Holder is nil or describes one of the readers. Passing Token to
+	// Revoke ends all shared leases, including those granted after this inspection. Token stays
+	// valid for Revoke at least as long as the oldest of the readers holds the key.
 	Readers int
 
 	// WaitingReaders is the number of the waiters that are known to be readers. If it equals

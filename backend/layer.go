@@ -46,9 +46,10 @@ type Hooks struct {
 	Unkey func(stored string) (key string, ok bool)
 
 	// Around is called for every call, with the caller's keys. It returns the results of c.Next, or
-	// refuses the call with an error of its own. That error is an *InvalidError if repeating the
-	// call would not help. If Around refuses a batch, the keys come again in single calls. Around
-	// may wrap the error of c.Next with %w, and may return the zero Reply with any error.
+	// refuses the call with an error of its own. That error should be an *InvalidError if repeating
+	// the call would not help. If Around refuses a batch, the caller retries each key in a call of
+	// its own. Around may wrap the error of c.Next with %w, and may return the zero Reply with any
+	// error.
 	Around func(ctx context.Context, c Call) (Reply, error)
 
 	// prefix is set only by Prefix. All results of Key begin with it.
@@ -145,8 +146,9 @@ func (c Call) sendWithStoredKey(ctx context.Context) (r Reply) {
 	return r
 }
 
-// aroundCall identifies one call of Hooks.Around. The call's progress is stage minus baseStage, so
-// a later call can reuse the pooled aroundState without resetting it.
+// aroundCall identifies one call of Hooks.Around. baseStage is the value of the stage counter when
+// the call began, and the call's progress is stage minus baseStage. So a later call can reuse the
+// pooled aroundState without resetting the counter.
 type aroundCall struct {
 	*aroundState
 	baseStage uint64
@@ -197,7 +199,8 @@ func (s *Stack) sendThroughHooks(ctx context.Context, c Call, send func(context.
 	failure := state.lastFailure.Swap(nil)
 	aroundStatePool.Put(state)
 	if err != nil && r.around != c.around && failure != nil {
-		// Restore the reply that Around dropped, since its lease describes the current holder.
+		// Around has returned an error without the Reply of its failed Next. Restore that Reply,
+		// since its lease describes the current holder.
 		r = *failure
 	}
 	if r.around != c.around {

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/internal/errtext"
 )
 
-// Namer is an optional interface of a Backend that talks to one server. A quorum names its
-// nodes by it, or else by their index, and package telemetry measures each named node.
+// Namer is an optional interface of a Backend that talks to one server. A quorum refers to a node
+// by its Name, or by its index if it is not a Namer. Package telemetry measures each named node.
 type Namer interface {
 	// Name returns the server's address or another name for errors and metrics. It contains no
 	// secret, and does not change.
@@ -62,9 +62,9 @@ func (e *QuorumError) Error() string {
 	return b.String()
 }
 
-// Unwrap returns the verdict, and the errors of the nodes that gave no answer. It leaves out a
-// node's ErrHeld and ErrLost, and an *InvalidError unless every node returned one, since those
-// would make the whole error look definite.
+// Unwrap returns the verdict, and the errors of the nodes that gave no answer. It leaves out node
+// errors that would wrongly make the whole error look definite: ErrHeld, ErrLost and *InvalidError.
+// The *InvalidErrors are included only if every node returned one.
 func (e *QuorumError) Unwrap() []error {
 	var all, refused []error
 	if e.Verdict != nil {

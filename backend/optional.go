@@ -106,8 +106,8 @@ func ValidateTransfer(from, to Lease) error {
 	return nil
 }
 
-// Revoker is an optional interface of a Backend. It takes a key from a holder that hangs, and lets
-// nobody else have it while that holder may still rely on it.
+// Revoker is an optional interface of a Backend. It takes a key away from a holder that hangs. The
+// key stays locked for as long as that holder may still believe that it has the lock.
 type Revoker interface {
 	// Revoke takes the key from the hold with that token, in one step, and keeps it locked for the
 	// rest of the holder's term. It ends a park. The holder's next Renew returns ErrLost, and no

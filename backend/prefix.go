@@ -70,8 +70,8 @@ func (h *Hooks) acquireBatch(ctx context.Context, b Batcher, wants []Lease) ([]R
 	}
 	sent := slices.Clone(wants)
 	for i := range sent {
-		// Ignore the error here. It comes with an invalid key, which the backend refuses without
-		// failing the rest of the batch.
+		// Ignore the error for now. If storedKey fails, it returns an invalid key, which the
+		// backend refuses without failing the rest of the batch.
 		sent[i].Key, _ = h.storedKey(sent[i].Key)
 	}
 	results, err := b.AcquireBatch(ctx, sent)
@@ -99,8 +99,8 @@ func (h *Hooks) probe(ctx context.Context, b Batcher, keys []string) (_ []Stamp,
 }
 
 func (h *Hooks) list(ctx context.Context, l Lister, prefix string) (own []Listing, _ error) {
-	// An arbitrary Key function preserves neither prefixes nor order, so by default all keys are
-	// listed.
+	// By default, list all keys of the backend, since an arbitrary Key function preserves neither
+	// prefixes nor order.
 	var sent string
 	switch {
 	case h.Key == nil:

@@ -18,9 +18,9 @@ func (l Lease) withRedactedOwner() printedLease {
 	return printedLease(l)
 }
 
-// String returns the fields of the lease, with the owner hidden. That covers the formatting verbs
-// that go vet accepts. Lease has no Format method, since that would override the String method of
-// each type that embeds Lease.
+// String returns the fields of the lease, with the owner hidden. This hides the owner from the
+// formatting verbs that go vet accepts for a Lease. A Format method would cover the other verbs
+// too, but it would override the String method of each type that embeds Lease.
 func (l Lease) String() string { return fmt.Sprintf("%+v", l.withRedactedOwner()) }
 
 // GoString hides the owner from the verb %#v.

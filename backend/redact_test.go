@@ -21,7 +21,8 @@ func TestLoggedCallsAndRepliesHideTheOwner(t *testing.T) {
 		for _, v := range []any{c, &c, reply, &reply, reply.Lease(), new(reply.Lease()), reply.Results()} {
 			fmt.Fprintf(&log, "%v %+[1]v %#[1]v %[1]s %[1]q\n", v)
 			slog.New(slog.NewTextHandler(&log, nil)).Info("call", "value", v)
-			// Results are exempt: see TestResultKeepsItsOwnerInJSON.
+			// Skip the JSON log for Results, which keep their owner in JSON on purpose: see
+			// TestResultKeepsItsOwnerInJSON.
 			if _, keepsOwner := v.([]backend.Result); !keepsOwner {
 				slog.New(slog.NewJSONHandler(&log, nil)).Info("call", "value", v)
 			}

@@ -77,8 +77,9 @@ func resolveUnchecked(b Backend) *Stack {
 	return s
 }
 
-// As returns the outermost of b and the backends that it wraps that implements T. To make a call
-// with a key, use [Resolve] instead, since As may skip a layer that renames keys.
+// As searches b and the backends that b wraps, from the outside in, and returns the first that
+// implements T. To make a call with a key, use [Resolve] instead, since As may skip a layer that
+// renames keys.
 func As[T any](b Backend) (T, bool) {
 	var r route[T]
 	r.find(b, nil)
@@ -111,7 +112,8 @@ type route[T any] struct {
 	failedVerification atomic.Bool
 }
 
-// find looks for the outermost T, but not below a layer for which stop is true.
+// find searches b and the backends below it for the outermost one that implements T. It does not
+// search below a layer for which stop returns true.
 func (r *route[T]) find(b Backend, stop func(Backend) bool) {
 	skipped := false
 	for ; b != nil; b = unwrap(b) {
@@ -173,9 +175,9 @@ func (r *route[T]) checkUsable(s *Stack, op Op, key string) error {
 }
 
 // verifyByRenew checks a grant or an ErrLost for l by sending a Renew through all layers, and
-// returns answer if the Renew agrees. An Acquire would prove nothing, since it creates a key.
-// Without the check, a call that bypasses a layer which renames keys could lock the wrong key, and
-// break exclusion.
+// returns answer if the Renew agrees. Without the check, a call that bypasses a key-renaming layer
+// could lock the wrong key, and break exclusion. The check can't use Acquire, which would create a
+// missing key and so prove nothing.
 func (r *route[T]) verifyByRenew(ctx context.Context, s *Stack, op Op, l Lease, answer Reply) Reply {
 	granted := answer.err == nil && answer.lease.TTL > 0
 	needsCheck := r.mayBypass && (granted || errors.Is(answer.err, ErrLost))
@@ -220,8 +222,9 @@ func (r *route[T]) verifyByRenew(ctx context.Context, s *Stack, op Op, l Lease, 
 	return Reply{err: &Error{Op: string(op), Key: l.Key, Err: errors.ErrUnsupported}}
 }
 
-// noteUncheckedWait remembers a Wait that may have bypassed a layer, and has failed without meeting
-// a holder. It may have locked the wrong key, which a Release through all layers would miss.
+// noteUncheckedWait records a failed Wait that may have bypassed a layer, unless the Wait saw
+// another holder. Such a Wait may have locked the wrong key, and a Release through all layers would
+// not free that key.
 func (s *Stack) noteUncheckedWait(ctx context.Context, want Lease, r Reply) {
 	if r.err == nil || s.waiter.bypassTarget == nil || bypass.Trusted(ctx) {
 		return
@@ -260,7 +263,7 @@ func (s *Stack) MayWaitFirst() bool {
 	return !s.waiter.skipsUnsafeLayer && s.waiter.found && s.CanBatch()
 }
 
-// CanInspect reports whether Inspect reaches a backend that has it.
+// CanInspect reports whether a call of Inspect would reach a backend that implements Inspect.
 func (s *Stack) CanInspect() bool { return s.inspector.isUsable(s) }
 
 // CanPark reports whether Park is offered. A call may still find that it is unsupported.

@@ -68,8 +68,8 @@ func TestGrantFromAnEmbeddedStructIsReleasedIfVerificationFails(t *testing.T) {
 }
 
 // If the verifying Renew contradicts a grant, the Stack releases the grant. That Release must have
-// no token, so that the store rejects the owner: a duplicate of the Release may still be in flight
-// when the caller falls back to Acquire.
+// no token, so that the store refuses this owner from then on. Otherwise the caller could fall back
+// to Acquire while a duplicate of the Release is still in flight.
 func TestGrantThatFailsVerificationIsReleasedWithoutAToken(t *testing.T) {
 	m := memory.New(nil)
 	want := backend.Lease{Key: "k", Owner: "o", TTL: time.Hour}

@@ -160,7 +160,8 @@ func (s *Stack) AcquireBatch(ctx context.Context, wants []Lease) ([]Result, erro
 		return r
 	})
 	switch {
-	case err != nil && answered.Load(): // the batch has had an effect
+	// The backend has already run the batch, so report the error for each lease.
+	case err != nil && answered.Load():
 		return slices.Repeat([]Result{{Err: err}}, len(wants)), nil
 	// Around has rejected the batch. Report it as unsupported, so that the caller retries each key
 	// in a call of its own.

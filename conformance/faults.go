@@ -34,9 +34,9 @@ type Faults struct {
 	// If it returns false, the case fails.
 	LoseReply func(t testing.TB, b backend.Backend, l backend.Lease) (lost func() bool)
 
-	// Hold holds back all of b's requests until deliver is called. They then reach the store in
-	// order, even if their calls have returned: a fault that dropped them would check nothing. Hold
-	// requires a Peer, whose requests still pass.
+	// Hold holds back all of b's requests until deliver is called. The requests must then reach the
+	// store in order, even if their calls have returned: if they were dropped, the case would check
+	// nothing. Hold requires a Peer, whose requests still pass.
 	Hold func(t testing.TB, b backend.Backend) (deliver func())
 
 	// Delay holds back b's next request for the lease until deliver is called. b gets no answer to
@@ -68,14 +68,14 @@ type Faults struct {
 	// its tokens keep increasing. Leases may be lost.
 	Forget func(t testing.TB, b backend.Backend)
 
-	// MoveClock shifts the store's clock from its current reading, on as many servers as the
-	// backend claims to tolerate while its tokens keep increasing. To let the longest terms and
-	// parks pass, the suite moves the clock ahead by up to 32 days, and back again.
+	// MoveClock shifts the store's clock by the given duration. It does so on as many servers as
+	// the backend claims to tolerate while its tokens keep increasing. To make the longest terms
+	// and parks expire, the suite moves the clock ahead by up to 32 days, and back again.
 	MoveClock func(t testing.TB, b backend.Backend, by time.Duration)
 
-	// NotApplicable names the faults that can't happen to the backend, such as "Minority" to one
-	// with a single server. The report does not count their cases as missed. Naming LoseReply
-	// includes LoseReplyAfter and Disconnect, Delay includes DelayAfter, and Hold includes Slow.
+	// NotApplicable names faults that can't happen to the backend, such as "Minority" for a single
+	// server. The report does not count their cases as missed. "LoseReply" also covers
+	// LoseReplyAfter and Disconnect, "Delay" also covers DelayAfter, and "Hold" also covers Slow.
 	NotApplicable []string
 
 	// LoseReplyAfter is like LoseReply, for calls that send several requests: b gets the given

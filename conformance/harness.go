@@ -11,24 +11,24 @@ import (
 // Harness says how to make the backend under test, and what it does not promise.
 // Only New is required.
 type Harness struct {
-	// New returns a client of the backend, and registers what has to be closed with t.Cleanup. Each
-	// run of a case calls it once, and once more for each client that has to end before the case
-	// does. For those, t is the client's own and is not a *testing.T. The store may be new each
-	// time, or a server that others use as well, since the keys are unique.
+	// New returns a client of the backend, and registers its cleanup with t.Cleanup. Each run of a
+	// case calls New once, and again for each client that must be closed before the case ends. Such
+	// a client gets its own t, which is not a *testing.T. The store may be new each time, or a
+	// server that others use as well, since the suite's keys are unique.
 	New func(t testing.TB) backend.Backend
 
-	// Peer returns another client of b's store, as another process would have it: with its own
-	// connections and no shared state. If all clients use one store, it does the same as New. If
-	// Peer is nil, b plays both parts, and the report says that two clients were not checked.
+	// Peer returns another client of b's store, with its own connections and no shared state, like
+	// a client in another process. If all clients use one store, Peer does the same as New. If Peer
+	// is nil, b acts as both clients, and the report says that two clients were not checked.
 	Peer func(t testing.TB, b backend.Backend) backend.Backend
 
-	// Around runs a case, and New is called inside it. Set it to testing/synctest.Test to run each
-	// case in a bubble, where waiting costs no time. If it is nil, the cases run in parallel in
-	// real time, and take half a minute or more.
+	// Around wraps each run of a case, including its call of New. Set it to testing/synctest.Test
+	// to run each case in virtual time, where waiting takes no real time. If it is nil, the cases
+	// run in parallel in real time, and take half a minute or more.
 	Around func(t *testing.T, run func(t *testing.T))
 
-	// These say what the backend lacks. The cases that need it are skipped with a reason. The suite
-	// finds out by itself which optional interfaces a backend has.
+	// Unfenced and NoExpiry declare features that the backend lacks. Cases that need those features
+	// are skipped with a reason. The suite detects a backend's optional interfaces by itself.
 	Unfenced bool // tokens are zero, or mean nothing
 	NoExpiry bool // only Release ends a lease
 
@@ -36,7 +36,7 @@ type Harness struct {
 	// false, a Waiter that only polls passes, and the report says that it polls.
 	Wakes bool
 
-	// Server names what the backend was tested on for the report, such as "PostgreSQL 17.2".
+	// Server is the name of the tested server, to show in the report, such as "PostgreSQL 17.2".
 	Server string
 
 	// Faults are what the harness can do to the store and to the network.
@@ -47,12 +47,12 @@ type Harness struct {
 	// Both are for servers that count in seconds.
 	Term, Late time.Duration
 
-	// Dir is the folder for the report, as text and JSON, and for a picture of each case that
-	// fails. If it is empty, DISTMUTEX_CONFORMANCE_DIR names the folder, or nothing is written.
+	// Dir is the folder for the report, as text and JSON, and for a picture of each failed case.
+	// The default is $DISTMUTEX_CONFORMANCE_DIR. If both are empty, nothing is written.
 	Dir string
 
-	// Seed chooses the calls of the cases model/…, store/model and history/…, but not their timing.
-	// Zero means DISTMUTEX_CONFORMANCE_SEED, or else a new seed. A case that fails prints it.
+	// Seed selects the calls of the cases model/…, store/model and history/…, but not their timing.
+	// Zero means DISTMUTEX_CONFORMANCE_SEED, or else a new seed. A failing case prints the seed.
 	Seed uint64
 
 	// ObservedExpiry says that the store has no clock, so each client counts a term from when it

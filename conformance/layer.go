@@ -22,16 +22,16 @@ func (f LayerFault) String() string {
 	return f.Method + " is wrong: " + f.Detail
 }
 
-// CheckLayer makes every call through a layer over the memory backend, and returns at most one
-// fault for each method. It repeats the calls that change a lock during an outage, with a lost
-// reply, and with a store that denies them or does not answer. Two instances of the layer stand for
-// two processes. The layer has to accept keys that begin with "conformance/". If it is meant to
-// refuse keys, pass some as refused: no call may then get them.
+// CheckLayer wraps the memory backend in layer, calls every method through the layer, and returns
+// at most one fault for each method. Calls that change a lock are also tested under failures: an
+// outage, a lost reply, and a store that denies the call or does not answer. Two instances of the
+// layer simulate two processes. The layer has to accept keys that begin with "conformance/". If the
+// layer is meant to refuse some keys, pass examples in refused: no call may then get those keys.
 //
-// Some calls overlap, as those of a session do.
+// Some calls run concurrently, as a session's calls do.
 //
-// It needs no test, and takes milliseconds unless the layer pauses or blocks. It abandons a call
-// that has not returned after about half a minute. In a test call [RunLayer], which checks more.
+// CheckLayer also works outside tests, and takes milliseconds unless the layer pauses or blocks. It
+// abandons a call after about half a minute. In a test, use [RunLayer], which checks more.
 func CheckLayer(layer backend.Middleware, refused ...string) []LayerFault {
 	var faults []LayerFault
 	for _, f := range layercheck.Run(layer, refused) {
@@ -40,15 +40,14 @@ func CheckLayer(layer backend.Middleware, refused ...string) []LayerFault {
 	return faults
 }
 
-// RunLayer is the whole test of a layer. It fails t for each wrong call that [CheckLayer] finds,
-// and logs the calls that the layer does not offer. If none is wrong, it passes the layer over the
-// memory backend to [Run], with lost replies and outages below it. That finds the mistakes that
-// take time or several callers to show.
+// RunLayer is a complete test of a layer. It fails t for each wrong result that [CheckLayer] finds,
+// and logs the methods that the layer lacks. If no result is wrong, it calls [Run] on the memory
+// backend wrapped in the layer, and injects lost replies and outages below the layer. Run finds the
+// mistakes that show only over time or with several callers.
 //
-// The layer has to accept every key except the refused ones. The cases run in bubbles of
-// testing/synctest, so the layer has to make its channels and timers when it wraps a backend, and
-// leave no goroutine behind. For any other layer, call CheckLayer, and Run with a Harness of your
-// own.
+// The layer has to accept every key except those in refused. The cases run in testing/synctest
+// bubbles, so the layer has to make its channels and timers when it wraps a backend, and leave no
+// goroutine behind. If your layer can't, call CheckLayer, and Run with a Harness of your own.
 func RunLayer(t *testing.T, layer backend.Middleware, refused ...string) {
 	t.Helper()
 	wrong := false

@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 )
 
-// The check and the write are one step: no later holder gets between them.
+// Do checks the token and writes in one step, so no later holder can write in between.
 func ExampleGate_Do() {
 	var (
 		gate    fencing.Gate

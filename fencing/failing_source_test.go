@@ -139,8 +139,8 @@ func TestFailedTokenRaiseKeepsTheOldToken(t *testing.T) {
 	})
 }
 
-// An error of a Source must look neither like an answer of the backend nor like the end of a
-// context.
+// A Source's error must not be mistaken for a definite answer of the backend, such as ErrHeld, or
+// for a context's error.
 func TestASourcesErrorIsAnUnknownOutcome(t *testing.T) {
 	broken := errors.New("out of order")
 	answers := map[string]func(floor fencing.Token) (fencing.Token, error){

@@ -35,9 +35,9 @@ type hold struct {
 	timer *time.Timer
 }
 
-// knownToken returns the token of a hold that the backend has just confirmed for the term of l. It
-// returns false if the hold's known validity is over, since the backend may then have granted the
-// key anew after another owner's hold.
+// knownToken returns the remembered token of l's hold, and extends the hold by l's term, which the
+// backend has just confirmed. It returns false if the hold is unknown or its remembered validity
+// has ended, since another owner may then have held the key in between.
 func (hs *holdTable) knownToken(l backend.Lease) (Token, bool) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -49,10 +49,10 @@ func (hs *holdTable) knownToken(l backend.Lease) (Token, bool) {
 	return h.token, true
 }
 
-// renewalToRaiseToken handles an Acquire l that asks for a larger token than its hold has. It
-// returns the lease for a Renew that raises the token without shortening the term. It returns false
-// if no hold is known, or if l asks for no larger token. It also returns false for a reader, since
-// a Renew does not say whether the lease is shared.
+// renewalToRaiseToken converts l, the argument of an Acquire that asks to raise a hold's token,
+// into the argument of a Renew that raises the token without shortening the term. It returns false
+// if the hold is unknown, or if l.Token is not above the hold's token. It also returns false for a
+// reader, since Renew does not report whether the lease is shared.
 func (hs *holdTable) renewalToRaiseToken(l backend.Lease) (backend.Lease, bool) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -105,9 +105,9 @@ func (hs *holdTable) shareToken(l backend.Lease, inner Token) {
 	}
 }
 
-// sharedToken returns the token that this layer gave to the current readers of key, whose token in
-// the backend is inner. It returns false unless a reader's hold with that backend token is still
-// valid, since a writer may otherwise have held the key in between.
+// sharedToken returns the layer's token for the current readers of key, given inner, their token in
+// the backend. It requires a reader's hold that has that backend token and is still valid. Without
+// such a hold it returns false, since a writer may have held the key in between.
 func (hs *holdTable) sharedToken(key string, inner Token) (Token, bool) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()

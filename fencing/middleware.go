@@ -145,7 +145,8 @@ func (l *layer) Renew(ctx context.Context, held backend.Lease) error {
 	return nil
 }
 
-// Park sends the token along, as Describe does, so that Inspect reports it.
+// Park passes this layer's token to the backend, as Describe does, so that Inspect reports that
+// token.
 func (l *layer) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 	held = held.Started()
 	err := l.stack.Park(ctx, held, d, by)
@@ -171,8 +172,8 @@ func (l *layer) raiseToken(ctx context.Context, want, held backend.Lease) (backe
 	return want, nil
 }
 
-// Release forgets the hold, and releases it in the backend. It can pass the layer's token on, since
-// there the token only shows that the lease was granted.
+// Release forgets the hold, and releases it in the backend. It passes the layer's token on
+// unchanged, since the backend's Release uses the token only to tell whether the lease was granted.
 func (l *layer) Release(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
@@ -200,7 +201,7 @@ func (l *layer) assignToken(ctx context.Context, op string, want, got backend.Le
 		}
 		token = drawn
 	}
-	got.Token, got.First = token, 0 // the Source does not say which tokens it issued before
+	got.Token, got.First = token, 0 // no First: the Source does not report its earlier tokens
 	if !l.holds.remember(got) {
 		return backend.Lease{}, callError(op, want.Key, errTokenTooLate)
 	}
@@ -245,9 +246,9 @@ func (l *layer) fetchToken(ctx context.Context, lease backend.Lease, floor Token
 	return 0, fmt.Errorf("no token was drawn: %w", asUnknownOutcome(err))
 }
 
-// asUnknownOutcome returns a Source's error in a form that matches neither a definite answer, such
-// as ErrHeld, nor a context error. The caller would mistake those for an answer about the lease, or
-// for the end of its own context.
+// asUnknownOutcome masks a Source's error, so that errors.Is finds neither a definite answer, such
+// as ErrHeld, nor a context error in it. Otherwise the caller would mistake the Source's error for
+// an answer about the lease, or for the end of its own context.
 func asUnknownOutcome(err error) error {
 	if backend.IsDefinite(err) {
 		return errors.New(err.Error())

@@ -89,8 +89,8 @@ func TestSourceIsCalledOncePerHold(t *testing.T) {
 	})
 }
 
-// A Source that follows a clock is far ahead of the floor, but the holder still gets exactly the
-// token that it asked for. The draw only advances the Source past that token.
+// A holder that raises its token gets exactly the floor that it asked for, even if a clock-based
+// Source returns a much larger token. The layer calls the Source only to advance it past the floor.
 func TestRaisedTokenEqualsTheFloor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := fencing.Middleware(sourceFunc(func(_ context.Context, _ string, floor fencing.Token) (fencing.Token, error) {
@@ -182,7 +182,7 @@ func TestNothingIsRememberedOfAnEndedHold(t *testing.T) {
 
 		time.Sleep(testTTL)
 		held = mustAcquire(t, b, newLease("c"))
-		mustRelease(t, store, held) // behind the layer's back
+		mustRelease(t, store, held) // release in the store directly, bypassing the layer
 		if err := b.Renew(t.Context(), held); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("Renew: %v, want ErrLost", err)
 		}
@@ -204,7 +204,7 @@ func TestRenewAdvancesTheSourcePastAnUnknownToken(t *testing.T) {
 		draws := 0
 		store := newTokenlessBackend()
 		b := fencing.Middleware(countingSource(&draws))(store)
-		held := mustAcquire(t, store, newLease("a")) // before there was a layer
+		held := mustAcquire(t, store, newLease("a")) // bypass the layer, which never sees this
 		held.Token = 1000
 		for range 3 {
 			if err := b.Renew(t.Context(), held); err != nil {

@@ -6,9 +6,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Inspect implements backend.Inspector. The token comes from the holder's description, which is the
-// only place where the backend stores a token of the layer. Without a description, the layer can
-// supply only the token of its own readers.
+// Inspect implements backend.Inspector. It reports the token from the holder's description, the
+// only place where the backend stores the layer's token. Without a description, the token is zero
+// unless readers hold the key through this layer.
 func (l *layer) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	seen, err := l.stack.Inspect(ctx, key)
 	return l.withLayerToken(key, seen), err
@@ -24,7 +24,8 @@ func (l *layer) List(ctx context.Context, prefix string) ([]backend.Listing, err
 }
 
 // withLayerToken replaces the backend's token in seen with the layer's token, or with zero if that
-// is unknown. It keeps a token that comes from the holder's description.
+// is unknown. If seen has a Holder, the token comes from the holder's description and is already
+// the layer's, so it stays.
 func (l *layer) withLayerToken(key string, seen backend.Inspection) backend.Inspection {
 	if seen.Holder == nil {
 		seen.Token, _ = l.holds.sharedToken(key, seen.Token)
@@ -37,7 +38,7 @@ func (l *layer) Describe(ctx context.Context, held backend.Lease, by backend.Hol
 	return l.stack.Describe(ctx, held, by)
 }
 
-// Transfer implements backend.Transferrer. The new holder has a token from the source.
+// Transfer implements backend.Transferrer. The new holder gets its token from the layer's Source.
 func (l *layer) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	to = to.Started()
 	got, err := l.stack.Transfer(ctx, withoutTokens(from), withoutTokens(to))

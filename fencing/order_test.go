@@ -17,10 +17,10 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// Processes contend over slow links for a key with short terms, and draw from a Source that is
-// sometimes slower still. They stall, lose leases, repeat calls and raise tokens. The tokens that
-// they receive must rise in the order in which they held the key. A second run disables the check
-// of validity, to show that the check matters.
+// Processes contend for one key over slow links, with short TTLs and a Source that is sometimes
+// even slower than the links. The processes stall, lose leases, repeat calls and raise tokens.
+// Their tokens must rise in the order in which they held the key. A second run hides lease expiry
+// from the layer, to show that the layer needs its check that a lease is still valid.
 func TestTokensRiseInTheOrderOfHolds(t *testing.T) {
 	seeds := effort.Rounds(300)
 	run := func(t *testing.T, blind bool) (told, unordered int) {
@@ -58,7 +58,7 @@ func TestTokensRiseInTheOrderOfHolds(t *testing.T) {
 // records the rank of each hold: its position in the order of the store's grants.
 type simulation struct {
 	counter      fencing.Counter
-	ignoreExpiry bool // makes grants look as if they never ended
+	ignoreExpiry bool // makes leases appear never to expire
 
 	mu          sync.Mutex
 	rng         *rand.Rand
@@ -135,7 +135,8 @@ func (w *simulation) run(t *testing.T) {
 // runOwner makes a random series of calls for one owner.
 func (w *simulation) runOwner(t *testing.T, b backend.Backend, owner string) {
 	want := backend.Lease{Key: "k", Owner: owner, TTL: time.Duration(20+w.randomInt(20)) * time.Millisecond}
-	// Otherwise Start stays zero, which means the time of each call.
+	// Set Start for two thirds of the owners. For the others it stays zero, so their term counts
+	// from each call.
 	if w.randomInt(3) > 0 {
 		want.Start = time.Now()
 	}
@@ -172,7 +173,7 @@ func (w *simulation) runOwner(t *testing.T, b backend.Backend, owner string) {
 		}
 	}
 	if w.randomInt(3) > 0 {
-		_ = b.Release(t.Context(), want) // ErrLost, if it took too long
+		_ = b.Release(t.Context(), want) // returns ErrLost if the lease has expired
 	}
 }
 

@@ -44,8 +44,9 @@ func TestTokenRaiseAfterKeyDeletionGetsAFreshToken(t *testing.T) {
 	}
 }
 
-// An Acquire that raises the token must not shorten the lease. The layer sends it to the backend as
-// a Renew, which could do so. That Renew must therefore use the original, longer TTL.
+// An Acquire that raises the token must not shorten the lease. The layer sends such an Acquire to
+// the backend as a Renew, and a Renew with a shorter TTL could shorten the lease. So the Renew must
+// use the original, longer TTL.
 func TestRaisingTheTokenDoesNotShortenTheLease(t *testing.T) {
 	store := backendtest.New(newTokenlessBackend())
 	b := fencing.Middleware(fencing.NewCounter(0))(store)

@@ -12,12 +12,12 @@ import (
 // Source issues tokens for [Middleware]. All processes that contend for the keys may call it
 // concurrently.
 type Source interface {
-	// Next returns a token for key, in the range from floor to backend.MaxToken. The token is
-	// larger than the result of every call for the key that returned before this call began, and no
-	// two calls get the same token. Gaps are normal, so a repeated call or a lost answer does no
-	// harm.
+	// Next returns a token for key, in the range from floor to backend.MaxToken. If one call for a
+	// key returns before another begins, the later call gets a larger token. No two calls for a key
+	// get the same token. Gaps are normal, so a repeated call or a lost answer does no harm.
 	//
-	// Next should return soon after ctx has ended. Middleware stops waiting for it at that point.
+	// Next should return soon after ctx has ended. Middleware stops waiting for Next as soon as ctx
+	// ends.
 	Next(ctx context.Context, key string, floor Token) (Token, error)
 }
 

@@ -32,9 +32,10 @@ var (
 	// key were unsent too.
 	ErrBacklog = limit.ErrBusy
 
-	// ErrNotUnlocked tells Options.Report that an Unlock is missing: a Hold or Holds was garbage
-	// collected while it had the lock, or a hold was lost or exported a minute ago. The session
-	// does not unlock it, since the program may still be at work. No call returns this error.
+	// ErrNotUnlocked is passed to Options.Report when the program seems to have forgotten an
+	// Unlock. Either a Hold or Holds was garbage collected while it had the lock, or a hold is
+	// still not unlocked a minute after it was lost or exported. The session does not unlock the
+	// hold itself, since the program may still be working under it. No call returns this error.
 	ErrNotUnlocked = errors.New("not unlocked")
 
 	// ErrRecovered tells Options.Report that a previously reported fault is over. No call returns
@@ -64,7 +65,8 @@ type LostError struct {
 	Err error
 }
 
-// newLostError creates the error for any loss. Package lease detects most losses: see lease.Reason.
+// newLostError returns the *LostError for a lost hold, whatever the reason. Package lease detects
+// most losses: see lease.Reason.
 func newLostError(key string, why lease.Reason, cause error) error {
 	return &LostError{Key: key, Reason: Reason(why), Err: cause}
 }
@@ -81,7 +83,7 @@ func (e *LostError) Error() string {
 		return fmt.Sprintf("lost %q: %s", e.Key, why)
 	}
 	cause := errtext.WithoutKey(e.Err.Error(), e.Key)
-	if e.Reason == Taken { // the backend knows whether the key is gone or taken over
+	if e.Reason == Taken { // omit why: the cause says whether the key is gone or taken over
 		return fmt.Sprintf("lost %q: %s", e.Key, cause)
 	}
 	return fmt.Sprintf("lost %q: %s: %s", e.Key, why, cause)

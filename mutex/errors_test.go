@@ -25,7 +25,7 @@ var _ = mutex.LostError(struct {
 	Err    error
 }{})
 
-// The sentinel errors that each outcome matches must never change.
+// For each outcome of Unlock, the set of sentinels that its error matches must never change.
 func TestUnlockErrorsMatchOnlyTheirSentinel(t *testing.T) {
 	all := map[string]error{
 		"held": mutex.ErrHeld, "lost": mutex.ErrLost, "not locked": mutex.ErrNotLocked,

@@ -71,7 +71,7 @@ func ExampleLostError() {
 	// Output: true true report expired
 }
 
-// A function under Do exports its hold, so the key stays locked after Do has returned.
+// The function passed to Do exports its hold, so the key stays locked after Do has returned.
 func ExampleFromContext() {
 	locks, _ := mutex.NewSession(memory.New(nil), nil)
 	ctx := context.Background()

@@ -88,7 +88,8 @@ func ExampleReporter_Report() {
 	// is it over: true
 }
 
-// A handler waits for the server only when it locks. Close waits for the releases.
+// With AsyncUnlock, a request handler waits for the server when it locks, but not when it unlocks.
+// Close waits for the pending releases.
 func ExampleOptions_asyncUnlock() {
 	s, _ := mutex.NewSession(memory.New(nil), &mutex.Options{AsyncUnlock: true})
 	ctx := context.Background()
@@ -103,8 +104,8 @@ func ExampleOptions_asyncUnlock() {
 	// <nil>
 }
 
-// A job locks many keys at once. Its store has capacity to spare, so no call has to wait for
-// another.
+// A job locks many keys at once. Its store has spare capacity, so the job turns off the limit on
+// requests in flight, and no call waits for another.
 func ExampleOptions_maxInFlight() {
 	s, _ := mutex.NewSession(memory.New(nil), &mutex.Options{MaxInFlight: -1})
 	ctx := context.Background()

@@ -53,7 +53,8 @@ func ExampleRWMutex_RLock() {
 	// a reader gets in: true
 }
 
-// A download that outlives the function which starts it keeps the file from being replaced.
+// A download continues after the function that starts it has returned. The download keeps a read
+// lock, so that no writer replaces the file meanwhile.
 func ExampleRWMutex_RHold() {
 	ctx := context.Background()
 	locks, _ := mutex.NewSession(memory.New(nil), nil)
@@ -88,7 +89,7 @@ func ExampleRWMutex_TryRDo() {
 	// Output: skipped: true
 }
 
-// Code that was written for sync.RWMutex only needs another type for its lock.
+// To port code that uses a sync.RWMutex, change only the type of its lock.
 func ExampleRWLocker() {
 	locks, _ := mutex.NewSession(memory.New(nil), nil)
 	mu := mutex.RWLocker(context.Background(), locks.RWMutex("settings"))
@@ -104,7 +105,7 @@ func ExampleRWLocker() {
 	// Output: dark
 }
 
-// A request is served from the cache unless that is being refilled.
+// A request reads from the cache, or from the database while a writer is refilling the cache.
 func ExampleRWMutex_TryRLock() {
 	ctx := context.Background()
 	locks, _ := mutex.NewSession(memory.New(nil), nil)

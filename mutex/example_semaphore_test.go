@@ -23,8 +23,9 @@ func ExampleSession_Semaphore() {
 	// <nil>
 }
 
-// A job takes as many slots as it needs of a resource: a rebuild takes all eight connections, and a
-// query one. For readers and writers, use Session.RWMutex.
+// Each slot stands for one of a resource's eight connections, and a job takes as many slots as it
+// needs. A rebuild takes all eight, and a query takes one. For readers and writers, use
+// Session.RWMutex.
 func ExampleSemaphore_Do() {
 	ctx := context.Background()
 	locks, _ := mutex.NewSession(memory.New(nil), nil)

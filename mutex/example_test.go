@@ -208,9 +208,9 @@ func ExampleHold_Unlock() {
 	m, _ := mutex.New(memory.New(nil), "report", nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	h, _ := m.Hold(ctx)
-	cancel()                   // a request that was given up
+	cancel()                   // as when the caller's request is cancelled
 	fmt.Println(h.Unlock(ctx)) // still unlocks
-	fmt.Println(h.Unlock(ctx)) // the first result again
+	fmt.Println(h.Unlock(ctx)) // a repeated Unlock returns the first Unlock's result
 	// Output:
 	// <nil>
 	// <nil>

@@ -15,9 +15,9 @@ func ExampleHold_Export() {
 	b, ctx := memory.New(nil), context.Background()
 	web, _ := mutex.NewSession(b, nil)
 	h, _ := web.Mutex("order/42").Hold(ctx)
-	text, until, err := h.Export(ctx, 20*time.Second) // how long the message may take
+	text, until, err := h.Export(ctx, 20*time.Second) // the time allowed until Import
 	fmt.Println(time.Until(until) > 19*time.Second, err)
-	h.Unlock(ctx) // sends nothing
+	h.Unlock(ctx) // sends no Release, since the hold was exported
 
 	worker, _ := mutex.NewSession(b, nil) // the session of another process
 	h, err = worker.Import(ctx, text)

@@ -6,7 +6,8 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// SetSlept makes the session believe that the machine has been suspended for as long as read says.
+// SetSlept simulates system suspend: the session takes the machine's total suspended time from
+// read.
 func (l *Leased) SetSlept(read func() time.Duration) { l.s.clock.Simulate(read) }
 
 // LocalLocks returns the number of keys for which the session has a local lock.

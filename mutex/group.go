@@ -112,7 +112,8 @@ type groupCall struct {
 	batchLimit int     // the maximum number of keys in the next request
 	batchesOff bool    // a batch took longer than the term, so no more are sent
 
-	// failure says why the next key can't be locked, if a batch has shown that.
+	// failure is the error that a batch returned for the next key, or nil if no batch has shown
+	// that this key can't be locked.
 	failure error
 }
 
@@ -125,8 +126,8 @@ func (c *groupCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, err
 	c.failure = nil
 	c.batchLimit = maxBatch
 	if c.try {
-		// Lock the first key alone. A batch is not atomic, so rivals could each get some of the
-		// keys.
+		// Lock the first key alone. A batch is not atomic, so two rivals that each sent all keys
+		// could each get only some, and both fail.
 		c.batchLimit = 1
 	}
 
@@ -198,18 +199,20 @@ func (c *groupCall) lockBatch(ctx context.Context, keys []string) {
 	holds, err := c.tryInOrder(ctx, keys)
 	c.parts = append(c.parts, holds...)
 	if len(holds) < len(keys) {
-		// Start with small batches again, so that few keys are locked only to be given back.
+		// Not all keys were locked, so restart from a batch of one key. A large batch would lock
+		// many keys that might have to be released again.
 		c.batchLimit = 1
 	}
 
 	refused := errors.Is(err, ErrHeld) || errors.Is(err, errOtherCallerAwaitsServer)
 	switch {
 	case errors.Is(err, fail.ErrLate):
-		// Go on with one key at a time. A single key may be granted in time where a batch is not.
-		// For example, package fencing draws a token for each key of a batch.
+		// The grant came too late, so continue with one key at a time. A single key may still be
+		// granted in time, because a batch can take longer: package fencing, for example, draws a
+		// token for each key of the batch.
 		c.batchesOff = true
 		// Wait until the leases that were granted too late have expired. Their releases are still
-		// in flight, so a try of those keys could fail.
+		// in flight, so those leases could block the next attempt on their keys.
 		sleep.For(ctx, backend.Drift(c.opts.TTL)+lease.LossMargin)
 	case c.try || !refused:
 		c.failure = err
@@ -231,8 +234,9 @@ type keyTry struct {
 	err           error         // nil if the try was given up because of an earlier key
 }
 
-// tryInOrder tries the keys in one batch. It returns the holds up to the first key that it could
-// not lock. It also returns that key's error, unless the try was given up because of another key.
+// tryInOrder tries the keys in one batch. It returns the holds of the keys before the first key
+// that it could not lock. It also returns that key's error, unless the attempt on that key was
+// abandoned because of another key.
 func (c *groupCall) tryInOrder(ctx context.Context, keys []string) (holds []*Hold, err error) {
 	c.s.withBatch(ctx, keys, c.opts, func(b batch) { holds, err = c.holdInOrder(ctx, keys, b) })
 	return holds, err
@@ -251,7 +255,8 @@ func (c *groupCall) holdInOrder(ctx context.Context, keys []string, b batch) ([]
 
 	parallel.Each(ctx, len(keys), func(eachCtx context.Context, i int) {
 		stop := context.AfterFunc(eachCtx, func() {
-			if ctx.Err() == nil { // a call has panicked
+			// If eachCtx has ended but ctx has not, one of the calls has panicked.
+			if ctx.Err() == nil {
 				cancel()
 			}
 		})
@@ -269,10 +274,11 @@ func (c *groupCall) holdInOrder(ctx context.Context, keys []string, b batch) ([]
 	return holds, nil
 }
 
-// tryKey makes the ith try, and keeps its hold only if all earlier tries succeed.
+// tryKey tries to lock the key of tries[i], and keeps the hold only if all earlier tries succeed.
 //
-// As soon as a key is refused or has to wait for its server, all later keys are released. Otherwise
-// this group could deadlock with another group that has that key and waits for a later key.
+// As soon as this key is refused or its server is unavailable, all later keys are released.
+// Otherwise this group could deadlock with another group that holds this key and waits for a later
+// key.
 func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *localGrant) {
 	t := &tries[i]
 	giveUpLater := func(err error) {
@@ -285,8 +291,9 @@ func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *
 	}
 	r := request{key: t.key, opts: c.opts, waits: waitModeUnlessTry(c.try, acquire.ForServer), skipObserver: true, batched: batched}
 	r.onAttempt = giveUpLater
-	// Group.Hold releases the later keys while it retries this key, but TryHold keeps them. TryHold
-	// would otherwise ask for them again before their releases had finished, and be refused.
+	// Group.Hold releases the later keys while it retries this key, but TryHold keeps them. If
+	// TryHold released them, it would ask for them again before the releases had finished, and be
+	// refused.
 	if !c.try {
 		r.onRetry = giveUpLater
 	}
@@ -304,7 +311,8 @@ func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *
 		case <-tries[i-1].lockedInOrder:
 		case <-t.ctx.Done():
 		}
-		// Check the context whichever case the select chose, so that a simulation can replay a run.
+		// A select chooses at random if both cases are ready. Check the context after either case,
+		// so that the outcome is the same when a simulation replays a run.
 		if t.ctx.Err() != nil {
 			c.gathered.giveBack(ctx, h)
 			return

@@ -17,8 +17,9 @@ import (
 // With batches, All takes 100 free keys in one request, instead of 100 requests one after the
 // other.
 
-// maxBatch is the maximum number of keys that are tried at once. The calls for these keys wait for
-// each other, so parallel.Each has to run them all at the same time.
+// maxBatch is the maximum number of keys that are tried at once. It must not exceed parallel.Limit:
+// the calls for these keys wait for each other, so parallel.Each has to run them all at the same
+// time.
 const maxBatch = min(backend.MaxBatch, parallel.Limit)
 
 // batch has a local lock for each key, in the order of the keys. An element is zero if the key's
@@ -38,7 +39,8 @@ func (s *Session) withBatch(ctx context.Context, keys []string, opts *settings, 
 	use(b)
 }
 
-// sendBatch puts the local locks that are free into b, and asks the backend for their keys.
+// sendBatch takes the local lock of each key whose local lock is free, stores it in b, and asks the
+// backend for those keys.
 func (s *Session) sendBatch(ctx context.Context, b batch, keys []string, opts *settings) {
 	request := s.acquirer.NewBatch()
 	var anyLock *localLock

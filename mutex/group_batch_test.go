@@ -483,8 +483,8 @@ func (b *movingSlotBackend) Acquire(ctx context.Context, want backend.Lease) (ba
 	return b.batchingBackend.Acquire(ctx, want)
 }
 
-// Waiters pass the semaphore's queue lock far more slowly than slots become free. So most callers
-// must get a slot without that lock, or slots would stay idle.
+// Slots become free far faster than waiters can take turns with the semaphore's queue lock. So most
+// callers must get a slot without taking the queue lock, or slots would stay idle.
 func TestSlotsStayBusyWhileCallersQueue(t *testing.T) {
 	const slots, job, run = 32, 25 * ms, time.Second
 	for _, workers := range []int{28, 64} {
@@ -709,8 +709,8 @@ func TestTimeOutWithFreeSlotsIsNotErrHeld(t *testing.T) {
 	})
 }
 
-// Callers run jobs in a loop, half of them without batches. Served in order, each would wait for
-// 150 ms. No job may take more than 1.5 s.
+// Callers run jobs in a loop, and half of the callers use no batches. If they were served strictly
+// in order, each would wait for 150 ms. No job may take more than 1.5 s.
 func TestCallersWithAndWithoutBatchesShareASemaphore(t *testing.T) {
 	effort.Long(t, "a busy semaphore with and without batches")
 	const slots, callers, job = 40, 100, 100 * ms

@@ -32,12 +32,13 @@ var (
 	errOverdue     = errors.New("a goroutine of this session has not unlocked a hold that has ended")
 )
 
-// gather runs c, and returns either all of its locks or none. name is the key in the errors that
-// gather itself creates.
+// gather runs c, and returns either all of c's locks or none. name is used as the key in the errors
+// that gather itself creates.
 //
 // If a lock is lost while c waits for another lock, gather releases all locks and starts c again.
-// The same happens if c waits for a goroutine of this session whose hold is over: that goroutine
-// may hang, and the locks that c has collected would then block other processes for ever.
+// It does the same if c is blocked by a goroutine of this session whose hold has ended but was not
+// unlocked. That goroutine may be stuck, and the locks that c has collected would then block other
+// processes for ever.
 func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds, error) {
 	ctx = spanbudget.Share(ctx)
 	for {
@@ -53,7 +54,8 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 			}
 			return nil, fail.WithKey("lock", name, ctx.Err())
 		}
-		// Hold no lock, and wait until the overdue holders have unlocked.
+		// Before trying again, wait until the overdue holders have unlocked. This call holds no
+		// lock while it waits.
 		for c.blockedBy(s.locals.overdueKeys()) && !s.closed() {
 			if !sleep.For(ctx, overdueCheckInterval) {
 				return nil, fail.WithKey("lock", name, joinInOneLine([]error{ctx.Err(), ErrHeld, errOverdue}))
@@ -79,8 +81,8 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 		interrupted := errors.Is(context.Cause(whole), errInterrupted)
 		return nil, interrupted, err
 	}
-	// First give back the locks that were needed only for collecting. If that panics, all locks are
-	// given back.
+	// Before beginning the holds, release the locks that were needed only during collection. If
+	// that release panics, all the other locks are released too.
 	g.giveBack(ctx, g.except(parts)...)
 	if !hs.begin(parts) {
 		return nil, true, nil
@@ -108,8 +110,8 @@ type gatheredLocks struct {
 	holds map[*Hold]struct{}
 }
 
-// lock gets one more lock. The hold is provisional until the caller has all locks. If it is lost,
-// all count as lost.
+// lock acquires one more lock. Its hold is provisional until the caller has all locks. If this hold
+// is lost, all the gathered locks count as lost.
 func (g *gatheredLocks) lock(ctx context.Context, r request) (*Hold, error) {
 	r.kind = provisionalHold
 	r.oneOfMany = true
@@ -156,7 +158,9 @@ func (g *gatheredLocks) giveBack(ctx context.Context, holds ...*Hold) {
 		delete(g.holds, h)
 	}
 	g.mu.Unlock()
-	if ctx.Err() != nil { // no Unlock will wait for the backend, so none needs a goroutine
+	// If ctx has ended, Unlock does not wait for the backend, so unlock the holds one by one
+	// without goroutines.
+	if ctx.Err() != nil {
 		for _, h := range holds {
 			_ = h.Unlock(ctx)
 		}

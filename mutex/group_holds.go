@@ -45,13 +45,15 @@ func newHolds() *Holds {
 // instead if one of the locks was already lost.
 func (hs *Holds) begin(parts []*Hold) bool {
 	hs.parts = slices.SortedFunc(slices.Values(parts), compareByKey)
-	// Err detects the parts that have expired by now. hs.lost also covers locks that are not parts,
-	// such as a semaphore's queue lock.
+	// Fail if any lock is lost. Err detects the holds in parts that have expired by now. hs.lost
+	// also covers locks outside parts, such as a semaphore's queue lock.
 	if hs.Err() != nil || hs.lost.Err() != nil {
 		return false
 	}
 	for _, h := range hs.parts[1:] {
-		h.inner.Mute() // one report is enough, however many keys there are
+		// Only the first hold reports MaxHold or a missing Unlock. One report is enough for all
+		// keys.
+		h.inner.Mute()
 	}
 	for _, h := range hs.parts {
 		h.inner.Deliver()
@@ -110,7 +112,7 @@ func (hs *Holds) Err() error {
 
 // Lost returns a channel that is closed when the holds are lost, as Hold.Lost does.
 func (hs *Holds) Lost() <-chan struct{} {
-	_ = hs.Err() // Err detects the parts that have expired by now
+	_ = hs.Err() // called for its side effect: it marks expired parts as lost
 	return hs.lost.Done()
 }
 
@@ -131,7 +133,7 @@ func (hs *Holds) Renew(ctx context.Context) error {
 }
 
 // Unlock ends the holds and releases the locks, many at a time, as Hold.Unlock does for one lock.
-// It can be called again while the outcome for one of them is unknown.
+// It can be called again as long as the outcome of any release is unknown.
 func (hs *Holds) Unlock(ctx context.Context) error {
 	begun := time.Now() // one time-out for all parts, however many there are
 	ctx = spanbudget.Share(ctx)
@@ -140,8 +142,8 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 		errs[i] = hs.parts[i].inner.Unlock(ctx, begun)
 	})
 
-	// Return only the first loss, which stands for all keys. Return every unknown outcome, since
-	// each is about its own key.
+	// Return only the first loss, since the loss of one key is a loss of all. But return the error
+	// of every release whose outcome is unknown, since each concerns a different key.
 	var loss error
 	var unknown []error
 	for _, err := range errs {
@@ -178,7 +180,8 @@ func (hs *Holds) loseAll() {
 	}
 }
 
-// firstLoss returns the loss that caused err.
+// firstLoss returns the original loss if err says that a lock was lost only together with another
+// lock. Otherwise it returns err.
 func firstLoss(err error) error {
 	if lost, ok := errors.AsType[*LostError](err); ok && lost.Reason == Together {
 		return lost.Err

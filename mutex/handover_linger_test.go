@@ -65,7 +65,8 @@ func TestUnlockWithoutLingerReleases(t *testing.T) {
 	})
 }
 
-// However often the session locks again, other sessions wait for at most HandOver and one hold.
+// However often the session locks again, other sessions wait for at most HandOver plus the length
+// of one hold.
 func TestLingeringIsBounded(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)

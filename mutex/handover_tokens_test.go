@@ -29,7 +29,7 @@ func holdOneAfterAnother(t *testing.T, m *mutex.Leased, n int, length time.Durat
 				return
 			}
 			if i == 0 {
-				ready.Wait() // until all others are queued
+				ready.Wait() // wait until all other goroutines are queued
 			}
 			tokens = append(tokens, h.Token())
 			time.Sleep(length)
@@ -88,8 +88,8 @@ func TestUnfencedLeaseIsPassedWithoutACall(t *testing.T) {
 	})
 }
 
-// Other sessions wait for at most HandOver and one hold, however many goroutines of this session
-// wait.
+// Other sessions wait for at most HandOver plus the length of one hold, however many goroutines of
+// this session are waiting.
 func TestHandOverDelaysOtherSessionsForABoundedTime(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)

@@ -26,8 +26,8 @@ type holdState struct {
 	inner lease.Hold // does the work: validity, loss and release
 	s     *Session
 
-	// localLock is guarded by localLockTable.mu. It is nil for readers, and once Leased.Unlock
-	// can't refer to this hold.
+	// localLock is guarded by localLockTable.mu. It is nil for readers. It also becomes nil when
+	// Leased.Unlock can no longer refer to this hold.
 	localLock *localLock
 
 	// keptForUnlock is set if Lock or TryLock began the hold. The local lock then keeps the hold
@@ -78,8 +78,9 @@ func (h *Hold) Until() time.Time { return h.inner.Status().Until }
 // lost, Err returns a *LostError, which matches ErrLost.
 func (h *Hold) Err() error { return h.inner.Status().Loss }
 
-// Lost returns a channel that is closed when the hold is lost, about a millisecond before Until.
-// Unlock closes it only if it finds a loss.
+// Lost returns a channel that is closed when the hold is lost. If the hold expires, that happens
+// about a millisecond before Until. Unlock closes the channel only if it finds that the hold was
+// lost.
 func (h *Hold) Lost() <-chan struct{} { return h.inner.Lost() }
 
 // Context returns a copy of ctx that ends with the hold: with the *LostError as its cause if the

@@ -13,8 +13,8 @@ type holdScopeKey struct{}
 
 // holdScope is the value that a context of Hold.Context or Holds.Context carries.
 type holdScope struct {
-	hold   *Hold  // nil for a Holds
-	holds  *Holds // nil for a Hold
+	hold   *Hold  // nil if the context comes from Holds.Context
+	holds  *Holds // nil if the context comes from Hold.Context
 	parts  []*Hold
 	done   <-chan struct{} // the Done channel of the context that carries the scope
 	parent context.Context
@@ -41,8 +41,8 @@ func HoldsFromContext(ctx context.Context) *Holds {
 	return nil
 }
 
-// context returns a copy of ctx that carries sc, and ends when the first of its parts does. It
-// hides the token of an outer lock.
+// context returns a copy of ctx that carries sc, and is cancelled as soon as any hold in sc.parts
+// ends. The copy hides the fencing token of an outer lock.
 func (sc *holdScope) context(ctx context.Context) (context.Context, context.CancelFunc) {
 	withToken := fencing.NewContext(ctx, sc.hold.Token())
 	withScope := context.WithValue(withToken, holdScopeKey{}, sc)
@@ -65,9 +65,9 @@ func (sc *holdScope) context(ctx context.Context) (context.Context, context.Canc
 	}
 }
 
-// enclosingHolds yields the holds whose end is known to cancel ctx. A call with ctx that waits for
-// one of those holds can never succeed. A call whose context was detached from a hold is allowed to
-// wait for that hold.
+// enclosingHolds yields the holds that are known to cancel ctx when they end. If a call with ctx
+// waited for such a hold, it could never succeed. Holds from which ctx was detached are left out,
+// since a call may wait for them.
 func enclosingHolds(ctx context.Context) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for ctx := ctx; ; {
@@ -124,8 +124,8 @@ func embeddedContext(v reflect.Value) context.Context {
 	return parent
 }
 
-// ancestorHolds yields each single-key hold from whose context ctx was derived, even if ctx was
-// detached. The holds may have ended.
+// ancestorHolds yields each single-key hold whose context is an ancestor of ctx, even if ctx was
+// detached from that context. The holds may have ended.
 func ancestorHolds(ctx context.Context) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for ctx := ctx; ctx.Err() == nil; {
@@ -136,7 +136,9 @@ func ancestorHolds(ctx context.Context) iter.Seq[*Hold] {
 			if sc.hold != nil && !yield(sc.hold) {
 				return
 			}
-			ctx = context.WithoutCancel(sc.parent) // only the caller's own context has to be live
+			// Continue even if the parent context has ended. Only the caller's own context has to
+			// be live.
+			ctx = context.WithoutCancel(sc.parent)
 		}
 	}
 }
@@ -149,12 +151,12 @@ func (s *Session) checkNesting(ctx context.Context, r *request) error {
 	}
 	for h := range enclosingHolds(ctx) {
 		switch {
-		case h.s != s || h.Key() != r.key: // another lock
+		case h.s != s || h.Key() != r.key: // h belongs to a different lock, so no conflict
 		case !h.reader:
 			return errNested
 		case !r.opts.Reader:
 			return errUpgrade
-		default: // a reader may read again
+		default: // a read lock inside a read lock is allowed
 		}
 	}
 	return nil

@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// reportingSession returns a session for keys that begin with k. expect checks what Report was told
-// since its last call.
+// reportingSession returns a session for keys that begin with k, and a function expect. Each call
+// of expect checks the errors that Report has received since the previous call of expect.
 func reportingSession(t *testing.T, b backend.Backend, o mutex.Options) (s *mutex.Session, expect func(want ...error)) {
 	reports := make(chan error, 100)
 	o.Report = func(key string, err error) {
@@ -141,7 +141,7 @@ func TestHoldThatCanBeUnlockedIsNotReported(t *testing.T) {
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		_, cancel := take(s).Context(t.Context()) // the context has the handle
+		_, cancel := take(s).Context(t.Context()) // the context keeps the handle reachable
 		defer cancel()
 		runGCBetweenRenewals()
 		expect()

@@ -35,7 +35,7 @@ func TestMinHoldKeepsTheKeyAfterAnEarlyUnlock(t *testing.T) {
 		if got := len(n.Calls("renew")); got != 0 {
 			t.Errorf("%d renewals after Unlock", got)
 		}
-		// A job that takes longer is released at once.
+		// If a job takes longer than MinHold, Unlock releases its key at once.
 		h := mustHold(t, m)
 		time.Sleep(6 * time.Second)
 		if err := h.Unlock(t.Context()); err != nil {

@@ -105,7 +105,8 @@ func ExampleHold_Renew() {
 	h, _ := locks.Mutex("newsletter").Hold(ctx)
 	defer h.Unlock(ctx)
 	fmt.Println("composing")
-	if err := h.Renew(ctx); err != nil { // a mail can't be taken back
+	// Confirm the lock just before sending, since a mail can't be taken back.
+	if err := h.Renew(ctx); err != nil {
 		fmt.Println("not sent:", err)
 		return
 	}

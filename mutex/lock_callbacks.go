@@ -6,11 +6,11 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// bargingWindow is how long other goroutines may overtake the first waiter. During that time, an
-// Unlock leaves the local lock free while the waiter wakes, and a goroutine that arrives just then
-// may take it: waking a goroutine often takes longer than a lock is held. After that time, the
-// lease is passed directly to the waiter. sync.Mutex has the same rule with a millisecond, which is
-// less fair.
+// bargingWindow is how long other goroutines may overtake the first waiter, counted from the start
+// of its wait. Within the window, Unlock frees the local lock and wakes the waiter, and a goroutine
+// that arrives before the waiter runs may take the lock. That pays, since waking a goroutine often
+// takes longer than a lock is held. After the window, Unlock passes the lease directly to the
+// waiter. sync.Mutex has the same rule, with a less fair window of a millisecond.
 //
 // With 32 goroutines that lock and unlock without a pause, barging saves about 40 % of the
 // processor time.
@@ -72,7 +72,8 @@ func (c holdCallbacks) Offer(o lease.Offer) lease.Answer {
 	case awaited && !first.opts.CanFollow(o.Policy):
 		return lease.Declined
 	case o.TurnIsOver:
-		// Yield, or the session would ask again before any other process could.
+		// Make the session's next caller pause before it asks for the key. Otherwise the session
+		// would ask again before any other process could.
 		if awaited || o.WouldLinger {
 			l.mustYield = true
 		}
@@ -125,7 +126,8 @@ func (c holdCallbacks) Forget() {
 	}
 }
 
-// detach drops the references between the hold and its local lock. localLockTable.mu is locked.
+// detach drops the references between the hold and its local lock. The caller must hold
+// localLockTable.mu.
 func (c holdCallbacks) detach() {
 	l := c.h.localLock
 	if l.current == c.h {

@@ -28,7 +28,7 @@ func (c *lockCall) storeError(err error) error {
 }
 
 // localError returns the caller's error for a call that did not get the local lock. The error says
-// what the goroutine ahead is waiting for.
+// what the goroutine that is ahead of this call is waiting for.
 func (c *lockCall) localError(err error) error {
 	outage := &c.local.lock.outage
 	failure := outage.Failure()
@@ -73,7 +73,7 @@ func (c *lockCall) explainError(err error, found acquire.Findings) error {
 			all = append(all, cause)
 		}
 	case c.s.closed():
-		all = append(all, ErrClosed) // instead of the cancellation that Close has caused
+		all = append(all, ErrClosed) // report ErrClosed, not the cancellation that Close caused
 	default:
 		return fail.WithKey("lock", c.key, errmask.Context(err))
 	}
@@ -84,8 +84,8 @@ func (c *lockCall) explainError(err error, found acquire.Findings) error {
 	return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine(all), Unsent: unsent}
 }
 
-// withOutage adds outage, which may be nil, to err. err is the error of a call whose context has
-// ended, and ended is that context's error.
+// withOutage adds the error outage to err, unless outage is nil. err is the error of a call whose
+// context has ended, and the parameter ended is that context's error.
 func withOutage(err, ended, outage error) error {
 	if outage == nil || errors.Is(err, outage) {
 		return err

@@ -8,19 +8,19 @@ import (
 )
 
 // grace keeps a value for a short grace period after a caller has given up, because the caller is
-// expected to retry (see lock_pending.go). Either take returns the value or the period expires,
-// never both.
+// expected to retry (see lock_pending.go). Either the method take returns the value, or the period
+// expires, but never both.
 //
-// A writer that retries with short deadlines among readers gets 96 % of its fair share of the lock,
-// and 6 % without a grace period.
+// A writer that competes with readers and retries with short deadlines gets 96 % of its fair share
+// of the lock. Without a grace period it gets 6 %.
 type grace[T any] struct {
 	kept  T
 	end   time.Time
 	timer *time.Timer // only the goroutine that stops the timer may take the kept value
 }
 
-// newGrace keeps a value for d. Unless take gets the value first, expire is then called, and has to
-// release it.
+// newGrace keeps a value for the duration d. If the method take has not returned the value by then,
+// expire is called, and must release the value.
 func newGrace[T any](kept T, d time.Duration, expire func()) *grace[T] {
 	return &grace[T]{kept: kept, end: time.Now().Add(d), timer: time.AfterFunc(d, expire)}
 }
@@ -91,9 +91,9 @@ func (t *localLockTable) interruptGrace(key string) (localGrant, bool) {
 	return t.takeGrace(l)
 }
 
-// resumePending lets a new caller continue the acquisition that an earlier caller gave up. It
-// returns a grant of l with that acquisition, or false if l keeps none that matches opts.
-// localLockTable.mu is locked.
+// resumePending lets a new caller continue the acquisition that an earlier caller gave up. It takes
+// l, and returns a grant that carries that acquisition. It returns false if l has no pending
+// acquisition that matches opts. The caller must hold localLockTable.mu.
 func (t *localLockTable) resumePending(l *localLock, opts *settings) (localGrant, bool) {
 	if l.grace == nil || !canShareQueueEntry(opts, l.grace.kept.pending.opts) {
 		return localGrant{}, false
@@ -108,20 +108,21 @@ func (t *localLockTable) resumePending(l *localLock, opts *settings) (localGrant
 }
 
 // takeGrace ends the grace period of l, and returns the kept grant, which still counts in l.refs.
-// localLockTable.mu is locked.
+// The caller must hold localLockTable.mu.
 func (t *localLockTable) takeGrace(l *localLock) (localGrant, bool) {
 	g, ok := l.grace.take()
 	if !ok {
 		return localGrant{}, false
 	}
 	l.grace = nil
-	t.work.End() // t.work already counts the caller
+	t.work.End() // stop counting the grace period as work; the caller is counted already
 	return g, true
 }
 
-// endGraceIfTry prepares for a try such as TryLock: it withdraws any acquisition that an earlier
-// caller has left pending for a grace period. It waits for the withdrawal, since the store may have
-// granted the key to that acquisition, and would then refuse the try.
+// endGraceIfTry prepares for a call such as TryLock. If the local lock keeps an earlier caller's
+// acquisition for a grace period, endGraceIfTry withdraws that acquisition and waits for the
+// withdrawal. The store may have granted the key to that acquisition, and would otherwise refuse
+// the TryLock.
 func (c *lockCall) endGraceIfTry(localKey string) {
 	if !c.isTry() || c.queuesLater() {
 		return

@@ -32,8 +32,8 @@ func missDeadlines(t *testing.T, do doFunc, n int, wait, pause time.Duration) {
 	}
 }
 
-// retryUntilGracePeriod times out on a held lock so often that the session keeps the caller's queue
-// entry for the next retry.
+// retryUntilGracePeriod makes several calls that time out on a held lock: enough that the session
+// keeps the caller's queue entry for the next retry.
 func retryUntilGracePeriod(t *testing.T, do doFunc) {
 	t.Helper()
 	missDeadlines(t, do, 4, loopWait, loopPause)

@@ -16,9 +16,9 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// Credential is a hold on its way to another process, from Hold.Export to Session.Import.
-// Anybody who has it can take the lock, so treat it as a password. string(c) is the text for a
-// message; logs and package fmt show a placeholder.
+// Credential passes a hold to another process: Hold.Export returns it, and Session.Import accepts
+// it. Anybody who has it can take the lock, so treat it as a password. Use string(c) to get the
+// text to send, since logs and package fmt show only a placeholder.
 type Credential string
 
 const (
@@ -67,9 +67,9 @@ func (c Credential) lease(ttl time.Duration) (backend.Lease, error) {
 // the options of the session, and MaxHold counts anew.
 //
 // Import does not wait for other holders, even within this session. A credential can be used once,
-// and only until the time that Export returned. Otherwise the error is ErrLost, and the lock is
-// free or has another holder. After any other error you can call Import again, but the failed call
-// may have used the credential up.
+// and only until the time that Export returned. For a used or expired credential the error is
+// ErrLost, and the lock is free or has another holder. After any other error you can call Import
+// again, but the failed call may have used the credential up.
 func (s *Session) Import(ctx context.Context, c Credential) (*Hold, error) {
 	from, err := c.lease(s.opts.TTL)
 	if err != nil {
@@ -81,10 +81,10 @@ func (s *Session) Import(ctx context.Context, c Credential) (*Hold, error) {
 	return copyForCaller(s.lock(ctx, request{key: from.Key, opts: s.opts, waits: acquire.ForNothing, exported: &from}))
 }
 
-// importHold gets a hold on r.exported. It takes a local lock of its own, since the key's local
-// lock may belong to the hold that it takes over.
+// importHold gets a hold on r.exported. It uses a private local lock, since the exported hold may
+// be in this session and still have the key's local lock.
 func (s *Session) importHold(ctx context.Context, r request) (*Hold, error) {
-	localKey := "\x00" + acquire.NewOwner() // no key has a NUL byte
+	localKey := "\x00" + acquire.NewOwner() // can't clash with a real key, which has no NUL byte
 	c := s.newLockCall(ctx, r)
 	defer c.recycle()
 	return c.run(localKey)

@@ -55,7 +55,7 @@ func TestExportedHoldContinuesInAnotherProcess(t *testing.T) {
 		if h.Token() <= first.Token() || h.Key() != "k" {
 			t.Errorf("token %d of %q after %d", h.Token(), h.Key(), first.Token())
 		}
-		_, err = worker.Import(t.Context(), c) // delivered twice
+		_, err = worker.Import(t.Context(), c) // use the same credential a second time
 		wantErr(t, err, mutex.ErrLost)
 		time.Sleep(time.Minute) // the imported hold is renewed meanwhile
 		wantErr(t, other.TryLock(t.Context()), mutex.ErrHeld)

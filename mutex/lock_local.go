@@ -17,11 +17,11 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// localLockTable has the local locks of one session. A goroutine calls lock, and then unlock if it
-// gets no hold. If the goroutine gets a hold, the lease's manager unlocks the local lock, through
-// holdCallbacks.
+// localLockTable has the local locks of one session. A goroutine first calls lock. If it then fails
+// to get a hold, it calls unlock. If it gets a hold, the lease's manager unlocks the local lock
+// later, through holdCallbacks.
 //
-// mu may be locked after a manager's mutex, and never before it.
+// Lock order: a manager's mutex first, then mu.
 type localLockTable struct {
 	clock *clock.Clock
 
@@ -57,7 +57,8 @@ type localLock struct {
 
 	mustYield bool // the next caller lets other processes have the key first
 
-	grace *grace[localGrant] // if set, keeps the lock for a caller expected back (lock_grace.go)
+	// grace, if set, keeps the lock for a caller that is expected to retry (lock_grace.go).
+	grace *grace[localGrant]
 
 	reading *readerState // nil unless goroutines of the session read (rwmutex_local.go)
 
@@ -95,14 +96,15 @@ type localGrant struct {
 	pending       *pendingAcquisition // left by a caller that has given up; may be nil
 	behindReaders bool                // the caller is a writer, and the session still has readers
 
-	// joined is the hold that a reader got from the reader ahead. Such a reader has nothing more to
-	// do.
+	// joined is set if the reader ahead has admitted this reader to its group. It is this reader's
+	// hold, so the call has nothing more to do.
 	joined *Hold
 }
 
-// lock takes the local lock of key. It fails if ctx ends or the session is closed. A caller that
-// only tries fails with ErrHeld, or with the error of an outage that the goroutine ahead is waiting
-// out. The result names the local lock even after an error.
+// lock takes the local lock of key. It fails if ctx ends or the session is closed. If the lock is
+// in use, a call such as TryLock fails with ErrHeld, or with the outage's error if the goroutine
+// ahead is waiting for an unavailable server. The lock field of the result is set even after an
+// error.
 func (t *localLockTable) lock(ctx context.Context, key string, opts *settings, waits acquire.WaitFor) (localGrant, error) {
 	g, me, err := t.lockOrQueue(ctx, key, opts, waits)
 	if me == nil {
@@ -151,8 +153,9 @@ func (t *localLockTable) lockOrQueue(ctx context.Context, key string, opts *sett
 		}
 	}
 
-	// Take a free lock. It may still have waiters, while the first waiter wakes. Only a writer may
-	// overtake those waiters, and a try was refused above.
+	// Take the lock if it is free. A free lock may still have waiters, while the first of them is
+	// waking up. Only a writer may overtake them. A call such as TryLock may not, and was refused
+	// above.
 	mayBarge := !opts.Reader
 	mayTake := !l.locked && (mayBarge || l.firstWaiter() == nil)
 	if mayTake {
@@ -171,8 +174,9 @@ func (t *localLockTable) lockOrQueue(ctx context.Context, key string, opts *sett
 	return localGrant{lock: l}, me, nil
 }
 
-// recheck takes the local lock if it is free, or was passed to the waiter me. Otherwise the waiter
-// stays in the queue, unless err is set or the goroutine ahead has failed the waiter.
+// recheck gives the waiter me the local lock if the lock is free, or was already passed to that
+// waiter. Otherwise the waiter stays in the queue. It leaves the queue without the lock if err is
+// set, or if the goroutine ahead has set me.failure.
 func (t *localLockTable) recheck(l *localLock, me *localWaiter, err error) (granted bool, _ error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -181,8 +185,8 @@ func (t *localLockTable) recheck(l *localLock, me *localWaiter, err error) (gran
 	case me.grant.lock != nil:
 		return true, err
 	case !l.locked && me.failure == nil:
-		// Take the lock even if the caller gives up. Its unlock then wakes the next waiter, which
-		// nobody else would do.
+		// Take the free lock even if the caller is giving up. The caller then unlocks it, which
+		// wakes the next waiter. Nothing else would wake that waiter.
 		l.dequeue(me, t.take(l, me.opts))
 		return true, err
 	case err != nil:
@@ -192,8 +196,9 @@ func (t *localLockTable) recheck(l *localLock, me *localWaiter, err error) (gran
 	return false, err
 }
 
-// untilClosed returns a context for calls of the backend that ends with parent, and when the
-// session is closed. Storing it in the local lock is much cheaper than context.AfterFunc.
+// untilClosed returns a context for backend calls. The context ends when parent ends or the session
+// is closed. It is stored in the local lock so that Close can cancel it, which is much cheaper than
+// context.AfterFunc.
 func (t *localLockTable) untilClosed(parent context.Context, l *localLock) *lazy.Context {
 	ctx := lazy.WithCancel(parent)
 	t.mu.Lock()
@@ -205,10 +210,10 @@ func (t *localLockTable) untilClosed(parent context.Context, l *localLock) *lazy
 	return ctx
 }
 
-// failWaiters passes err to the waiters that have no deadline and arrived before the last backend
-// call began, since their Options.Patience has run out too. Letting each of them call the backend
-// would only repeat the delay. So on a silent server, 20 waiters all fail after the 45 s of
-// Patience, where the last would otherwise take 140 s.
+// failWaiters makes waiters fail with err if they have no deadline and arrived before the last
+// backend call began, since their Options.Patience has run out too. Otherwise each would call the
+// backend in turn, and wait again. If the server does not answer, 20 waiters thus all fail after
+// the 45 s of Patience; without failWaiters the last would fail after 140 s.
 func (t *localLockTable) failWaiters(l *localLock, called time.Duration, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -276,8 +281,8 @@ func (t *localLockTable) restoreCurrent(h *Hold) {
 // localState is a snapshot of one local lock.
 type localState struct {
 	current *Hold // the hold that Lock or TryLock began, or nil
-	waiters int   // counts only writers while goroutines are reading
-	inUse   bool  // a goroutine has the local lock, waits for it, or reads
+	waiters int   // if the session holds read locks, only waiting writers are counted
+	inUse   bool  // a goroutine holds or awaits the local lock, or holds a read lock
 	lingers bool  // an idle lease waits for the next caller
 }
 
@@ -290,7 +295,9 @@ func (t *localLockTable) state(key string) localState {
 		return localState{}
 	}
 	s := localState{waiters: l.waiters.Len(), inUse: l.inUse(), lingers: l.idleLease != nil}
-	if l.holder != nil { // otherwise l.current is kept only for a repeated Unlock
+	// Report l.current only while the lock has a holder. Without a holder, l.current is kept just
+	// so that Unlock can be repeated.
+	if l.holder != nil {
 		s.current = l.current
 	}
 	if l.reading != nil {
@@ -407,7 +414,7 @@ func (l *localLock) newGrant(idle *lease.Manager, opts *settings) localGrant {
 	return localGrant{lock: l, inherited: inherited, behindReaders: l.behindReaders}
 }
 
-// dequeue ends the wait of w with success.
+// dequeue removes w from the queue, and gives it the grant g.
 func (l *localLock) dequeue(w *localWaiter, g localGrant) {
 	l.waiters.Remove(w.element)
 	w.grant = g
@@ -434,7 +441,7 @@ func (l *localLock) waitersInOrder(yield func(*localWaiter) bool) {
 	}
 }
 
-// fail ends the wait of the chosen waiters.
+// fail wakes each waiter for which chosen returns true, and makes its wait fail with err.
 func (l *localLock) fail(err error, chosen func(*localWaiter) bool) {
 	for w := range l.waitersInOrder {
 		if chosen(w) {

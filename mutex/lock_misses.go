@@ -17,14 +17,15 @@ const (
 	// counts as looping. A job that tries three times and exits does not count.
 	minLoopComebacks = 3
 
-	// A caller counts as looping only if it pauses between calls for at most half of the time that
-	// it waits. That limit is clamped to these bounds. A caller that pauses for longer means to let
-	// others pass.
+	// A caller counts as looping only if its pause between two calls is at most half as long as its
+	// wait within a call. That half is clamped to the range from minLoopPause to maxLoopPause. A
+	// caller that pauses for longer is assumed to be letting others go first.
 	minLoopPause = 5 * time.Millisecond
 	maxLoopPause = 100 * time.Millisecond
 
-	// A grace period lasts for twice the caller's last pause between calls, plus minGrace. Once the
-	// caller's entry reaches the front of the store's queue, at most minGrace remains.
+	// A grace period lasts for twice the caller's last pause between calls, plus minGrace. When the
+	// caller's entry reaches the front of the store's queue, the rest of the period is cut to at
+	// most minGrace.
 	minGrace = 5 * time.Millisecond
 
 	minSweepSize = 64 // a smaller map is not searched for old entries
@@ -46,9 +47,9 @@ type missRecord struct {
 	retries            int       // how many misses were followed by another call within missedDeadlineRetention
 }
 
-// missTable remembers the calls that missed their deadlines. Without it, a caller whose deadline is
-// shorter than the wait in the store's queue would never get the lock. It has no timer, so that a
-// failed Lock leaves nothing running.
+// missTable remembers the calls that missed their deadlines, so that a retry can keep its place in
+// the store's queue. Otherwise a caller whose deadline is shorter than the wait in that queue would
+// never get the lock. The table has no timer, so that a failed Lock leaves nothing running.
 type missTable struct {
 	mu      sync.Mutex
 	byID    map[missID]missRecord
@@ -81,8 +82,8 @@ func (c comeback) gracePeriod(ctx context.Context) time.Duration {
 	return 2*c.paused + minGrace
 }
 
-// findComeback checks whether a new call is a retry after a recently missed deadline, and describes
-// that retry. It returns zero if the call is not.
+// findComeback returns the comeback for a new call that retries after a recently missed deadline.
+// For any other call it returns the zero value.
 func (ms *missTable) findComeback(id missID) comeback {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
@@ -138,16 +139,16 @@ func (ms *missTable) noteMiss(id missID, c comeback, rank int64) {
 
 func (c *lockCall) missID() missID { return missID{c.key, c.opts.TTL, c.opts.Reader} }
 
-// lookUpMissedDeadline finds out whether a call that waits for the holder follows a missed
-// deadline.
+// lookUpMissedDeadline records in c.comeback whether this call follows an earlier call that missed
+// its deadline. It does nothing for a call that does not wait for the holder.
 func (c *lockCall) lookUpMissedDeadline() {
 	if !c.isTry() {
 		c.comeback = c.s.misses.findComeback(c.missID())
 	}
 }
 
-// rank returns the position at which a retry rejoins the store's queue, or zero. The caller must
-// have the local lock, since the goroutine ahead may still use that position.
+// rank returns the position at which a retry rejoins the store's queue, or zero. Call it only with
+// the local lock held: until then, the goroutine ahead may still be using that position.
 //
 // Thanks to the rank, a caller with short deadlines that pauses for 40 to 250 ms between calls gets
 // three quarters of its fair share of the lock. Without a rank it would never get the lock.

@@ -13,8 +13,8 @@ import (
 
 type requestID struct{}
 
-// The context of a hold ends before the next hold can begin, so a Lock with that context could
-// never succeed.
+// A Lock that uses the context of a hold of the same key could never succeed, since that context is
+// cancelled before the next hold can begin.
 func TestLockWithinItsOwnHoldFailsAtOnce(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)
@@ -32,7 +32,8 @@ func TestLockWithinItsOwnHoldFailsAtOnce(t *testing.T) {
 	})
 }
 
-// A Lock whose context outlives the hold belongs to a follow-up job, so it waits.
+// A Lock whose context is detached from the hold's context counts as a follow-up job, not as a
+// nested lock. So it waits for the hold instead of failing.
 func TestLockOfAFollowUpJobWaits(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)

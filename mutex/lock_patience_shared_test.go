@@ -50,7 +50,8 @@ func TestCallersSharePatienceForOneOutage(t *testing.T) {
 				if took := time.Since(begin); took > 5*time.Second {
 					t.Errorf("the next one failed after %v", took)
 				}
-				time.Sleep(10 * time.Minute) // another outage
+				// Wait for so long that the next failure counts as a new outage.
+				time.Sleep(10 * time.Minute)
 				begin = time.Now()
 				wantErr(t, s.Mutex("k").Lock(context.Background()), backend.ErrUnavailable)
 				if took := time.Since(begin); took < 45*time.Second || took > 50*time.Second {

@@ -28,8 +28,9 @@ import (
 // grace. Other callers get none, since other processes may have to wait for a queue entry that has
 // no caller, and a process that exits leaves the entry behind.
 
-// pendingAcquisition is an acquisition whose caller has given up. When calls pile up on a store of
-// package cas, passing the acquisition on cuts the missed deadlines from 56 to 30 %.
+// pendingAcquisition is an unfinished acquisition whose caller has given up, and which the next
+// caller can continue. When many calls are queued on a store of package cas, this cuts the share of
+// missed deadlines from 56 % to 30 %.
 type pendingAcquisition struct {
 	opts      *settings
 	attempt   *acquire.Attempt // may be nil
@@ -51,8 +52,8 @@ func (p *pendingAcquisition) abandon(ctx context.Context) {
 // that one can take over the other's queue entry.
 func canShareQueueEntry(a, b *settings) bool { return a.TTL == b.TTL && a.Reader == b.Reader }
 
-// nextCaller returns the first waiter that can continue a call with opts, or nil. localLockTable.mu
-// is locked.
+// nextCaller returns the first waiter that can take over the pending acquisition of a call with
+// opts, or nil. The caller must hold localLockTable.mu.
 func (l *localLock) nextCaller(opts *settings) *localWaiter {
 	for w := range l.waitersInOrder {
 		if w.waits == acquire.ForHolder && canShareQueueEntry(w.opts, opts) {
@@ -89,15 +90,15 @@ func (c *lockCall) followsAbandonedCall() bool {
 	return c.local.pending != nil || c.comeback.isPrompt()
 }
 
-// HasNextCaller reports whether a goroutine that can use this call's queue entry waits, or is
-// expected back.
+// HasNextCaller reports whether another call could take over this call's queue entry: either such a
+// call is waiting already, or this caller is expected to retry.
 func (c *lockCall) HasNextCaller() bool {
 	return c.comeback.gracePeriod(c.ctx) > 0 || c.s.locals.hasNextCaller(c.local.lock, c.opts)
 }
 
-// takeInheritance returns the lease or attempt that came with the local lock, and continues a
-// pending acquisition if there is one. From now on the call, and not unlockLocal, has to release
-// them.
+// takeInheritance returns the lease or attempt that came with the local lock, and takes over any
+// pending acquisition. From now on the call has to release what it has inherited; unlockLocal no
+// longer does.
 func (c *lockCall) takeInheritance() acquire.Inheritance {
 	inherited := c.local.inherited
 	if left := c.local.pending; left != nil {
@@ -109,8 +110,8 @@ func (c *lockCall) takeInheritance() acquire.Inheritance {
 	return inherited
 }
 
-// savePendingAcquisition runs after a call has failed. If the caller has given up, it leaves the
-// acquisition in c.local, which unlockLocal passes on.
+// savePendingAcquisition runs after a call has failed. If the caller's context has ended, it stores
+// the unfinished acquisition in c.local, so that unlockLocal can pass it to the next caller.
 func (c *lockCall) savePendingAcquisition() {
 	if c.ctx.Err() != nil {
 		c.local.pending = &pendingAcquisition{opts: c.opts, attempt: c.call.Left(), turnstile: c.turnstile}

@@ -101,8 +101,9 @@ func TestCallerRetryingWithShortDeadlinesGetsASlot(t *testing.T) {
 	})
 }
 
-// When calls have piled up, each has less time left than the request for more tokens takes. The
-// request must stay in flight, so that a later caller can use its result.
+// When calls have queued up, each reaches the front with too little time left to complete the
+// request for more tokens. The request must stay in flight, so that a later caller can use its
+// result.
 func TestNextCallerInheritsATokenRequestInFlight(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

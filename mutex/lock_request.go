@@ -11,10 +11,14 @@ type request struct {
 	opts         *settings
 	waits        acquire.WaitFor
 	kind         holdKind
-	skipObserver bool           // don't tell the observer
-	oneOfMany    bool           // a Group or a Semaphore asks, and checks for nested locks itself
-	batched      *localGrant    // the local lock, if a batch has taken it (group_batch.go); or nil
-	exported     *backend.Lease // the lease that an Import takes over; or nil
+	skipObserver bool // don't tell the observer
+
+	// oneOfMany is set if the request comes from a Group or a Semaphore, which do their own check
+	// for nested locks.
+	oneOfMany bool
+
+	batched  *localGrant    // the local lock, if a batch has taken it (group_batch.go); or nil
+	exported *backend.Lease // the lease that an Import takes over; or nil
 
 	// onAttempt, if set, is called with the error when the backend is unavailable, and with nil
 	// when it answers.

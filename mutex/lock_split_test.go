@@ -33,7 +33,8 @@ func distantNode(node backend.Backend) backend.Backend {
 func networkDelay() time.Duration { return 100*time.Microsecond + rand.N(200*time.Microsecond) }
 
 // Callers that try at the same moment each get some of the nodes, and are all refused. One of them
-// must still get the lock in the end, or a job for one machine of many would not run.
+// must still get the lock in the end. Otherwise a job that should run on exactly one machine would
+// run on none.
 func TestOneOfManyConcurrentTriesWinsAQuorum(t *testing.T) {
 	const rounds, clients = 100, 8
 	for _, nodes := range []int{3, 4, 5} {
@@ -64,7 +65,8 @@ func newFrozenNode() backend.Backend {
 	return d
 }
 
-// A caller that had to wait for a silent node does not pause for that long again before it retries.
+// An attempt takes long because one node does not answer. That must not make the pause before the
+// retry equally long.
 func TestSilentNodeDoesNotLengthenThePauseAfterASplitVote(t *testing.T) {
 	for round := range 20 {
 		synctest.Test(t, func(t *testing.T) {

@@ -20,7 +20,7 @@ func TestCancelledLockReturnsPromptlyAndLeavesNoLease(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-			n.Inner.Acquire(ctx, l) // applied, and the reply never comes
+			n.Inner.Acquire(ctx, l) // the store grants the key, but its reply never arrives
 			return silentAcquire(ctx, l)
 		})
 		m, begin := newMutex(t, n, nil), time.Now()

@@ -219,7 +219,7 @@ func TestTryLockDoesNotWait(t *testing.T) {
 	})
 }
 
-// A context that has ended, and a session that was closed, send nothing.
+// Lock sends no request if its context has ended, or if the session is closed.
 func TestLockSendsNothingAfterCancelOrClose(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

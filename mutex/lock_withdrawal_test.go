@@ -12,7 +12,7 @@ import (
 )
 
 func TestFailingBackgroundReleasesDoNotKeepAnotherKeyLocked(t *testing.T) {
-	// The grant of "k" is not answered, and the server of all other keys is down.
+	// The store grants "k" but the reply never arrives. For all other keys, the server is down.
 	faulty := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		reply, err := c.Next(ctx)
 		switch {

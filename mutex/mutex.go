@@ -44,9 +44,9 @@ func (*noCopy) Unlock() {}
 // the error is a *backend.InvalidError.
 //
 // There is nothing to close. An Unlock may leave a timer or an unconfirmed release running, but
-// these end by themselves within a TTL. A Lock that gives up leaves the store's queue in the
-// background. To wait for that before the process exits, use [NewSession] and [Session.Close]
-// instead.
+// these end by themselves within a TTL. When a Lock gives up, its entry in the store's queue is
+// removed in the background. To wait for such background work before the process exits, use
+// [NewSession] and [Session.Close] instead.
 func New(b backend.Backend, key string, o *Options) (*Leased, error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return nil, err
@@ -108,12 +108,12 @@ func (l *Leased) TryLock(ctx context.Context) error {
 }
 
 // Unlock ends the hold that Lock or TryLock began, as Hold.Unlock does. It returns ErrNotLocked if
-// there is nothing to unlock. Even if the outcome is unknown, this session can lock the key again.
-// Until then, Unlock can be repeated.
+// there is nothing to unlock. If the outcome of the release is unknown, this session can still lock
+// the key again, and Unlock can be repeated until the session does so.
 //
 // Like the Unlock of sync.Mutex, it does not know who calls it. So it can end another goroutine's
 // hold if it is called after a Lock that failed, or repeated after that goroutine has locked the
-// key. Hold.Unlock never does.
+// key. Hold.Unlock only ever ends its own hold.
 func (l *Leased) Unlock(ctx context.Context) error {
 	if l.opts.Reader {
 		return l.unlockReader(ctx)
@@ -160,13 +160,13 @@ func (l *Leased) Do(ctx context.Context, f func(ctx context.Context) error) erro
 }
 
 // TryDo is Do if the lock is free. Otherwise it returns ErrHeld and does not call f. It is for a
-// job that one of many hosts does. It does not wait for a holder, but it waits for a server that
-// is unavailable, as Lock does.
+// job that only one of many hosts should run. It does not wait for a holder, but it waits for a
+// server that is unavailable, as Lock does.
 //
-// MinHold (see With) keeps the key locked until the hosts with late clocks have tried too. No lock
-// can promise that the job gets done, since its host may crash. Nor can it promise that the job
-// runs only once: a host that stalls for longer than its lease goes on after another has begun,
-// unless it watches its context.
+// Set MinHold (see With) to keep the key locked until hosts whose clocks are behind have tried too.
+// No lock can promise that the job gets done, since its host may crash. Nor can a lock promise that
+// the job runs only once. If a host stalls for longer than its lease, another host may start the
+// job, and the first host then continues too, unless f watches its context.
 func (l *Leased) TryDo(ctx context.Context, f func(ctx context.Context) error) error {
 	h, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: acquire.ForServer})
 	if err != nil {
@@ -194,7 +194,9 @@ func runAndUnlock(ctx context.Context, h anyHold, f func(ctx context.Context) er
 		case unlockErr == nil:
 		case err == nil:
 			err = unlockErr
-		case !errors.Is(err, unlockErr): // f may have returned the loss, as its context's cause
+		// Add Unlock's error unless f has returned it already. f may have got the same loss error
+		// from context.Cause.
+		case !errors.Is(err, unlockErr):
 			err = joinInOneLine([]error{err, unlockErr})
 		}
 	}()

@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// campaignBackOff paces Lead after a Lock that has failed.
+// campaignBackOff sets how long Lead pauses after a Lock has failed.
 var campaignBackOff = fail.BackOff{First: 50 * time.Millisecond, Longest: 2 * time.Second}
 
 // Lead runs f whenever this process is the leader. It waits for the lock and calls f. When the lock
@@ -61,8 +61,8 @@ func (l *Leased) Lead(ctx context.Context, f func(ctx context.Context) error) er
 // Hold or TryHold.
 func (l *Leased) ForLeader() *Leased { return &Leased{s: l.s, key: l.key, opts: l.opts.forLeader()} }
 
-// campaign repeats a Lock until it succeeds, ctx ends, or it fails permanently. It tells
-// r.onAttempt of the success, and of each failure that it waits out.
+// campaign repeats a Lock until the Lock succeeds or fails permanently, or ctx ends. It calls
+// r.onAttempt with each temporary error that it retries, and with nil on success.
 func (s *Session) campaign(ctx context.Context, r request) (*Hold, error) {
 	for n := 1; ; n++ {
 		h, err := s.lock(ctx, r)
@@ -82,8 +82,8 @@ func (s *Session) campaign(ctx context.Context, r request) (*Hold, error) {
 	}
 }
 
-// leadOnce tells the backend who leads, and calls f under h. It reports whether h was lost before f
-// returned.
+// leadOnce tells the backend who the leader is, and calls f while holding h. It reports whether h
+// was lost before f returned.
 func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Context) error) (lost bool, err error) {
 	// Report a loss at once, since f may take long to return.
 	ended, cancel := h.Context(context.Background())
@@ -100,7 +100,7 @@ func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Conte
 	}()
 	err = runAndUnlock(ctx, h, func(ctx context.Context) error {
 		if !h.s.leases.Anonymous() {
-			// A slow description must not hold up the leader.
+			// Limit the time for Describe, so that a slow call does not delay the leader's work.
 			timeout := min(time.Second, time.Until(h.Until())/4)
 			naming, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
@@ -148,12 +148,12 @@ func (l *Leased) Leader(ctx context.Context) (Leader, error) {
 	return leader, nil
 }
 
-// Follow calls f with the present leader, and again whenever that changes, until ctx ends or the
-// session is closed. It asks twenty times in each TTL, so it can miss a leader that lasts for a
-// shorter time. Follow never asks while f runs.
+// Follow calls f with the current leader, and again whenever the leader changes, until ctx ends or
+// the session is closed. It polls twenty times per TTL, so it can miss a leader that comes and goes
+// between two polls. It does not poll while f runs.
 //
-// It waits out a server that is unavailable, and reports that as Lead does; f is not called
-// meanwhile. Any other error of Leader ends it.
+// If the server is unavailable, Follow waits for it without calling f, and reports the outage as
+// Lead does. Any other error from the Leader method ends Follow.
 func (l *Leased) Follow(ctx context.Context, f func(Leader)) error {
 	if l.opts.err != nil {
 		return l.opts.err

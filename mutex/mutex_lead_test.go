@@ -47,8 +47,8 @@ func TestLeaderStaysAsLongAsItIsHealthy(t *testing.T) {
 	}
 }
 
-// After a loss the deposed leader's function has to return before it is called again, and
-// has a larger token then.
+// After a loss, Lead waits for the leader's function to return before it calls the function again.
+// The second call gets a larger token.
 func TestDeposedLeaderCampaignsAgain(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -50,7 +50,8 @@ type locker struct {
 	m   Mutex
 }
 
-// lockerBackOff paces a Locker's Lock after an error that it can't return.
+// lockerBackOff sets the pauses with which a Locker's Lock retries after an error, since it can't
+// return the error.
 var lockerBackOff = retry.FullJitter(20*time.Millisecond, time.Second)
 
 func (l *locker) Lock() {
@@ -74,7 +75,7 @@ func (l *locker) Lock() {
 	}
 }
 
-// waitingError tells why the Lock of a Locker does not return.
+// waitingError explains why the Lock of a Locker is still waiting.
 type waitingError struct {
 	// server is empty if the backend has no name. For a quorum, cause names the nodes.
 	server string
@@ -109,8 +110,8 @@ func (l *locker) server() string {
 	return named.Name()
 }
 
-// lock calls Lock or TryLock of the Mutex. For a *Leased, it calls unavailable as soon as the
-// backend is unavailable.
+// lock calls Lock or TryLock of the Mutex. If the Mutex is a *Leased, lock also passes the
+// backend's error to the callback unavailable as soon as an outage is noticed.
 func (l *locker) lock(waits acquire.WaitFor, unavailable func(error)) error {
 	m, ok := l.m.(*Leased)
 	switch {

@@ -106,7 +106,7 @@ func TestLockerReportsALostOrUnconfirmedUnlock(t *testing.T) {
 		if len(got) != 2 || !errors.Is(got[0], mutex.ErrLost) || !errors.Is(got[1], errLinkDown) {
 			t.Errorf("reported %v; want ErrLost and %v", got, errLinkDown)
 		}
-		time.Sleep(time.Minute) // the release is tried again for a term
+		time.Sleep(time.Minute) // let the retries of the release end, which takes a TTL
 	})
 }
 
@@ -158,7 +158,7 @@ func TestLockerRepeatsAReleaseThatFailed(t *testing.T) {
 	})
 }
 
-// A Locker does not report that the lock is held, even if Options.Wait gives up.
+// A Locker does not pass ErrHeld to Options.Report, even if the retries of Options.Wait run out.
 func TestLockerDoesNotReportContention(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -202,7 +202,8 @@ func TestLockerReportsALossImmediatelyAndOnlyOnce(t *testing.T) {
 		l.Unlock()
 		told.want(t)
 
-		wantNoErr(t, m.Lock(t.Context())) // this caller can watch its hold
+		// A caller of Lock can check its hold itself, so its loss is not reported.
+		wantNoErr(t, m.Lock(t.Context()))
 		stealKey(t, n.Inner, n.Calls("acquire")[4].Lease.Owner)
 		<-m.Current().Lost()
 		told.want(t)

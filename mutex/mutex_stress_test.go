@@ -31,7 +31,7 @@ func (s *faultyLink) randFloat() float64 {
 	return s.rng.Float64()
 }
 
-// delayOrFail takes a while, now and then as long as a term, and may end in failure.
+// delayOrFail sleeps for a random time, sometimes for as long as a TTL, and then fails at random.
 func (s *faultyLink) delayOrFail(ctx context.Context, _ backendtest.Call) error {
 	d := time.Duration(s.randFloat() * float64(20*ms))
 	if s.randFloat() < 0.1 {
@@ -110,7 +110,7 @@ func TestHoldsExcludeEachOtherInAStorm(t *testing.T) {
 				if w.count < 3 { // usually there are dozens of holds, but some seeds cause more faults
 					t.Errorf("%d holds in half a minute", w.count)
 				}
-				time.Sleep(2 * time.Second) // an unlock that failed leaves its key for a term
+				time.Sleep(2 * time.Second) // a failed Unlock leaves the key locked for a TTL
 				synctest.Wait()
 				wantKeyFree(t, b)
 			})

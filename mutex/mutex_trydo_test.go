@@ -92,7 +92,7 @@ func TestTryDoWaitsForAServerAndNotForAHolder(t *testing.T) {
 	})
 }
 
-// Each host has this in its crontab, or calls it by its own clock.
+// Every host runs this code, from its crontab or from a timer on its own clock.
 func ExampleLeased_TryDo() {
 	// MinHold has to exceed the difference between the hosts' clocks.
 	s, err := mutex.NewSession(memory.New(nil), &mutex.Options{MinHold: 30 * time.Second})

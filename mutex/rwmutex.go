@@ -49,14 +49,14 @@ func (m *RWMutex) WithDefaults(o LockOptions) *RWMutex { return newRWMutex(m.Lea
 
 // RLock waits until the caller may read. It treats its context and outages as Lock does.
 //
-// Within RDo of the same key, and with its context or one derived from that, it succeeds at once.
-// With another context, a reader that locks again can deadlock with a writer that waits, as with
-// sync.RWMutex.
+// Inside an RDo of the same key, RLock succeeds at once if ctx is the context that RDo passed to
+// its function, or is derived from that context. With any other context, a reader that locks again
+// can deadlock with a waiting writer, as with sync.RWMutex.
 func (m *RWMutex) RLock(ctx context.Context) error { return m.read.Lock(ctx) }
 
-// TryRLock is TryLock for a reader. It returns ErrHeld if a writer holds the lock or waits for it,
-// and if the backend has no room for another reader, is too busy with others, or leaves a gap for
-// writers.
+// TryRLock is TryLock for a reader. It returns ErrHeld if a writer holds the lock or waits for it.
+// It also returns ErrHeld if the backend has reached its limit of readers, is too busy with other
+// readers, or is refusing readers for a moment to give writers a chance.
 func (m *RWMutex) TryRLock(ctx context.Context) error { return m.read.TryLock(ctx) }
 
 // RUnlock undoes one RLock or TryRLock, as Hold.Unlock does. It returns ErrNotLocked if there is
@@ -74,7 +74,8 @@ func (m *RWMutex) RHold(ctx context.Context) (*Hold, error) { return m.read.Hold
 // TryRHold is like TryRLock, but returns a handle.
 func (m *RWMutex) TryRHold(ctx context.Context) (*Hold, error) { return m.read.TryHold(ctx) }
 
-// RDo is Do for a reader: the context of f ends when the read lock is lost. It carries no token.
+// RDo is Do for a reader: the context of f ends when the read lock is lost. That context carries no
+// fencing token.
 func (m *RWMutex) RDo(ctx context.Context, f func(ctx context.Context) error) error {
 	return m.read.Do(ctx, f)
 }

@@ -25,8 +25,8 @@ func (c *lockCall) join(older *localReaders) (*Hold, error) {
 }
 
 // reacquireInterval is the time after which a reader must call Acquire again, even if Inspect shows
-// no waiting writer. Acquire can refuse readers for reasons that Inspect does not show, such as
-// other processes waiting because the backend has no room for more readers.
+// no waiting writer. Acquire can refuse readers for reasons that Inspect does not show. For
+// example, other processes may be waiting because the backend has reached its limit of readers.
 const reacquireInterval = 5 * time.Second
 
 // writerCheck caches the evidence that a shared lease still exists, and that no writer waits for
@@ -38,13 +38,13 @@ type writerCheck struct {
 
 	// lastSeenToken is the token that Inspect returned last. It can differ from the lease's token,
 	// since it may come from another reader, node or store. Once a later grant proves that the
-	// lease is still valid, it is copied to confirmedToken. An Inspect that returns confirmedToken
-	// then also counts as showing this lease.
+	// lease is still valid, lastSeenToken is copied to confirmedToken. From then on, an Inspect
+	// that returns confirmedToken also counts as evidence that the lease still exists.
 	lastSeenToken, confirmedToken backend.Token
 }
 
-// confirm records that the lease is still valid, since a new grant had the same token. Readers may
-// then join without a request for openFor.
+// confirm records that the lease is still valid, since a new grant had the same token. For the
+// duration openFor, readers may then join the lease without asking the backend.
 func (c *writerCheck) confirm(now, openFor time.Duration) {
 	c.skipCheckUntil = now + openFor
 	c.acquireAt = now + reacquireInterval
@@ -52,24 +52,28 @@ func (c *writerCheck) confirm(now, openFor time.Duration) {
 }
 
 // tokenHasChanged reports whether Inspect has returned a token other than confirmedToken. If so,
-// the lease may be lost, even if a new grant has the lease's token. During a migration between two
-// stores, the grant's token comes from one store, and the other store may have lost the lease.
+// the lease may be lost, even if a new grant still has the lease's token. That can happen during a
+// migration between two stores: the grant's token comes from only one store, and the other store
+// may have lost the lease.
 func (c *writerCheck) tokenHasChanged() bool {
 	return c.confirmedToken != 0 && c.lastSeenToken != c.confirmedToken
 }
 
-// renews reports whether leases are renewed. If not, an older lease gives a reader less time than a
-// new lease.
+// renews reports whether leases are renewed. Without renewals, a reader that joined an older lease
+// would get less time than with a new lease.
 func (c *lockCall) renews() bool { return c.opts.RenewEvery >= 0 }
 
-// joinShared returns a hold in a reader group whose lease is shared, or nil if the caller has to
-// ask for a lease. It checks for waiting writers with Inspect, which is one read, where a second
+// joinShared adds the caller to the reader group older, whose lease is shared, and returns the
+// caller's hold. It returns nil if the caller has to ask for a lease instead.
+//
+// It checks for waiting writers with Inspect, which costs one read; checking by taking a second
 // lease would cost two writes. On a store of package cas with eight reading processes, a read lock
-// then takes 1.2 requests instead of 9.6.
+// thus takes 1.2 requests instead of 9.6.
 func (c *lockCall) joinShared(older *localReaders) *Hold {
 	known := &older.writerCheck
 	now := c.s.clock.Elapsed()
-	// A try skips the cache, since it promises to fail if a writer waits.
+	// If a recent check found no writer, join without checking again. A try always checks, since it
+	// promises to fail if a writer is waiting.
 	if now < known.skipCheckUntil && !c.isTry() {
 		return older.admit(c.opts)
 	}
@@ -109,9 +113,9 @@ const (
 	// firstDrainAge is the age at which an exclusive lease first stops admitting readers.
 	firstDrainAge = time.Second
 
-	// maxPauseAfterDrain limits how long a session leaves the key free for other processes after
-	// the last reader has left an exclusive lease. Those processes may only be polling, by default
-	// about once a second after a long wait.
+	// maxPauseAfterDrain is the longest time for which a session leaves the key free for other
+	// processes, once the last reader has left an exclusive lease. Those processes may be polling,
+	// and after a long wait they poll only about once a second by default.
 	maxPauseAfterDrain = time.Second
 )
 
@@ -133,8 +137,9 @@ func (rs *localReaders) currentDrain(now time.Duration) (left, length time.Durat
 	length = age / 8
 	left = began + length - now
 
-	// Keep admitting readers if a current reader had already read for longer than this drain lasts.
-	// That reader would probably outlast the drain, so the key would not become free anyway.
+	// Skip this drain if a current reader, when the drain began, had already held the lock for
+	// longer than the drain's length. That reader would probably outlast the drain, so the key
+	// would not become free anyway.
 	if left <= 0 || rs.members.HasReaderSince(began-length) {
 		return 0, 0
 	}
@@ -157,7 +162,8 @@ func (c *lockCall) joinExclusive(older *localReaders) (*Hold, error) {
 	select {
 	case <-timer.C: // a reader has outlasted the drain
 		return older.admit(c.opts), nil
-	case <-older.gone: // the lease has drained, so other processes get their chance
+	// All readers have left. Pause, so that other processes can get the key.
+	case <-older.gone:
 		sleep.For(ctx, min(length, maxPauseAfterDrain))
 	case <-older.sharedLease.Lost():
 	case <-ctx.Done():

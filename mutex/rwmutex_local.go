@@ -13,11 +13,12 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// readerState is the part of a local lock that exists while goroutines of the session read.
+// readerState is the part of a local lock that exists while goroutines of the session hold read
+// locks.
 //
-// A reader has the local lock only until its hold begins. So a writer can take the local lock while
-// others read. The writer then waits at the backend, where it stops the new readers of all
-// processes. The new readers of its own session wait for the local lock.
+// A reader keeps the local lock only until its hold begins, so a writer can take the local lock
+// while others read. The writer then waits at the backend, which stops admitting new readers from
+// any process. New readers of the writer's own session wait for the local lock.
 type readerState struct {
 	groups  []*localReaders          // the groups whose readers have not all unlocked, oldest first
 	current []currentReader          // the holds for RUnlock, sorted by latest possible end
@@ -40,11 +41,12 @@ type localReaders struct {
 	shared      bool          // the backend lets the readers of other sessions have the key too
 	gone        chan struct{} // closed when the last reader has unlocked and tried the release
 
-	writerCheck writerCheck // used only if shared, and by the goroutine that has the local lock
+	// writerCheck is used only if shared is set, and only by the goroutine that has the local lock.
+	writerCheck writerCheck
 }
 
-// newReader returns a reader's hold that has not begun, and the request with which a reader group
-// begins it.
+// newReader returns a reader's hold that has not begun yet, and the lease.Reader to pass to a
+// reader group in order to begin that hold.
 func newReader(s *Session, opts *settings) (*Hold, lease.Reader) {
 	h := newHold(s)
 	h.reader = true
@@ -62,7 +64,8 @@ func (rs *localReaders) admit(opts *settings) *Hold {
 }
 
 // confirmedBy reports whether a new shared lease with this token shows that the group's lease is
-// still good. With an equal token the key has had no writer in between, and was not lost.
+// still valid. If both leases have the same token, the key was neither lost nor held by a writer
+// between the two grants.
 func (rs *localReaders) confirmedBy(token backend.Token) bool {
 	return rs.shared && token != 0 && token == rs.sharedLease.Token() && !rs.writerCheck.tokenHasChanged()
 }
@@ -92,7 +95,7 @@ func (rs *localReaders) AdmitWaiters(add func(lease.Reader)) {
 	}
 }
 
-// Overdue notes that a reader has ended without an Unlock.
+// Overdue records that a reader's hold has ended without an Unlock.
 func (rs *localReaders) Overdue(reader *lease.Hold) {
 	t := rs.table()
 	t.mu.Lock()
@@ -179,8 +182,8 @@ func (a aheadStatus) shouldFailTry(waits acquire.WaitFor) bool {
 	return false
 }
 
-// failTries passes err, the error of the goroutine ahead, to the queued readers that don't wait out
-// such an error, such as callers of TryRLock.
+// failTries passes err, the error of the goroutine ahead, to the queued readers that give up on
+// such an error instead of waiting, such as callers of TryRLock.
 func (t *localLockTable) failTries(l *localLock, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -208,9 +211,9 @@ func (t *localLockTable) putCurrentReader(h *Hold, limit time.Duration) {
 	r.current = slices.Insert(r.current, i, currentReader{h, limit})
 }
 
-// takeCurrentReader returns the hold that RUnlock ends, or nil. RUnlock does not know its caller,
-// so it picks a lost hold, or else the hold that would end first. That way no remaining reader is
-// left with a shorter hold than it acquired.
+// takeCurrentReader returns the hold that RUnlock ends, or nil. RUnlock can't tell which reader is
+// calling, so takeCurrentReader picks a lost hold, or else the hold that would end first. That way
+// each remaining reader keeps a hold that lasts at least as long as the hold that it acquired.
 func (t *localLockTable) takeCurrentReader(key string) *Hold {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -225,7 +228,8 @@ func (t *localLockTable) takeCurrentReader(key string) *Hold {
 	}
 	h := r.current[i].hold
 
-	// Close the gap from the front. Mostly i is 0, and slices.Delete would move all other readers.
+	// Remove element i by shifting the elements before it. i is usually 0, and slices.Delete would
+	// then move all other readers.
 	copy(r.current[1:], r.current[:i])
 	r.current[0] = currentReader{}
 	r.current = r.current[1:]
@@ -255,7 +259,9 @@ func (l *localLock) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 		if !w.opts.Reader {
 			return true
 		}
-		if w.waits != acquire.ForHolder { // no writer can be ahead of a queued try
+		// Stop at a reader that does not wait for the holder. It is in the queue only if no writer
+		// is ahead of it.
+		if w.waits != acquire.ForHolder {
 			break
 		}
 	}
@@ -264,7 +270,8 @@ func (l *localLock) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 
 // waitingWriters counts the writers that wait for the readers of l.
 func (l *localLock) waitingWriters() (n int) {
-	if l.locked && l.behindReaders { // the writer that has l waits at the backend
+	// Count the writer that holds l while it waits at the backend for the readers.
+	if l.locked && l.behindReaders {
 		n++
 	}
 	for w := range l.waitersInOrder {

@@ -13,8 +13,8 @@ import (
 //
 //   - Each reader has its own hold, which is the only kind that a caller gets.
 //   - A group has a hold on its shared lease. The last reader to unlock ends that hold.
-//   - A spare hold is on a second lease, whose grant has shown that no writer waits. It is unlocked
-//     at once.
+//   - A reader may acquire a second lease, whose grant only serves to show that no writer is
+//     waiting. The hold on that lease is called the spare hold, and is unlocked at once.
 
 // read gets a reader's hold.
 func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
@@ -46,7 +46,8 @@ func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 			}
 		}
 	}
-	r.kind = provisionalHold // the kind of the hold on the shared lease, which no caller gets
+	// The hold on the shared lease is provisional, since it is not returned to any caller.
+	r.kind = provisionalHold
 	c := s.newLockCall(ctx, r)
 	defer c.recycle()
 	c.inReaderGroup = true
@@ -79,8 +80,8 @@ func (c *lockCall) holdInGroup() (*Hold, error) {
 		c.s.readRuns.noteGrant(c.key, granted.Token(), c.s.clock.Elapsed())
 	}
 
-	// Join the older lease if the new grant shows that it is still good. The process then has only
-	// one entry in the store.
+	// If the new grant shows that the older lease is still valid, join the older lease and give up
+	// the new one. The process then has only one entry in the store.
 	if shared && older != nil && older.confirmedBy(granted.Token()) && c.renews() {
 		older.writerCheck.confirm(c.s.clock.Elapsed(), c.opts.HandOver)
 		if h := older.admit(c.opts); h != nil {
@@ -102,8 +103,8 @@ func (c *lockCall) beginReaderGroup(sharedLease *Hold, shared bool) *Hold {
 	return h
 }
 
-// yieldToWriters notes that the caller has to make way for writers. It returns ErrHeld if the
-// caller only tries.
+// yieldToWriters records that the reader has to let writers go first. It returns ErrHeld for a call
+// that does not wait, such as TryRLock.
 func (c *lockCall) yieldToWriters() error {
 	c.Failed(ErrHeld)
 	c.yieldedToWriters = true
@@ -114,7 +115,8 @@ func (c *lockCall) yieldToWriters() error {
 }
 
 // Failed is called after a failed attempt. If the caller is a reader, Failed passes the error to
-// the readers behind it that only try, since they wait for the outcome of this attempt.
+// calls such as TryRLock that are queued behind it, since they wait only for the outcome of this
+// attempt.
 func (c *lockCall) Failed(err error) {
 	if !c.opts.Reader {
 		return
@@ -125,9 +127,10 @@ func (c *lockCall) Failed(err error) {
 	}
 }
 
-// Obstacle is called after a writer's grant. If goroutines of the session are still reading, it
-// returns a channel on which the writer has to wait, and otherwise nil. Those readers have lost
-// their lease and not unlocked. They may hang, so the writer holds nothing meanwhile.
+// Obstacle is called when a writer has been granted the key. It returns nil unless the session
+// still has readers, which must have lost their lease without unlocking. In that case it returns a
+// channel on which the writer waits for those readers. They may be stuck, so the writer keeps
+// neither a lease nor the turnstile while it waits.
 func (c *lockCall) Obstacle() <-chan struct{} {
 	if !c.local.behindReaders {
 		return nil

@@ -19,7 +19,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// exclusiveOnlyBackend is a backend that knows neither readers nor waiters.
+// exclusiveOnlyBackend is a backend that supports neither shared leases nor Wait.
 type exclusiveOnlyBackend struct{ inner backend.Backend }
 
 func (u exclusiveOnlyBackend) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {

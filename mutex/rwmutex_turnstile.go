@@ -12,10 +12,10 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
-// New readers can pass a waiting writer if the backend has no Wait, or keeps no queue entry for the
-// writer. Such a writer stops them with a second lock, the key's turnstile (A. Downey, "The Little
-// Book of Semaphores"). Errors of the turnstile are ignored, since only progress depends on that
-// lock.
+// New readers can overtake a waiting writer if the backend has no Wait, or keeps no queue entry for
+// the writer. Such a writer stops new readers by taking a second lock, the key's turnstile (A.
+// Downey, "The Little Book of Semaphores"). Errors of the turnstile are ignored, since it only
+// prevents starvation, and is not needed for mutual exclusion.
 
 const (
 	// turnstileInterval is how often a starving writer tries to lock the turnstile, the second lock
@@ -23,9 +23,10 @@ const (
 	// continuously.
 	turnstileInterval = time.Second
 
-	// maxUncheckedLeases is the number of shared leases after which a session checks the turnstile,
-	// whatever their tokens were. Readers that overlap may have different tokens, as the readers of
-	// different processes do on etcd.
+	// maxUncheckedLeases is the number of shared leases after which a session checks the turnstile
+	// even if no token has repeated. A repeated token is the usual sign of overlapping readers, but
+	// such readers may also have different tokens, as the readers of different processes do on
+	// etcd.
 	maxUncheckedLeases = 32
 
 	// maxReadRuns is the maximum number of keys in a session's readRuns.
@@ -40,15 +41,16 @@ func turnstileKey(key string) string { return auxiliaryKey(key, "#turnstile") }
 // stops new readers. It asks for a read lock if r does.
 func turnstileRequest(r *request) request {
 	opts := r.opts.forAuxiliaryLock(r.opts.Label)
-	// Always renew, or readers would slip through at the end of each term.
+	// Renew the turnstile even if the options turn renewals off. Otherwise it would expire after
+	// each term, and let readers through.
 	opts.RenewEvery = max(opts.RenewEvery, 0)
 	return request{key: turnstileKey(r.key), opts: opts, waits: acquire.ForNothing, kind: provisionalHold, skipObserver: true}
 }
 
-// turnstile is a writer's state for the second lock with which it stops new readers: its hold, or
-// the time of its next attempt. A call that gives up passes this state to the next caller.
-// Otherwise a writer with short deadlines would never get that lock, or would let readers through
-// after each deadline.
+// turnstile is a writer's state for the turnstile, the second lock with which it stops new readers.
+// The state is the writer's hold on that lock, or the time of its next attempt. A call that gives
+// up passes this state to the next caller. Otherwise a writer with short deadlines would never get
+// the turnstile, or would let readers through after each deadline.
 type turnstile struct {
 	// nextTryAt is when the writer may next try to lock the turnstile, on the session's clock. It
 	// is zero until the writer is refused because of readers.
@@ -59,13 +61,14 @@ type turnstile struct {
 	cancelHold context.CancelFunc
 }
 
-// lock tries to lock the turnstile, at most once in turnstileInterval. The writer calls it each
-// time that readers have refused it. lock works in the background, since the caller may have less
-// time left than a request takes. Only the values of ctx are used.
+// lock tries to lock the turnstile, at most once per turnstileInterval. A writer calls it each time
+// that it is refused because readers hold the key. The attempt runs in the background, since the
+// caller may have less time left than a request takes. Only the values of ctx are used.
 func (t *turnstile) lock(ctx context.Context, s *Session, writer *request) {
 	now := s.clock.Elapsed()
 	if t.nextTryAt == 0 {
-		// Wait before the first try, since most readers leave sooner by themselves.
+		// Wait for turnstileInterval before the first try. Most readers finish within that time,
+		// and the turnstile is then not needed.
 		t.nextTryAt = now + turnstileInterval
 	}
 	underWay := t.holdCtx != nil && t.holdCtx.Err() == nil
@@ -117,8 +120,8 @@ func (c *lockCall) Starving() { c.turnstile.lock(c.ctx, c.s, &c.request) }
 // readers. It asks the store only if a check is due.
 func (c *lockCall) passTurnstile() error {
 	s, r := c.s, c.request
-	// A reader that is already in the store's queue skips the turnstile. The store could grant it
-	// the key while it waits here.
+	// A reader that is already in the store's queue skips the turnstile. Otherwise the store could
+	// grant the key to that reader while it is blocked here.
 	inQueue := c.local.pending != nil && c.local.pending.attempt != nil
 	if inQueue || !s.readRuns.isCheckDue(r.key, s.clock.Elapsed()) {
 		return nil
@@ -134,8 +137,9 @@ func (c *lockCall) passTurnstile() error {
 		}
 	}
 
-	// If the caller has given up, repeat the check in the background. When readers have piled up,
-	// each may reach the local lock with too little time left for a request.
+	// If the caller has given up, repeat the check in the background. Otherwise the check might
+	// never finish: when many readers are queued, each may get the local lock with too little time
+	// left for a request.
 	err := c.checkCancelled()
 	if err != nil && s.readRuns.mayRepeatCheck(r.key, s.clock.Elapsed()) && s.work.Begin() {
 		go func(ctx context.Context, r request) {
@@ -195,10 +199,10 @@ func (r *readRuns) noteGrant(key string, token backend.Token, now time.Duration)
 		run.turnstileCheckedAt = now
 		r.makeRoom()
 	}
-	if known && token == run.token { // the key was not free in between
-		// Schedule two checks of the turnstile. A writer may lock it just after the first check.
-		// The other readers then stop, so the token no longer repeats, and nothing else would
-		// trigger another check.
+	if known && token == run.token { // same token, so the key was never free between the grants
+		// The token has repeated, so schedule two checks of the turnstile. One check is not enough,
+		// since a writer may lock the turnstile just after it. The other readers would then stop,
+		// the token would no longer repeat, and nothing would trigger another check.
 		run.checksDue = 2
 	}
 	run.token = token

@@ -150,8 +150,8 @@ func TestWriterWhoseRequestsTimeOutIsNotStarvedByReaders(t *testing.T) {
 }
 
 // A writer locks the turnstile, which stops new readers, just after a session has checked it. The
-// other readers have left, so the session's next lease has a new token and reading no longer looks
-// continuous. The session must still check again, and stop.
+// other readers have left, so the session's next lease has a new token, as if the key were no
+// longer read continuously. The session must check the turnstile again anyway, and stop reading.
 func TestLastReaderNoticesATurnstileLockedAfterItsCheck(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
@@ -198,8 +198,9 @@ func TestWriterWithoutRenewalsIsNotStarvedByReaders(t *testing.T) {
 	})
 }
 
-// The quorum and move backends offer Wait even if their stores have none, or forget the writer at
-// each poll. Readers must not starve such a writer.
+// The quorum and move backends offer Wait even if their stores have no Wait, or forget a waiting
+// writer at each poll. The writer then has no lasting queue entry, but readers must still not
+// starve it.
 func TestReadersLetInAWriterWhoseWaitKeepsNoQueueEntry(t *testing.T) {
 	hidden := func() backend.Backend { return coreOnlyBackend{memory.New(nil)} }
 	quorumOf := func(t *testing.T, nodes ...backend.Backend) backend.Backend {

@@ -20,8 +20,9 @@ import (
 // Semaphore allows at most n holders at once, over all processes. Its methods may be called
 // concurrently.
 //
-// It has n slots, and each is a lock of its own, since a counter on the nodes of a quorum would
-// admit too many. So a slot is renewed, lost and fenced as any lock is.
+// It has n slots. Each slot is a separate lock, and is renewed, lost and fenced like any other
+// lock. A counter is not used, since counters on the nodes of a quorum would admit more than n
+// holders.
 type Semaphore struct {
 	s    *Session
 	key  string
@@ -67,20 +68,21 @@ func (m *Semaphore) Acquire(ctx context.Context, weight int) (*Holds, error) {
 	return m.acquire(ctx, weight, false)
 }
 
-// TryAcquire takes weight slots, or returns ErrHeld at once if fewer are free. Slots that a waiter
-// has collected are not free.
+// TryAcquire takes weight slots, or returns ErrHeld at once if fewer are free. Slots that a caller
+// has taken while it waits for more are not free.
 //
-// If the backend can show all slots in one request (backend.Batcher, and n up to 1,023), a refusal
-// means that too few were free at one moment, or that other callers were faster five times in a
-// row. Elsewhere it means that the slots were held when they were asked for, one after the other.
-// So while holders come and go, a try may be refused there although a slot was free at every
-// moment.
+// If the backend can show all slots in one request (backend.Batcher, and n up to 1,023), ErrHeld
+// means that too few slots were free at one moment, or that other callers took the free slots first
+// five times in a row. Otherwise TryAcquire tries the slots one after the other, and ErrHeld means
+// that they were held when they were tried. In that case, while holders come and go, TryAcquire may
+// fail although some slot was free at every moment.
 func (m *Semaphore) TryAcquire(ctx context.Context, weight int) (*Holds, error) {
 	return m.acquire(ctx, weight, true)
 }
 
-// Do calls f while it has weight slots. The context of f ends when ctx does, and when a slot is
-// lost; HoldsFromContext finds the slots in it. The rest is as for Leased.Do.
+// Do calls f while it has weight slots. The context of f ends when ctx ends or a slot is lost. f
+// can get the slots by passing its context to HoldsFromContext. In all other respects Do is like
+// Leased.Do.
 func (m *Semaphore) Do(ctx context.Context, weight int, f func(ctx context.Context) error) error {
 	hs, err := m.Acquire(ctx, weight)
 	if err != nil {
@@ -91,7 +93,8 @@ func (m *Semaphore) Do(ctx context.Context, weight int, f func(ctx context.Conte
 
 // SemaphoreInspection is the state of a Semaphore.
 type SemaphoreInspection struct {
-	// Held has the slots that are in use, or that a waiter has collected, by their numbers.
+	// Held has the slots that are held, keyed by slot number. It includes slots that a caller has
+	// taken while it waits for more.
 	Held map[int]backend.Inspection
 
 	// Waiting is a lower bound on the number of waiting callers. It counts all waiters of this
@@ -101,8 +104,8 @@ type SemaphoreInspection struct {
 }
 
 // Inspect says which slots are in use and how many callers wait, for an operator or a dashboard. It
-// takes a request for each of the n slots, so the result is no snapshot. The error is
-// errors.ErrUnsupported if the backend can't tell (backend.Inspector).
+// sends a separate request for each of the n slots, so the result is not an atomic snapshot. The
+// error is errors.ErrUnsupported if the backend can't tell (backend.Inspector).
 func (m *Semaphore) Inspect(ctx context.Context) (SemaphoreInspection, error) {
 	if err := m.validate(); err != nil {
 		return SemaphoreInspection{}, err
@@ -112,7 +115,7 @@ func (m *Semaphore) Inspect(ctx context.Context) (SemaphoreInspection, error) {
 		return SemaphoreInspection{}, m.withOwnKey(err)
 	}
 	waiting := m.s.locals.state(m.queueLockKey()).waiters
-	if queueLock.Held { // its holder waits for slots
+	if queueLock.Held { // count the queue lock's holder too, since it is waiting for slots
 		waiting += 1 + max(queueLock.Waiting, 0)
 	}
 	held, err := m.inspectSlots(ctx)
@@ -199,7 +202,8 @@ func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, 
 	return hs, nil
 }
 
-// ownSlots counts the slots that the caller holds for as long as ctx lasts.
+// ownSlots counts the slots that the caller holds already: the slots whose holds cancel ctx when
+// they end.
 func (m *Semaphore) ownSlots(ctx context.Context) int {
 	own := make(map[*Hold]struct{}) // several contexts can carry the same hold
 	for h := range enclosingHolds(ctx) {
@@ -231,8 +235,8 @@ func (m *Semaphore) queueLockKey() string { return auxiliaryKey(m.key, "#door") 
 // format, so all clients must agree on it.
 func (m *Semaphore) slotKey(i int) string { return m.key + "#" + strconv.Itoa(i) }
 
-// auxiliaryKey returns the key of a helper lock for the lock or the semaphore of key. If there is
-// no room for the suffix, the SHA-256 of key replaces key.
+// auxiliaryKey returns the key of a helper lock for the lock or semaphore named key. The result is
+// key plus suffix. If that would exceed backend.MaxKey, key is replaced by its SHA-256.
 func auxiliaryKey(key, suffix string) string {
 	if len(key)+len(suffix) > backend.MaxKey {
 		return fmt.Sprintf("%x%s", sha256.Sum256([]byte(key)), suffix)
@@ -246,5 +250,6 @@ func (m *Semaphore) slotNumber(key string) (int, bool) {
 	if err != nil || i < 0 || i >= m.n {
 		return 0, false
 	}
-	return i, key == m.slotKey(i) // Atoi also accepts "+1" and "01"
+	// Compare with slotKey, to reject forms such as "+1" and "01" that Atoi accepts.
+	return i, key == m.slotKey(i)
 }

@@ -32,8 +32,11 @@ type prober struct {
 
 	// A slot's stamp changes with its holder. The first waiter, which holds the queue lock,
 	// compares stamps to find out whether other callers overtake it.
-	stamps    map[int]backend.Stamp // last non-zero stamp by slot; nil without the queue lock
-	overtaken bool                  // a slot has changed hands between two probes
+	// stamps has the last non-zero stamp of each slot. It is nil unless the caller has the queue
+	// lock.
+	stamps map[int]backend.Stamp
+
+	overtaken bool // a slot has changed hands between two probes
 }
 
 // proberState says whether the caller can rely on probes.
@@ -53,8 +56,8 @@ func newProber(m *Semaphore, size *sizeWatch) prober {
 	return p
 }
 
-// allUsedLocally reports whether goroutines of the session have or want every slot. A try is then
-// refused without a request.
+// allUsedLocally reports whether every slot is held or awaited by a goroutine of this session.
+// TryAcquire is then refused without a request to the backend.
 func (p *prober) allUsedLocally() bool {
 	for i := range p.n {
 		if !p.s.locals.state(p.slotKey(i)).inUse {
@@ -91,8 +94,9 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 			p.noteStamp(i, stamps[j])
 		}
 	}
-	// The server has answered, so clear any recorded outage. But if a slot is free, let the Acquire
-	// that follows clear it, since an Acquire also shows whether the server accepts writes.
+	// The server has answered, so clear any recorded outage, but only if no slot is free. If a slot
+	// is free, an Acquire follows and clears the outage. That is better evidence, since it also
+	// shows whether the server accepts writes.
 	if len(free) == 0 {
 		p.s.acquirer.EndOutage()
 	}
@@ -113,10 +117,11 @@ func (p *prober) noteStamp(slot int, stamp backend.Stamp) {
 	p.stamps[slot] = stamp
 }
 
-// canKeepProbing reports whether the holder of the queue lock can keep probing instead of queueing
-// for slots, given how long it has waited. Other callers may take each slot between two probes.
-// Only a queue prevents that, so a waiter that has been overtaken queues from then on. Without a
-// Waiter, Options.Wait decides when to ask again.
+// canKeepProbing reports whether the holder of the queue lock may keep probing instead of queueing
+// for slots. Between two probes, other callers may take every slot that becomes free, and only
+// queueing prevents that. So a waiter stops probing once it has been overtaken and has waited for
+// rescanInterval. The result is also false if the backend has no Waiter, since Options.Wait then
+// decides when to ask again.
 func (p *prober) canKeepProbing(waited time.Duration) bool {
 	mayStarve := p.overtaken && waited >= rescanInterval
 	return p.state == probeAnswered && p.s.hasWaiter && !mayStarve
@@ -135,8 +140,8 @@ func (p *prober) longestPause() time.Duration {
 	return time.Duration(pages) * maxProbePause
 }
 
-// hasUnusedLease reports whether the session has a lease of key that no hold uses. Its next Lock
-// takes that lease over or completes its release, so the key is as good as free.
+// hasUnusedLease reports whether the session has a lease of key that no hold uses. The session's
+// next Lock reuses that lease or completes its release, so the key counts as free for this session.
 func (s *Session) hasUnusedLease(key string) bool {
 	return s.locals.state(key).lingers || s.leases.Releasing(key)
 }

@@ -31,28 +31,29 @@ type semaphoreID struct {
 // timer while the session uses the semaphore, and delays no caller. Without the watch, a process
 // with a larger n could exceed the limit of the others unnoticed.
 //
-// Two locks, key#n1 and key#n2, serve as markers. A session announces its n on the first marker
-// that does not show a different n. If that marker is free and the session keeps using the
-// semaphore, the session locks the marker and puts its n into the label. So while two values are in
-// use, every session sees both, and a brief use costs one read.
+// Two locks, key#n1 and key#n2, serve as markers: the label of each shows its holder's n. A session
+// looks for the first marker that is free or shows the session's own n. If that marker is free and
+// the session keeps using the semaphore, the session locks the marker and puts its n into the
+// label. So while two values of n are in use, every session sees both. A brief use of the semaphore
+// costs only one read.
 type sizeWatch struct {
 	m     *Semaphore
 	began time.Time
 	users atomic.Int64 // the number of waiting callers and holders
 
-	// usedAt is when the last caller came, if that was after the last check. It is guarded by
-	// sizeWatches.mu.
+	// usedAt is when the most recent caller arrived, or zero if no caller has arrived since the
+	// last check. It is guarded by sizeWatches.mu.
 	usedAt time.Time
 
 	scannedAt time.Time // when a waiter last tried all slots; guarded by sizeWatches.mu
 
-	// mostSlotsHeld is set if the last probe found most slots held, so that a try at random would
-	// waste a request.
+	// mostSlotsHeld is set if the last probe found most slots held. Trying a random slot would then
+	// probably waste a request.
 	mostSlotsHeld atomic.Bool
 
 	reported atomic.Bool
 
-	// queueLockGrace, if not nil, keeps the queue lock for a caller that is expected back.
+	// queueLockGrace, if not nil, keeps the queue lock for a caller that is expected to retry.
 	queueLockGrace atomic.Pointer[grace[*Hold]]
 
 	// Only check uses these fields, and check never runs twice at once.
@@ -84,8 +85,8 @@ func (all *sizeWatches) join(m *Semaphore) *sizeWatch {
 
 func (w *sizeWatch) leave() { w.users.Add(-1) }
 
-// claimFullScan reports whether it is the caller's turn to try all slots. That can cost n requests,
-// so only one waiter of the session does it at a time.
+// claimFullScan reports whether the caller may try all slots now. A full scan can cost n requests,
+// so only one waiter of the session may make one in each rescanInterval.
 func (w *sizeWatch) claimFullScan() bool {
 	w.m.s.sizeWatches.mu.Lock()
 	defer w.m.s.sizeWatches.mu.Unlock()
@@ -112,16 +113,18 @@ func (w *sizeWatch) check() {
 	switch {
 	case other != 0:
 		w.otherSize = other
-		w.report(other) // outside of update, since Report may close the session
+		// Report only after update has returned. Report may close the session, and Close would wait
+		// for update.
+		w.report(other)
 	case w.otherSize != 0:
 		w.otherSize = 0
 		w.reported.Store(false) // the next change is reported again
 	}
 }
 
-// takeUsage reports whether the semaphore was used since the last check, and whether that has gone
-// on for long enough to announce n. It removes a watch that is not needed, in the same step, so
-// that no caller joins it.
+// takeUsage reports whether the semaphore was used since the last check, and whether it has been in
+// use for long enough to announce n. If the watch is no longer needed, takeUsage removes it while
+// still holding the mutex, so that no new caller can join the watch.
 func (w *sizeWatch) takeUsage() (needed, sustained bool) {
 	s := w.m.s
 	s.sizeWatches.mu.Lock()
@@ -202,8 +205,8 @@ func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int,
 	return other, true
 }
 
-// announce publishes this session's n: it tries to lock the key marker, and stores n in that lock's
-// label.
+// announce publishes this session's n. It tries to lock the given marker key, and stores n in that
+// lock's label.
 func (w *sizeWatch) announce(ctx context.Context, marker string) {
 	opts := w.m.opts.forAuxiliaryLock(fmt.Sprintf(sizeLabelFormat, w.m.n))
 	h, err := w.m.s.lock(ctx, request{key: marker, opts: opts, waits: acquire.ForNothing, kind: provisionalHold, skipObserver: true})

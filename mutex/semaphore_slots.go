@@ -17,18 +17,18 @@ import (
 )
 
 const (
-	// maxNewcomerTries is the number of slots that a caller may try before it has to wait for the
-	// queue lock. That lock takes several round trips to admit one caller, so with fewer tries
-	// slots stay idle while callers queue. With more tries, newcomers leave so few slots free that
-	// the queue lock gets slower still.
+	// maxNewcomerTries is the number of slots that a new caller may try before it has to wait for
+	// the queue lock. The queue lock takes several round trips to admit each caller, so a lower
+	// limit would leave slots idle while callers queue. With a higher limit, newcomers would leave
+	// so few slots free that the queue would move even more slowly.
 	maxNewcomerTries = 8
 
 	// rescanInterval is the interval at which a waiter looks for free slots that it is not queued
 	// for.
 	rescanInterval = time.Second
 
-	// maxSlotQueues limits the slots for which a caller queues at once. It leaves room for the
-	// request of checkForLargerSize.
+	// maxSlotQueues limits the slots for which a caller queues at once. It is one less than
+	// maxBatch, so that the request of checkForLargerSize can run at the same time.
 	maxSlotQueues = maxBatch - 1
 
 	// maxTryRounds limits how often a TryAcquire tries when other callers take the slots first.
@@ -69,8 +69,9 @@ func (c *slotCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, erro
 	c.heldSlots = make(map[int]*Hold)
 	c.probes = newProber(c.Semaphore, c.sizeWatch)
 
-	// Begin at a random slot, so that callers spread out. Callers that want more than half of the
-	// slots exclude each other, so they all begin at slot 0, where one of them wins.
+	// Begin at a random slot, so that callers spread out. But a caller that wants more than half of
+	// the slots begins at slot 0. Two such callers can't both succeed, and competing for the same
+	// first slot lets one of them win.
 	if c.weight <= c.n/2 {
 		c.nextSlot = int(jitter.Of(acquire.NewOwner(), 0, time.Duration(c.n)))
 	}
@@ -142,7 +143,9 @@ func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 		c.queueHold, _ = c.sizeWatch.queueLockGrace.Swap(nil).take()
 		defer c.noteOutcome(ctx, back)
 	}
-	if c.queueHold != nil { // the session still has its entries in the queues of the slots
+	// An earlier call has left its queue lock, and the session still has its entries in the slots'
+	// queues. Continue waiting in those queues.
+	if c.queueHold != nil {
 		c.gathered.add(c.queueHold)
 		parallel.Alongside(ctx, func(ctx context.Context) { err = c.queueForSlots(ctx) }, c.checkForLargerSize)
 		return err
@@ -179,10 +182,11 @@ func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
 	}
 }
 
-// keepQueueLock leaves the queue lock to a caller that comes within d, and releases it otherwise.
-// ctx has ended, so the release is made in the background.
+// keepQueueLock keeps the queue lock for the next caller, and releases it if no caller comes within
+// d. That release runs in the background, since ctx has ended.
 //
-// A caller that loops with short deadlines then gets 93 % of its share of turns, instead of 57 %.
+// This gives a caller that loops with short deadlines 93 % of its fair share of turns, instead of
+// 57 %.
 func (c *slotCall) keepQueueLock(ctx context.Context, d time.Duration) {
 	hold := c.queueHold
 	c.gathered.remove(hold)
@@ -200,7 +204,7 @@ func (c *slotCall) mayKeepQueueLock() bool {
 func (c *slotCall) waitWithQueueLock(ctx context.Context) error {
 	begun := time.Now()
 	c.probes.stamps = make(map[int]backend.Stamp)
-	scan := c.weight < c.n // a caller that wants all slots queues for them at once
+	scan := c.weight < c.n // a caller that needs all slots skips the scan, and queues for them
 	for !c.hasEnough() {
 		if scan {
 			if err := c.takeFree(ctx, slotSearch{maxRefusals: c.n, widenAfterRefusals: true}); err != nil || c.hasEnough() {
@@ -221,8 +225,9 @@ func (c *slotCall) waitWithQueueLock(ctx context.Context) error {
 	return nil
 }
 
-// takeAsNewcomer tries for one slot before the caller queues. If a probe shows that nobody waits,
-// any free slot will do. Otherwise the caller may only try a few, which it has chosen at random.
+// takeAsNewcomer tries to get one slot before the caller queues. If a probe shows that nobody is
+// waiting, the caller may take any free slot. Otherwise it may try only a few slots, chosen at
+// random.
 func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
 	// Try one slot at random first. While most slots are free, that saves the probe.
 	if c.probes.state != probesOff && !c.sizeWatch.mostSlotsHeld.Load() {
@@ -247,10 +252,13 @@ func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
 	return nil
 }
 
-// waitForQueueLock returns when the caller holds the queue lock, or has found all its slots
-// meanwhile. Slots can be free while callers queue: the holder of the queue lock may have a smaller
-// n, and on a distant server the queue lock admits callers more slowly than slots become free. So
-// each waiter tries a few slots now and then, and one waiter of the session tries all slots.
+// waitForQueueLock returns when the caller holds the queue lock, or has got all its slots while
+// waiting for that lock.
+//
+// Each waiter tries a few slots now and then, and one waiter of the session tries all slots, since
+// slots can be free even while callers queue. That has two causes: the holder of the queue lock may
+// use a smaller n, and on a distant server the queue lock admits callers more slowly than slots
+// become free.
 //
 // When 64 processes share 32 slots on a distant store of package cas, 2 % of the calls wait for
 // 5 s. Without those tries, 18 % do.
@@ -286,7 +294,7 @@ func (c *slotCall) takeWithoutQueueLock(ctx context.Context) bool {
 	if c.sizeWatch.claimFullScan() {
 		how = slotSearch{maxRefusals: spare, widenAfterRefusals: true}
 	}
-	_ = c.takeFree(ctx, how) // the caller goes on waiting for the queue lock in any case
+	_ = c.takeFree(ctx, how) // after an error, the caller just keeps waiting for the queue lock
 	if c.hasEnough() {
 		return true
 	}
@@ -321,7 +329,8 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 	)
 	for !c.hasEnough() && left > 0 && refusals <= how.maxRefusals {
 		if mayProbe && (refusals > 0 || c.sizeWatch.mostSlotsHeld.Load()) {
-			// The search begins anew, once, so that the probe shows all slots at one time.
+			// Switch to probing, which happens at most once. Restart the search, so that the probe
+			// covers the slots that were already tried, and shows all slots at the same moment.
 			mayProbe = false
 			probing = true
 			left = c.otherSlotCount()
@@ -387,8 +396,9 @@ func (c *slotCall) probeNext(ctx context.Context, count int) (free []int, held i
 	return free, count - len(free), true
 }
 
-// queueForSlots queues for the missing slots, and returns when the caller has enough. If there are
-// more than maxSlotQueues, it queues only for that many, and returns after a while.
+// queueForSlots queues for the slots that the caller does not have, and returns when the caller has
+// enough. If there are more than maxSlotQueues such slots, it queues for only maxSlotQueues of
+// them, and returns after rescanInterval at the latest.
 func (c *slotCall) queueForSlots(ctx context.Context) error {
 	others := c.otherSlotCount()
 	waiting, cancel := context.WithCancel(ctx)
@@ -441,7 +451,7 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 		switch {
 		case err == nil:
 			c.heldSlots[slots[i]] = h
-		case (refused || queuesLater) && ctx.Err() == nil: // no failure
+		case (refused || queuesLater) && ctx.Err() == nil: // a refused slot does not fail the call
 		case failure == nil:
 			failure = err
 		case errors.Is(failure, ctx.Err()) && errors.Is(err, backend.ErrUnavailable):
@@ -449,7 +459,9 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 			// has ended.
 			failure = err
 		}
-		// Let tries finish: they end soon, and a cancelled try costs a release.
+		// Once the caller has enough slots, cancel the other requests only if they wait for a
+		// holder. Requests that don't wait end soon anyway, and each cancelled request would cost a
+		// release.
 		waitsInVain := c.hasEnough() && !onlyTries
 		if failure != nil || waitsInVain {
 			stop()
@@ -476,10 +488,11 @@ func (c *slotCall) giveBack(ctx context.Context) {
 	c.gathered.giveBack(ctx, holds...)
 }
 
-// checkForLargerSize checks, after a while, whether the slot after the last one is in use. That
-// slot is free if all clients use the same n, since only the holder of the queue lock tries it. The
-// check finds a larger n that sizeWatch can't see, because the backend stores no descriptions or
-// the client is too old to announce its n.
+// checkForLargerSize detects a client that uses a larger n. After rescanInterval it tries to lock
+// slot n, which is one past this semaphore's last slot. If all clients use the same n, that slot is
+// free, since only the holder of the queue lock runs this check. The check covers the cases that
+// sizeWatch misses: the backend stores no descriptions, or the other client is too old to announce
+// its n.
 func (c *slotCall) checkForLargerSize(ctx context.Context) {
 	if !sleep.For(ctx, rescanInterval) {
 		return

@@ -195,8 +195,9 @@ func TestBriefSemaphoreUseCostsOneMarkerRead(t *testing.T) {
 	})
 }
 
-// Sessions publish a semaphore's size on two marker locks, and a brief user stops reading at a free
-// marker. So when the first marker becomes free, the session on the second must move to it.
+// Sessions publish a semaphore's size on two marker locks. A session that uses the semaphore only
+// briefly does not read the second marker if the first is free. So when the first marker becomes
+// free, the session that holds the second marker must move to the first.
 func TestBriefSemaphoreUseNoticesASizeMismatch(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b, quiet := memory.New(nil), &mutex.Options{Report: func(string, error) {}}
@@ -270,7 +271,8 @@ func TestSemaphoreWithTheLongestKeyCanWait(t *testing.T) {
 	})
 }
 
-// With more slots than a waiter queues for at once, it still finds the one that becomes free.
+// The semaphore has more slots than a waiter can queue for at once. The waiter must still find the
+// only slot that becomes free.
 func TestWaiterFindsAnySlotOfALargeSemaphore(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)

@@ -100,7 +100,7 @@ func TestInvalidOrUnsupportedInspectFailsImmediately(t *testing.T) {
 			s := newSession(t, b, nil)
 			var all sync.WaitGroup
 			defer all.Wait()
-			for i := range 200 { // more than the limit
+			for i := range 200 { // more calls than the request limiter allows at once
 				all.Go(func() { _ = s.Mutex(strconv.Itoa(i)).Do(t.Context(), func(context.Context) error { return nil }) })
 			}
 			synctest.Wait()

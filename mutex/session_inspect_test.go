@@ -223,7 +223,8 @@ func TestABackendWithoutDescriptionsIsAskedOnce(t *testing.T) {
 	})
 }
 
-// A description names one holder, so its lease does not pass to the next goroutine.
+// Once the holder's description is stored with a lease, the lease is not handed over to the next
+// goroutine: the description would name the wrong holder.
 func TestADescribedLeaseIsNotHandedOver(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := newDescribeSpy(nil)

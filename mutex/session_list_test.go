@@ -21,7 +21,7 @@ func ExampleSession_List() {
 	}
 
 	locks, err := s.List(ctx, "jobs/")
-	for _, l := range locks { // also l.Holder, l.Left, l.Parked
+	for _, l := range locks { // l also has the fields Holder, Left and Parked
 		fmt.Println(l.Key, "has token", l.Token)
 	}
 	fmt.Println(err)

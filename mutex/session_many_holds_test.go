@@ -13,10 +13,11 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// An idle hold takes no goroutine.
+// An idle hold needs no goroutine.
 //
-// The test runs in a bubble, so that no time passes while it takes the locks. A hold that is a
-// second old is described, which takes a goroutine for a moment.
+// The test runs in a synctest bubble, so that no time passes while it takes the locks. Otherwise
+// the session would briefly start a goroutine to store the description of each hold that is a
+// second old.
 func TestTenThousandHoldsNeedNoGoroutines(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		const many = 10_000

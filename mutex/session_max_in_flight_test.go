@@ -44,8 +44,8 @@ func sessionWithOneRequestSlot(t *testing.T, patience time.Duration) (s *mutex.S
 		case key == "flaky" && c.Op == backend.OpAcquire:
 			_, _ = c.Next(ctx)
 			return backend.Reply{}, backend.ErrUnavailable
-		// Ignore calls after the test has ended, since jam then no longer occupies the request
-		// slot.
+		// No call for an "unsent" key may reach the store, except a probe. Stop checking once the
+		// test has ended, since jam then no longer occupies the request slot.
 		case strings.HasPrefix(key, "unsent") && c.Op != backend.OpProbe && t.Context().Err() == nil:
 			t.Errorf("the store has got a call of %s for %q", c.Op, key)
 		}
@@ -125,7 +125,8 @@ func TestLockQueuedBehindABackloggedLockReturnsErrBacklog(t *testing.T) {
 		m := s.Mutex("unsent")
 		go func() { _ = m.Lock(t.Context()) }()
 		synctest.Wait()
-		// One deadline comes before the first failure of the Lock ahead, and one after it.
+		// Both calls queue behind the Lock above. The first call times out before that Lock's first
+		// attempt has failed, and the second call afterwards.
 		for _, deadline := range []time.Duration{time.Second, 7 * time.Second} {
 			err := doWithin(t, deadline, m.Do)
 			wantErr(t, err, mutex.ErrBacklog, context.DeadlineExceeded)

@@ -34,18 +34,20 @@ const (
 	// then has its own OpAcquired.
 	OpLock Op = "lock"
 
-	// OpAcquired is the moment a hold begins, within its OpLock, and OpEnded the moment its end is
-	// noticed. Each comes once for each hold.
+	// OpAcquired marks the moment when a hold begins, which is during its OpLock. OpEnded marks the
+	// moment when the session notices that the hold has ended. Each occurs once per hold.
 	OpAcquired Op = "acquired"
 	OpEnded    Op = "ended"
 
-	// OpRenew is one attempt to renew or to park. After any error but ErrLost it is tried again.
+	// OpRenew is one attempt to renew or to park a lease. If the attempt fails with an error other
+	// than ErrLost, the session tries again.
 	OpRenew Op = "renew"
 
 	// OpUnlock is the release that an Unlock, or a Close, sends and waits for.
 	OpUnlock Op = "unlock"
 
-	// OpRevoke is a call of Session.Revoke, until the revoked term is over.
+	// OpRevoke is a call of Session.Revoke, including its wait for the term of the revoked lease to
+	// end.
 	OpRevoke Op = "revoke"
 )
 
@@ -62,39 +64,40 @@ type Event struct {
 	Held time.Duration // OpEnded: how long the lock was held
 	Why  Reason        // OpEnded: Unlocked, or why the hold was lost
 
-	// Left is the hold's remaining validity when an OpRenew begins, ignoring MaxHold. Term is the
-	// validity with which the hold's current term began. Both are zero if no hold relies on the
-	// renewal.
+	// Left is how much longer the hold is valid when an OpRenew begins, ignoring MaxHold. Term is
+	// how long the hold was valid for at the beginning of its current term. Both are zero if no
+	// hold relies on the renewal.
 	Left, Term time.Duration
 
-	// Link is the context that Observe returned for the OpLock of this hold; nil
-	// in OpLock itself, and in OpRevoke. A renewal comes long after that Lock, and has a context of
-	// its own.
+	// Link is the context that Observe returned for the OpLock that began this hold. It lets an
+	// observer connect that Lock with later events, such as a renewal, which has its own context.
+	// Link is nil in OpLock and OpRevoke.
 	Link context.Context
 
-	// Batched reports that this key was requested in the batch of an earlier key of its Group, so
-	// its OpLock makes no call of its own.
+	// Batched reports that this key was already requested in one batch with an earlier key of the
+	// same Group, so this OpLock does not call the backend.
 	Batched bool
 
-	// Reader reports that the event is about a reader of an RWMutex, which has no Token. Each
-	// reader has its own OpLock, OpAcquired and OpEnded. Readers that share a lease share its
-	// OpRenew and OpUnlock, whose Link is the first reader's.
+	// Reader reports that the event is about a reader of an RWMutex. A reader has no Token. Each
+	// reader has its own OpLock, OpAcquired and OpEnded events. Readers that share a lease also
+	// share the lease's OpRenew and OpUnlock events, which have the Link of the first reader.
 	Reader bool
 
-	// Leader reports that an OpLock comes from a candidate for leader, through Lead or ForLeader.
-	// Its wait and its hold may last for as long as the process.
+	// Leader reports that an OpLock is part of a leader election, through Lead or ForLeader. The
+	// caller may wait for the lock, or hold it, for as long as the process runs.
 	Leader bool
 
-	// Slots is the n of the Semaphore that an OpLock is for, and otherwise zero.
+	// Slots is the number of slots of the Semaphore, if the event is a semaphore's OpLock.
+	// Otherwise it is zero.
 	Slots int
 
-	// LeaseToken is set in OpAcquired. It is the token that the store has for the hold, and reports
-	// to the callers that it refuses. It can exceed Token after a hand-over, since several holds
-	// then share one lease.
+	// LeaseToken is set in OpAcquired. It is the token that the store has recorded for the hold,
+	// and that other callers see when the store refuses them. LeaseToken can exceed Token after a
+	// hand-over, since several holds then share one lease.
 	LeaseToken backend.Token
 }
 
-// observe tells the observer, if there is one.
+// observe passes e to the observer, if there is one. The function that it returns is never nil.
 func (s *Session) observe(ctx context.Context, e Event) (context.Context, func(error)) {
 	if s.observer == nil {
 		return ctx, ignoreError
@@ -106,12 +109,14 @@ func (s *Session) observe(ctx context.Context, e Event) (context.Context, func(e
 	return ctx, end
 }
 
-// observeLock calls get as one OpLock, and tells the observer of the resulting holds. If the
-// observer panics, the holds are unlocked, since the caller never gets them.
+// observeLock calls get, and reports the call to the observer as one OpLock. It also reports the
+// resulting holds. If the observer panics, observeLock unlocks the holds, since the caller will
+// never receive them.
 func observeLock[H anyHold](ctx context.Context, s *Session, e Event, get func(context.Context) (H, error)) (locks H, err error) {
 	ctx, end := s.observe(ctx, e)
 
-	// Each flag is set after its step has returned, so a panic leaves the flag false.
+	// If the observer panics after the locks were acquired, unlock them. The flags detect the
+	// panic: each is set only after its step has returned.
 	var got, announced, ended bool
 	defer func() {
 		observerPanicked := !announced || !ended

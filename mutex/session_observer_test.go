@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// eventRecorder is a layer that records the events that it observes, and the event in which each
-// backend call is made.
+// eventRecorder is a layer that records the events that it observes. For each backend call, it also
+// records the event during which the call was made.
 type eventRecorder struct {
 	*backendtest.Double
 

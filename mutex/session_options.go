@@ -108,13 +108,13 @@ type Options struct {
 	MaxInFlight int
 
 	// Wait is for backends that don't implement backend.Waiter. All backends of distmutex implement
-	// it, and on them Wait applies only if the backend's own waiting fails. So limit a Lock by its
-	// context, not by Wait.
+	// that interface, so with them Wait applies only if the backend's own waiting fails. To limit
+	// how long a Lock waits, use its context instead.
 	//
 	// Wait chooses the pauses between the attempts of a Lock that finds the key held. If the policy
 	// stops, Lock returns ErrHeld. The default is full jitter that grows from 5 ms to 250 ms and
-	// never stops. While the same holder keeps the lock, the default adds a tenth of the time that
-	// Lock has waited for that holder, up to a pause of one second.
+	// never stops. While the same holder keeps the lock, the default lengthens each pause by a
+	// tenth of the time that Lock has waited for that holder, up to a pause of one second.
 	Wait retry.Policy
 
 	// Label describes the holder for Session.Inspect, for example by a job name, a release or an

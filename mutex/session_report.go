@@ -10,9 +10,9 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// Reporter tells Options.Report about work that has no caller to return an error to, such as a job
-// that a scheduler starts. It reports a fault once when it begins, and once when it is over. Its
-// method may be called concurrently.
+// Reporter passes errors to Options.Report. It is for work that has no caller to return an error
+// to, such as a job that a scheduler starts. A fault is reported once when it begins, and once when
+// it is over. A Reporter is safe for concurrent use.
 type Reporter struct {
 	key    string
 	report func(key string, err error)
@@ -69,5 +69,6 @@ func logEntry(err error) (message string, cause error) {
 	case errors.Is(err, backend.ErrFull):
 		return "distmutex: the lock server is full", err
 	}
-	return "distmutex: work that needs a lock has failed", err // a Reporter takes any error
+	// Any error can be passed to a Reporter, so fall back to a general message.
+	return "distmutex: work that needs a lock has failed", err
 }

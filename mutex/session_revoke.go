@@ -46,9 +46,9 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 		case err != nil:
 			return fail.WithKey("revoke", key, err)
 		}
-		// Wait for the revoked term to end, and then revoke again. The old holder may still be
-		// stored on a replica that has replaced the server, or on a node where the holder was
-		// restoring its key.
+		// Wait for the revoked term to end, and then revoke again, in case the old holder's lease
+		// has survived. That can happen on a replica that has replaced the server, or on a node on
+		// which the holder was just restoring its key.
 		if !sleep.For(ctx, left+backend.Drift(left)) {
 			err := fmt.Errorf("%w: the lock is revoked, and others can get it in %v", ctx.Err(), left.Round(time.Millisecond))
 			return &backend.Error{Op: "revoke", Key: key, Err: err}
@@ -56,10 +56,10 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 	}
 }
 
-// awaitHandOver waits for the current holder to store its own token in the backend, if it got the
-// lease from another goroutine of its session. Until then the backend knows one token for all holds
-// of that lease. The wait takes at most half of the caller's time, to leave the rest for the
-// revocation.
+// awaitHandOver waits until a holder that got its lease from another goroutine of its session has
+// stored its own token in the backend. Until then, the backend has the same token for all holds of
+// that lease. The wait takes at most half of the time until ctx's deadline, to leave the rest for
+// the revocation.
 func (s *Session) awaitHandOver(ctx context.Context, key string) {
 	limit := time.Second
 	if deadline, ok := ctx.Deadline(); ok {
@@ -67,5 +67,6 @@ func (s *Session) awaitHandOver(ctx context.Context, key string) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	_, _ = s.inspectSettled(ctx, key) // ignore the error, since the revocation will meet it too
+	// Ignore the error: the revocation that follows will get the same error.
+	_, _ = s.inspectSettled(ctx, key)
 }

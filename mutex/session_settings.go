@@ -72,16 +72,18 @@ func (o *settings) with(own LockOptions) *settings {
 // not set.
 func (o *settings) withDefaults(defaults LockOptions) *settings {
 	if o.given.MinHold != 0 {
-		// Keep the user's MinHold by dropping the default. Restoring it through setByUser would
-		// wrongly mark a session's MinHold as set for this lock (ownMinHold).
+		// The user has set MinHold, so drop the default. Don't restore the user's value through
+		// setByUser, as for the other options: that would set ownMinHold, even if MinHold was set
+		// for the session and not for this lock.
 		defaults.MinHold = 0
 	}
 	setByUser := LockOptions{TTL: o.given.TTL, MaxHold: o.given.MaxHold, Label: o.given.Label}
 	return o.with(defaults).with(setByUser)
 }
 
-// forLeader returns the settings of Lead. A session's MinHold is meant for its jobs: it would keep
-// everybody from leading after an orderly shutdown.
+// forLeader returns the settings of Lead. It ignores a MinHold that was set for the whole session.
+// That MinHold is meant for jobs, and would keep anybody from leading for a while after the
+// leader's orderly shutdown.
 func (o *settings) forLeader() *settings {
 	leader := o.withDefaults(LockOptions{MaxHold: Unlimited})
 	leader.isLeader = true
@@ -109,8 +111,8 @@ func (o *settings) forReader() *settings {
 	return &reader
 }
 
-// forAuxiliaryLock returns the settings for a lock that only serves another, such as a semaphore's
-// queue lock.
+// forAuxiliaryLock returns the settings for a helper lock that is used to implement another lock,
+// such as a semaphore's queue lock.
 func (o *settings) forAuxiliaryLock(label string) *settings {
 	aux := *o
 	aux.MinHold = 0

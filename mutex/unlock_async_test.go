@@ -109,7 +109,8 @@ func TestAsyncUnlockReportsWhatItCannotReturn(t *testing.T) {
 func TestAsyncUnlockWaitsIfTooManyReleasesAreUnderWay(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		s := newSession(t, withReleaseDelay(time.Second, memory.New(nil)), &mutex.Options{AsyncUnlock: true})
-		for range 2 { // the second round shows that finished releases make room again
+		// The second round shows that finished releases no longer count against the limit of 256.
+		for range 2 {
 			begin := time.Now()
 			for i := range 256 {
 				wantNoErr(t, s.Mutex(fmt.Sprint(i)).Do(t.Context(), doNothing))
@@ -176,8 +177,9 @@ func TestAsyncUnlockLetsOthersGoFirstAfterHandOver(t *testing.T) {
 	})
 }
 
-// The release is still in flight, so the probe shows the slot as held, although its holder has
-// unlocked it and may have taken another slot. TryAcquire must still get the slot.
+// A holder unlocks its slot while TryAcquire probes the slots, and may then take another slot. The
+// release is still in flight, so the probe shows the unlocked slot as held. TryAcquire must get
+// that slot anyway.
 func TestTryAcquireFindsASlotUnlockedAsynchronouslyDuringItsProbe(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)

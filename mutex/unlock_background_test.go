@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// During an outage, the leases that have to be released wait without a goroutine each. They are
-// released when the outage is over.
+// During an outage, the session must not keep a goroutine for each lease that it has yet to
+// release. It must release all those leases when the outage is over.
 func TestOutageDoesNotPileUpGoroutines(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		const many = 3000
@@ -44,8 +44,8 @@ func TestOutageDoesNotPileUpGoroutines(t *testing.T) {
 		time.Sleep(time.Minute)
 		n.OnRelease(nil)
 		time.Sleep(2 * time.Second)
-		// The runtime may count up to 32 goroutines that have ended, while it moves them between
-		// its lists.
+		// Allow a margin: NumGoroutine may include up to 32 goroutines that have ended, while the
+		// runtime moves them between its internal lists.
 		if got := runtime.NumGoroutine() - before; got > 64 {
 			t.Errorf("%d goroutines when all is well again", got)
 		}

@@ -130,8 +130,8 @@ func TestRepeatedUnlockDoesNotTouchTheNextHold(t *testing.T) {
 		wantErr(t, old.Unlock(t.Context()), errLinkDown)
 		n.OnRelease(nil)
 		next := mustHold(t, m)
-		// The old lease has not expired, so only the first Unlock can have freed the key. The
-		// repeated Unlock must therefore succeed.
+		// The repeated Unlock must succeed, although the key has a new holder. The old lease has
+		// not expired, so it was not lost: the first Unlock must have freed the key.
 		if err := old.Unlock(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -238,8 +238,8 @@ func TestOnlyOneOfManyConcurrentUnlocksSucceeds(t *testing.T) {
 	})
 }
 
-// The outcome of the first Unlock stays unknown, but a repeat after the term gets a definite
-// answer.
+// The first Unlock fails with an unknown outcome. If Unlock is repeated after the lease has
+// expired, it must return the definite answer ErrLost.
 func TestUnlockRetriedAfterTheLeaseExpiredReturnsErrLost(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

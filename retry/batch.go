@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// AcquireBatch retries the leases whose outcome is unknown, but only until any lease is granted or
-// refused. It then returns, with ErrPostponed for those that still need a retry. Going on would
-// withhold a grant from the caller, who has to renew or release it.
+// AcquireBatch retries the leases whose outcome is unknown, but returns as soon as any lease of the
+// batch is granted or refused. The leases that still need a retry then get ErrPostponed. Further
+// retries would keep the caller from learning of a grant that it has to renew or release.
 func (r *retryLayer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	sent := make([]backend.Lease, len(wants))
 	open := make([]int, len(wants)) // the indexes of the leases without an answer
@@ -68,9 +68,9 @@ func (r *retryLayer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([
 
 func isAnswered(r backend.Result) bool { return r.Err == nil || errors.Is(r.Err, backend.ErrHeld) }
 
-// acquireAgain retries the leases of all whose indexes are in some, and returns their results. If
-// the backend declines the batch, it calls Acquire for each lease. It can't pass ErrUnsupported on,
-// since that promises no effect, and the first attempt may have had one.
+// acquireAgain retries all[i] for each index i in some, and returns the results. If the backend
+// declines the batch, acquireAgain calls Acquire for each lease. It must not return ErrUnsupported:
+// that error promises that nothing was acquired, but the first attempt may have acquired leases.
 func (r *retryLayer) acquireAgain(ctx context.Context, all []backend.Lease, some []int) []backend.Result {
 	wants := make([]backend.Lease, len(some))
 	for j, i := range some {

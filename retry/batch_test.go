@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// lossyBatcher loses all results of its first batches. After that it can go on losing the result
-// for the key "lost".
+// lossyBatcher loses all results of the first batchesToLose batches. If keepsLosingOneKey is set,
+// it also loses the result for the key "lost" in later batches.
 type lossyBatcher struct {
 	*memory.Backend
 	batchesToLose      int

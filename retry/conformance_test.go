@@ -34,9 +34,9 @@ func TestConformanceOverALossyLink(t *testing.T) {
 	})
 }
 
-// newLossyBackend returns a backend that loses the reply to each owner's first Acquire, and the
-// request of its first Release. The Release of an owner that never called Acquire does arrive, so
-// that the suite sees a plain ErrLost.
+// newLossyBackend returns a backend that loses two messages of each owner: the reply to the first
+// Acquire, and the request of the first Release. If an owner never called Acquire, its Release is
+// delivered, so that the suite sees a plain ErrLost.
 func newLossyBackend() backend.Backend {
 	d := backendtest.New(memory.New(nil))
 	var seen sync.Map

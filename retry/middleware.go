@@ -86,8 +86,8 @@ type attemptHistory struct {
 	outageEnd time.Time // the end of the outage, according to the last error; zero if unknown
 }
 
-// record notes the outcome of an attempt for l. It reports whether another attempt may follow, and
-// returns the error that the caller gets if none does.
+// record notes the outcome of an attempt for l, and reports whether the call may be retried. It
+// also returns the error to give to the caller if there is no retry.
 func (a *attemptHistory) record(ctx context.Context, l backend.Lease, err error) (again bool, _ error) {
 	if a.maybeSent && errors.Is(err, backend.ErrLost) {
 		return false, backend.Repeated(err)
@@ -95,8 +95,8 @@ func (a *attemptHistory) record(ctx context.Context, l backend.Lease, err error)
 	if err == nil || backend.IsDefinite(err) {
 		return false, err
 	}
-	// An error that only says that ctx has ended is not informative, so keep the earlier failure
-	// that led to the retry.
+	// Remember err as the cause, unless it only reports that ctx has ended during a retry. In that
+	// case the earlier failure is more informative.
 	if a.cause == nil || ctx.Err() == nil || !errors.Is(err, ctx.Err()) {
 		a.cause = err
 	}

@@ -136,7 +136,8 @@ func TestGrantIsReturnedUnchanged(t *testing.T) {
 	})
 }
 
-// A zero Start means the moment of the call, and a retry is part of the same call.
+// A zero Start means the moment of the call. A retry is part of the same call, so it must have the
+// Start of the first attempt.
 func TestRetriesKeepTheStartOfTheFirstAttempt(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		s := newScriptedBackend(errLinkDown, errLinkDown, nil)
@@ -183,7 +184,8 @@ func TestRetriesStopWhenTheLeaseExpires(t *testing.T) {
 	})
 }
 
-// A holder may learn of its loss only after the term has ended. Its Release is still sent.
+// A holder may learn of its loss only after the term has ended. The layer must still send that
+// holder's Release, but must not retry it.
 func TestReleaseAfterTheTermIsSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedBackend(errLinkDown)
@@ -354,8 +356,8 @@ func TestCancelledCallIsNotRetried(t *testing.T) {
 	})
 }
 
-// A time-out within the backend is not the caller's deadline, but an unknown outcome like any
-// other.
+// DeadlineExceeded from within the backend does not mean that the caller's deadline has passed. It
+// must be retried like any other unknown outcome.
 func TestTimeoutInsideTheBackendIsRetried(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		s := newScriptedBackend(context.DeadlineExceeded, nil)

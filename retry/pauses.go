@@ -32,25 +32,27 @@ func (p *pauseSchedule) next() time.Duration {
 	return pause
 }
 
-// waitOutOutage sleeps through further pauses until an outage ends, and so skips the attempts that
-// would fall within it. It returns early if the policy stops, or if the next pause would outlast
-// the term of l. The attempt that follows then gets a fresh error. waitOutOutage returns false if
-// ctx ends first.
+// waitOutOutage sleeps through the policy's pauses until outageEnd, without making attempts in
+// between. It returns early if the policy stops, or if the next pause would outlast the term of l.
+// The caller then makes another attempt, to get an up-to-date error. waitOutOutage returns false
+// only if ctx ends while it sleeps.
 func (p *pauseSchedule) waitOutOutage(ctx context.Context, outageEnd time.Time, l backend.Lease) bool {
 	for time.Now().Before(outageEnd) {
 		pause := p.next()
 		if pause == backoff.Stop || l.Ended(time.Now().Add(pause)) {
 			break
 		}
-		if !sleep.For(ctx, max(pause, time.Millisecond)) { // a policy without pauses must not spin
+		// Sleep for at least a millisecond, so that the loop does not spin if the policy's pauses
+		// are zero.
+		if !sleep.For(ctx, max(pause, time.Millisecond)) {
 			return false
 		}
 	}
 	return true
 }
 
-// outageEnd returns when the outage that err reports will end at the earliest, or the zero time if
-// that is unknown.
+// outageEnd returns the earliest time at which the outage reported by err can end, or the zero time
+// if that is unknown.
 func outageEnd(err error) time.Time {
 	left := backend.UnavailableFor(err)
 	if left <= 0 || !errors.Is(err, backend.ErrUnavailable) {

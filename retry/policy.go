@@ -48,8 +48,9 @@ func Exponential(initial, longest time.Duration) Policy {
 			backoff.WithInitialInterval(initial),
 			backoff.WithMaxInterval(longest),
 			backoff.WithMultiplier(2),
-			backoff.WithRandomizationFactor(0), // the default would exceed longest
-			backoff.WithMaxElapsedTime(0),      // the default would give up after a while
+			// Turn off the default jitter, with which a wait could exceed longest.
+			backoff.WithRandomizationFactor(0),
+			backoff.WithMaxElapsedTime(0), // the default would give up after a while
 		)
 	}
 }
@@ -64,10 +65,9 @@ func FullJitter(base, longest time.Duration) Policy {
 	return func() backoff.BackOff { return &fullJitter{exponential()} }
 }
 
-// Decorrelated waits a random time between base and three times the wait
-// before, at most longest: the "decorrelated jitter" of M. Brooker, "Exponential
-// Backoff And Jitter", AWS Architecture Blog, 2015. It panics unless
-// 0 < base ≤ longest.
+// Decorrelated waits a random time between base and three times the previous wait, but never more
+// than longest. This is the "decorrelated jitter" of M. Brooker, "Exponential Backoff And Jitter",
+// AWS Architecture Blog, 2015. Decorrelated panics unless 0 < base ≤ longest.
 func Decorrelated(base, longest time.Duration) Policy {
 	mustBeValidRange("Decorrelated", base, longest)
 	return func() backoff.BackOff { return &decorrelatedJitter{base, longest, base} }

@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// The retries never reach the server. If the first attempt did, it may have been granted the key,
-// so the final error must not be Unsent.
+// In this test, no retry reaches the server. If the first attempt reached the server, it may have
+// acquired the key, so the final error must not be marked Unsent.
 func TestCallIsUnsentOnlyIfAllItsAttemptsAre(t *testing.T) {
 	for _, unsent := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

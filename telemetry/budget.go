@@ -16,9 +16,9 @@ type lateSpan struct {
 	options []trace.SpanStartOption
 }
 
-// startOperationSpan starts the span of o, unless the span budget (the limit on spans per user
-// call) is used up, or the hold's request is not sampled. It returns a context that carries the
-// span budget for o's backend calls.
+// startOperationSpan starts the span of o. It starts no span if the span budget (the limit on spans
+// per user call) is used up, or if the lock was taken by a request that is not sampled. It returns
+// a context that carries the span budget for o's backend calls.
 func (l *layer) startOperationSpan(ctx context.Context, o *operation, e mutex.Event, name string, options []trace.SpanStartOption) context.Context {
 	muted := l.untracedLockOf(e)
 	if muted != nil && spanbudget.From(ctx) == nil {
@@ -36,9 +36,9 @@ func (l *layer) startOperationSpan(ctx context.Context, o *operation, e mutex.Ev
 	return ctx
 }
 
-// untracedLockOf returns the Lock operation whose hold e renews, if the key got no span because
-// that Lock had reached its limit of spans. Otherwise it returns nil. Renewals of such a key get no
-// spans either, or each round of renewals would make spans for all keys.
+// untracedLockOf checks whether e renews a key that got no span, because its Lock had used up the
+// span budget. If so, it returns that Lock's operation, and otherwise nil. Renewals of such a key
+// get no spans either. If they did, each round of renewals would make a span for every key.
 func (l *layer) untracedLockOf(e mutex.Event) *operation {
 	if e.Op != mutex.OpRenew {
 		return nil
@@ -62,14 +62,14 @@ func (l *layer) followsUnsampledLock(ctx context.Context, e mutex.Event) bool {
 	}
 	beginsTrace := e.Op == mutex.OpRenew || !trace.SpanContextFromContext(ctx).IsValid()
 	request := lock.lock.hold.callerSpan.SpanContext()
-	// A sampler may overrule the request's decision.
+	// Check the Lock's span too, since a sampler may sample it even if the request is not sampled.
 	sampled := request.IsSampled() || lock.span.SpanContext().IsSampled()
 	return beginsTrace && request.IsValid() && !sampled
 }
 
-// shouldGetLateSpan reports whether an operation that started without a span should get one now
-// that it has ended. It should if it failed or had to wait, and the span budget allows it, since
-// those are the keys that people look for in a trace.
+// shouldGetLateSpan reports whether an operation that started without a span should get a span now
+// that it has ended. An operation that failed or had to wait gets a span if the span budget allows
+// it, since people look for such operations in a trace.
 func (o *operation) shouldGetLateSpan(ctx context.Context, out outcome) bool {
 	if o.op == mutex.OpRenew && ctx.Err() == context.Canceled {
 		return false // Unlock has canceled the renewal, which is not a failure

@@ -50,9 +50,9 @@ func (r *testRig) wantFewSpans(name string, call func()) {
 	}
 }
 
-// wantSpansWithinBudget fails the test if call starts no span, or more than a single span budget
-// allows, however many nodes there are. It is for calls that acquire nothing, and is stricter than
-// wantFewSpans.
+// wantSpansWithinBudget checks that call starts at least one span, and at most as many as one span
+// budget allows. The limit does not depend on the number of nodes. This check is stricter than
+// wantFewSpans, and is for calls that acquire no lock.
 func (r *testRig) wantSpansWithinBudget(name string, call func()) {
 	r.t.Helper()
 	const most = spanbudget.MaxKeys + spanbudget.MaxCalls + spanbudget.MaxFailures

@@ -27,8 +27,8 @@ type lockID struct {
 }
 
 // contentionTracker records which holders block the Lock calls that pass through one layer. A Lock
-// often can't learn that from the store: only one goroutine of a session sends requests for a key,
-// and none does while the session holds it.
+// often can't learn its blocker from the store, because it sends no request. Only one goroutine of
+// a session sends requests for a key, and no goroutine asks for a key that the session holds.
 type contentionTracker struct {
 	mu    sync.Mutex
 	locks map[lockID]*lockState
@@ -39,7 +39,7 @@ type contentionTracker struct {
 	lostHolders map[lockID]*holder
 }
 
-// maxLostHolders bounds the lost holds that a layer remembers.
+// maxLostHolders is the largest number of lost holds that a layer remembers.
 const maxLostHolders = 1024
 
 // lockState is the contention on one lock. It exists while the lock is held or asked for.
@@ -55,12 +55,13 @@ type lockState struct {
 	// failed.
 	requestPendingOrFailed bool
 
-	// writersBlocker and readersBlocker are shared by all pending writers, and all pending readers,
-	// that no holder has blocked yet. Each is nil if there are no such callers.
+	// writersBlocker is shared by all pending writers that no holder has blocked yet, and is nil if
+	// there are no such writers. readersBlocker is the same for readers.
 	writersBlocker, readersBlocker *blockerRef
 }
 
-// blockerRef points to the first holder that has blocked a Lock. It holds nil until a holder does.
+// blockerRef points to the first holder that has blocked a Lock. The pointer is nil until the Lock
+// is blocked.
 type blockerRef = atomic.Pointer[holder]
 
 type localHold struct {
@@ -68,8 +69,9 @@ type localHold struct {
 	reader bool
 }
 
-// update calls f with the state of a lock, under c.mu. Afterwards it clears the store's last answer
-// if no call is in progress, and deletes the state if the lock is not held either.
+// update calls f with the state of a lock, under c.mu. If no call for the lock is in progress
+// afterwards, update clears the store's last answer. If the lock also has no holder, update deletes
+// its state.
 func (c *contentionTracker) update(id lockID, f func(*lockState)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -132,8 +134,8 @@ func (c *contentionTracker) beginRequest(id lockID, v *callKind) {
 	})
 }
 
-// endRequest notes the end of an Acquire or a Wait. refusal is the holder that has refused the
-// caller, or nil if there was no refusal or the caller does not go on waiting.
+// endRequest records the end of an Acquire or a Wait. If the lock was held and the caller keeps
+// waiting, refusal is the lock's holder. Otherwise refusal is nil.
 func (c *contentionTracker) endRequest(id lockID, failed bool, refusal *holder) {
 	c.update(id, func(s *lockState) {
 		s.inProgress--
@@ -179,8 +181,8 @@ func (c *contentionTracker) lostHolder(id lockID) *holder {
 	return c.lostHolders[id]
 }
 
-// recordBlockers stores the current blocking holder, if there is one, for all Locks that were not
-// blocked so far.
+// recordBlockers records the holder that blocks the lock now, if any, for each Lock call that has
+// no recorded blocker yet.
 func (s *lockState) recordBlockers(id lockID) {
 	if h := s.blockingHolder(id, false); h != nil && s.writersBlocker != nil {
 		s.writersBlocker.Store(h)
@@ -192,8 +194,8 @@ func (s *lockState) recordBlockers(id lockID) {
 	}
 }
 
-// blockingHolder returns the holder that a Lock has to wait for now, or nil. If there are several,
-// it returns the oldest, which is the most likely to hang.
+// blockingHolder returns the holder that a Lock has to wait for now, or nil. Among several readers
+// or semaphore holders, it returns the oldest, which is the most likely to be stuck.
 func (s *lockState) blockingHolder(id lockID, reader bool) *holder {
 	if s.holds.Len() < max(id.slots, 1) {
 		return s.refusedBy
@@ -206,5 +208,7 @@ func (s *lockState) blockingHolder(id lockID, reader bool) *holder {
 	case newest.reader, id.slots > 0:
 		return oldest.holder
 	}
-	return newest.holder // an older hold has ended, but that may not be reported yet
+	// The newest hold is the blocker. Any older hold has ended, even if its end has not been
+	// reported yet.
+	return newest.holder
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// A program passes its providers, or none if they are otel's global ones. Here a
-// recorder takes the place of an exporter.
+// A program passes its providers to New, or omits them to use OpenTelemetry's global providers.
+// This example records spans in memory instead of exporting them.
 func Example() {
 	ctx := context.Background()
 	spans, reader := tracetest.NewSpanRecorder(), sdkmetric.NewManualReader()

@@ -44,7 +44,8 @@ type leaseID struct {
 // holderOf identifies the holder of key from the lease that came with ErrHeld. If that holder was
 // traced in this process, the result includes its span.
 func (t *Instrumentation) holderOf(key string, refusal backend.Lease) *holder {
-	// Readers hold the key. Their token would be of no use, since no span records it.
+	// If readers hold the key, return a holder without a token. No span records a reader's token,
+	// so the token would not help to find the holder.
 	if refusal.Shared {
 		return new(holder)
 	}
@@ -96,7 +97,9 @@ func (l *layer) onAcquired(ctx context.Context, e mutex.Event) {
 		return
 	}
 	if h.span == nil {
-		if h.callerSpan.SpanContext().IsValid() { // if not, the Lock's span is the trace's root
+		// Make the hold's span a child of the caller's span, if there is one. Otherwise the Lock's
+		// span is the root of the trace.
+		if h.callerSpan.SpanContext().IsValid() {
 			ctx = trace.ContextWithSpan(ctx, h.callerSpan)
 		}
 		_, h.span = l.startSpan(ctx, "hold lock", o.lock.id.key)
@@ -112,8 +115,9 @@ func (h *trackedHold) isUntraced(key string) bool {
 	return h.untracedSlots[key]
 }
 
-// onHoldEnded records the end of a hold. It returns a function to be called with the error of the
-// loss, if any. It returns nil if the hold was not measured.
+// onHoldEnded records the end of a hold. The caller must call the returned function with the error
+// that describes the loss, or with nil if the hold was not lost. onHoldEnded returns nil if the
+// hold was not measured.
 func (l *layer) onHoldEnded(ctx context.Context, e mutex.Event) func(error) {
 	o := l.lockOperation(e)
 	if o == nil {
@@ -138,8 +142,8 @@ func (l *layer) onHoldEnded(ctx context.Context, e mutex.Event) func(error) {
 	}
 }
 
-// endPart removes and returns the part for key. The hold's span ends with the last part. If one
-// loss has caused others, the span shows the original loss.
+// endPart removes and returns the part for key. Removing the last part ends the hold's span. If the
+// loss of one part caused the loss of others, the span shows the original loss.
 func (h *trackedHold) endPart(key string, why mutex.Reason, loss error) (_ holdPart, found bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

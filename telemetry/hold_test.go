@@ -68,7 +68,7 @@ func TestRenewalHasItsOwnTrace(t *testing.T) {
 	})
 }
 
-// unsampledContext returns the context of a request that its gateway has not sampled.
+// unsampledContext returns the context of a request whose remote parent span is not sampled.
 func unsampledContext(t *testing.T) context.Context {
 	request := trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}})
 	return trace.ContextWithRemoteSpanContext(t.Context(), request)
@@ -130,7 +130,8 @@ func TestFailedRenewalsOfAnUnsampledRequestHaveSpans(t *testing.T) {
 		r.wantNoErr(r.m.Lock(unsampledContext(t)))
 		var want []string
 		for range spanbudget.MaxFailures + 1 { // each renewal has its own span budget
-			// Renew now, so that no regular renewal is due during the failure.
+			// Renew successfully first. That postpones the next background renewal until renewals
+			// work again.
 			r.wantNoErr(r.m.Current().Renew(t.Context()))
 			r.server.answerRenewalsWith(errConnReset)
 			_ = r.m.Current().Renew(t.Context())
@@ -157,8 +158,8 @@ func TestUnsampledRenewalCanceledByUnlockHasNoSpan(t *testing.T) {
 	})
 }
 
-// lockDroppingSampler ignores the parent's decision. If it is true, it drops the "acquire lock"
-// spans. It samples all other spans.
+// lockDroppingSampler is a sampler that ignores whether the parent span was sampled. It samples
+// every span, except that lockDroppingSampler(true) drops the "acquire lock" spans.
 type lockDroppingSampler bool
 
 func (lockDroppingSampler) Description() string { return "all, or all but Locks" }
@@ -246,8 +247,8 @@ func TestFailedRenewalsHaveFailedSpans(t *testing.T) {
 	})
 }
 
-// A renewal without an answer has the outcome unknown, not deadline, since the time-out
-// is not the caller's.
+// A renewal that times out must have the outcome "unknown", not "deadline", since the caller did
+// not set that time-out.
 func TestUnansweredRenewalHasAnUnknownOutcome(t *testing.T) {
 	runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
 		r.server.OnRenew(func(ctx context.Context, l backend.Lease) error {
@@ -372,8 +373,8 @@ func TestUnlockOfATakenLockCountsAsALoss(t *testing.T) {
 	})
 }
 
-// An Unlock whose outcome is unknown ends the hold, and can be repeated. The repetition
-// counts as a release, but not as another hold.
+// An Unlock whose outcome is unknown ends the hold, and can be repeated. The metrics must then
+// count two releases, but only one hold.
 func TestRepeatedUnlockCountsTwoReleasesAndOneHold(t *testing.T) {
 	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		r.mustLock()

@@ -97,7 +97,8 @@ type backendCall struct {
 	keys   []string
 	span   *trace.Span // a pointer, since spans need not be comparable
 
-	// spanOwner is the Lock call that ends the span early if it gives up, or nil.
+	// spanOwner is the Lock call that owns the span, or nil. If that Lock gives up, it ends the
+	// span early.
 	spanOwner *lockCall
 
 	begun time.Time
@@ -139,7 +140,8 @@ func (l *layer) beginBackendCall(ctx context.Context, v *callKind, of backend.Ca
 			a.untraced = true
 		}
 	case c.parent.lock == nil:
-		// An operation that is not recorded gets no child spans.
+		// The call gets no span if its operation's span already represents it, or if the
+		// operation's span is not recorded.
 		a.untraced = c.parent.op == v.tracedByOp || !c.parent.spanRecorded
 	default:
 		a = outerCall{lock: c.parent.lock, untraced: !c.parent.lock.beginCall(v)}
@@ -150,7 +152,8 @@ func (l *layer) beginBackendCall(ctx context.Context, v *callKind, of backend.Ca
 	if !tracing || a.untraced {
 		return ctx, c
 	}
-	// For a Lock's Acquire or Wait, beginCall has already counted the span against the limit.
+	// Count the span against the budget, except for a Lock's Acquire or Wait, whose span beginCall
+	// has counted already.
 	if !c.asksForLock() {
 		var budget *spanbudget.Budget
 		ctx, budget = spanbudget.Of(ctx)
@@ -159,7 +162,8 @@ func (l *layer) beginBackendCall(ctx context.Context, v *callKind, of backend.Ca
 		}
 	}
 	c.span = new(trace.Span)
-	// Copy the key, since the span is exported after the call.
+	// Copy the key: the span is exported after the call has returned, when the caller may have
+	// reused the key's buffer.
 	ctx, *c.span = l.startSpan(ctx, v.spanName, strings.Clone(c.keys[0]))
 	if v == batchCall {
 		(*c.span).SetAttributes(attrKeys.Int(len(c.keys)))
@@ -176,7 +180,8 @@ func (c backendCall) asksForLock() bool {
 	return c.parent != nil && c.parent.lock != nil && c.kind.canGrant()
 }
 
-// refusedBy returns the holder that has refused an Acquire of the lock, or nil.
+// refusedBy returns the lock's holder if an Acquire of the lock was refused with ErrHeld, and nil
+// otherwise.
 func (c backendCall) refusedBy(r backend.Reply, err error) *holder {
 	results := r.Results()
 	if c.kind == acquireCall {
@@ -242,7 +247,8 @@ func (c backendCall) end(ctx context.Context, token backend.Token, r backend.Rep
 	if granted {
 		token = r.Lease().Token
 	} else if c.kind == acquireCall || c.kind == waitCall {
-		token = 0 // the requested token was only a lower bound
+		// Nothing was granted, so record no token. The token in the request was only a lower bound.
+		token = 0
 	}
 	// Leave out a reader's token, which fences nothing.
 	if token != 0 && span.IsRecording() && !isReaderContext(ctx) {
@@ -251,7 +257,8 @@ func (c backendCall) end(ctx context.Context, token backend.Token, r backend.Rep
 	o.endSpan(span)
 }
 
-// batchError returns the error that stands for a batch: its first failure, or else a refusal, or
+// batchError returns one error that sums up a batch: the first error in results other than ErrHeld.
+// If there is no such error, it returns err if that is not nil, and otherwise the first ErrHeld, or
 // nil.
 func batchError(results []backend.Result, err error) error {
 	for _, r := range results {

@@ -107,8 +107,8 @@ func (c *lockCall) hasGivenUp() bool {
 	return c.gaveUp
 }
 
-// adoptSpan makes the span of an Acquire or a Wait end when the Lock gives up, unless disownSpan is
-// called first.
+// adoptSpan hands the span of an Acquire or a Wait to the Lock call. If the Lock gives up before
+// disownSpan is called, the Lock ends the span.
 func (c *lockCall) adoptSpan(span *trace.Span) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -134,7 +134,8 @@ func (c *lockCall) disownSpan(span *trace.Span) bool {
 	return true
 }
 
-// noteAnswer notes the end of an Acquire or a Wait. by is the holder that has refused it, or nil.
+// noteAnswer records the end of an Acquire or a Wait. If the call was refused because the lock is
+// held, the argument by is the holder. Otherwise it is nil.
 func (c *lockCall) noteAnswer(failed bool, by *holder) {
 	if by != nil {
 		c.noteRefusal(by)
@@ -155,15 +156,15 @@ func (c *lockCall) noteRefusal(by *holder) {
 	if c.blocker == nil {
 		return
 	}
-	// The store does not identify holders that are readers, so fall back on a holder that locked
-	// through this layer.
+	// If the store has not identified the holder, as happens with readers, fall back on a holder
+	// that locked through this layer.
 	if local := c.blocker.Load(); local != nil && !by.isKnown() {
 		c.holder = local
 	}
 }
 
-// noteGrant notes that the Lock has been granted. The Lock's own hold must not count as its
-// blocker.
+// noteGrant records that the Lock has been granted. It stops tracking blockers, so that the Lock's
+// own hold does not count as its blocker.
 func (c *lockCall) noteGrant(token backend.Token) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -200,7 +201,7 @@ func (c *lockCall) end(out outcome) outcome {
 	return out
 }
 
-// hasWaited reports whether a holder was in the Lock's way.
+// hasWaited reports whether a holder has blocked the Lock.
 func (c *lockCall) hasWaited() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -234,8 +235,9 @@ func (c *lockCall) firstHolder() *holder {
 }
 
 // causeOf returns causeBlocked if the Lock gave up because of a holder, causeUnavailable if it gave
-// up because of the store, and otherwise "". The error alone does not show that: a session also
-// returns ErrHeld to callers queued behind a goroutine that waits for an unresponsive store.
+// up because of the store, and otherwise "". The error alone does not show the cause. While one
+// goroutine waits for an unresponsive store, the session's callers that are queued behind it get
+// ErrHeld too.
 func (c *lockCall) causeOf(out outcome, unanswered bool) errorCause {
 	if out.err == nil || out.cause != "" || c.ctxEndedAtStart {
 		return out.cause

@@ -68,7 +68,7 @@ func wantErr(t *testing.T, got, want error) {
 	}
 }
 
-// Only a loss, or what may become one, is logged above Info.
+// Only the loss of a lock, or a failure that may lead to a loss, is logged above the Info level.
 func TestLogReportsLossesAboveInfo(t *testing.T) {
 	for name, tc := range map[string]struct {
 		options *mutex.Options

@@ -98,7 +98,7 @@ func newMeters(m metric.Meter, withKey bool) (*meters, error) {
 	return ms, errors.Join(append(errs, err)...)
 }
 
-// enabled reports whether any measurement of a lock has an effect.
+// enabled reports whether at least one of the instruments that measure locks is enabled.
 func (m *meters) enabled(ctx context.Context) bool {
 	if m.providerWithoutSDK != nil && m.providerWithoutSDK == otel.GetMeterProvider() {
 		return false
@@ -135,8 +135,8 @@ func (m *meters) initCounters(ctx context.Context, key string) {
 	}
 }
 
-// countFailure increments distmutex.failures if the operation was blocked, found the store
-// unavailable, or failed for another reason before ctx ended.
+// countFailure increments distmutex.failures if the operation was blocked or found the store
+// unavailable. Any other failure counts only if ctx has not ended.
 func (m *meters) countFailure(ctx context.Context, op mutex.Op, key string, out outcome) {
 	switch v := failureKindByOp[op]; {
 	case v == nil:

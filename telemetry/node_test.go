@@ -131,7 +131,7 @@ func TestAsideMetricSumsTheReportsOfTwoQuorums(t *testing.T) {
 	})
 }
 
-// A single server that has a name is a node too.
+// A single server that has a name is measured like a node of a quorum.
 func TestSingleServerWithANameIsMeasuredAsANode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)

@@ -14,16 +14,16 @@ import (
 )
 
 // operation is the telemetry state of one session call: a Lock, renewal, Unlock or Revoke. It is
-// stored in the context, where its backend calls find it. The later events of a hold find the
-// operation of their Lock in the same way.
+// stored in the context that is passed to the operation's backend calls. The later events of a hold
+// find their Lock's operation in the context Event.Link.
 type operation struct {
 	op     mutex.Op
 	try    bool
 	reader bool
 	lock   *lockCall // nil unless op is OpLock
 
-	// metricsEnabled is true if metrics were enabled when the operation began. Otherwise its end is
-	// not counted either.
+	// metricsEnabled is true if metrics were enabled when the operation began. If it is false,
+	// neither the beginning nor the end of the operation is counted.
 	metricsEnabled bool
 
 	begun        time.Time
@@ -39,8 +39,9 @@ type operation struct {
 	lateSpan *lateSpan // set only if the operation got no span at its start
 }
 
-// operationKey is the context key of a layer's operation. Each layer has its own, so
-// that the layers of a quorum's nodes don't see the quorum's operations.
+// operationKey is the context key for a layer's current operation. Each layer has its own key, so
+// that the layer around a quorum's node does not see the operations of the layer around the whole
+// quorum.
 type operationKey struct{ *layer }
 
 func (l *layer) operationFrom(ctx context.Context) *operation {
@@ -48,7 +49,8 @@ func (l *layer) operationFrom(ctx context.Context) *operation {
 	return o
 }
 
-// readerKey marks the context of a reader's operation, also for the layers of a quorum's nodes.
+// readerKey is the context key that marks a reader's operation. All layers share this key, so the
+// layers of a quorum's nodes see the mark too.
 type readerKey struct{}
 
 func isReaderContext(ctx context.Context) bool {
@@ -118,8 +120,8 @@ func (l *layer) beginOperation(ctx context.Context, e mutex.Event, name string, 
 		o.lock.hold.callerSpan = caller
 	}
 	if metrics && e.Op == mutex.OpLock {
-		// Initialize the counters to 0 here too, since New knows neither the keys nor a global
-		// provider that is set later.
+		// Initialize the counters to 0. Doing so in New is not enough: New does not know the keys,
+		// and the global provider may be set after New.
 		l.tel.meters.initCounters(ctx, e.Key)
 		if !e.Try {
 			l.tel.meters.addCount(ctx, l.tel.meters.waiting, 1, e.Key)
@@ -198,16 +200,18 @@ func wasRenewalCanceled(ctx context.Context, err error) bool {
 	return err != nil && !backend.IsDefinite(err) && ctx.Err() == context.Canceled
 }
 
-// timedOut reports whether the session has stopped waiting for the answer to a renewal or a
-// release.
+// timedOut reports whether a renewal or a release has timed out, so that the session no longer
+// waits for its answer.
 func (o *operation) timedOut(ctx context.Context) bool {
-	if o.op == mutex.OpRenew { // only the deadline counts, since Unlock cancels a renewal
+	// A canceled renewal has not timed out: Unlock cancels a renewal that is in flight.
+	if o.op == mutex.OpRenew {
 		return ctx.Err() == context.DeadlineExceeded
 	}
 	return o.op == mutex.OpUnlock && ctx.Err() != nil
 }
 
-// lockOperation returns the Lock that began the hold of e, or nil if it was not measured.
+// lockOperation returns the Lock operation that began the hold to which e belongs, or nil if that
+// Lock was not measured.
 func (l *layer) lockOperation(e mutex.Event) *operation {
 	if e.Link == nil || !l.tel.isTracing() && !l.tel.meters.enabled(e.Link) {
 		return nil

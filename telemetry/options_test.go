@@ -40,7 +40,8 @@ func TestKeyOnMetricsAddsTheKeyAttribute(t *testing.T) {
 	})
 }
 
-// An alert on a rising counter needs a sample before the first loss.
+// The loss counter must be exported as 0 before any loss. Otherwise an alert on its increase would
+// miss the first loss.
 func TestLostCounterStartsAtZero(t *testing.T) {
 	newRig(t, nil).wantNoLoss("")
 }

@@ -44,7 +44,8 @@ func outcomeOf(err error) outcome {
 	return o
 }
 
-// outcomeOfWait returns the outcome of a wait. It is not a failure if the caller gave up.
+// outcomeOfWait returns the outcome of a Wait. A Wait that ends because the caller gave up does not
+// count as a failure.
 func outcomeOfWait(ctx context.Context, got backend.Lease, err error) outcome {
 	o := outcomeOf(err)
 	if err == nil && got.TTL <= 0 {

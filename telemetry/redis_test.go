@@ -146,7 +146,7 @@ func waitUntil(t *testing.T, is func() bool) {
 }
 
 // contendAndReadOwner locks pair[0], checks that pair[1] is refused, and unlocks. It returns the
-// owner that server had stored during the hold.
+// owner secret that it read from server while the lock was held, if there was any.
 func contendAndReadOwner(t *testing.T, pair [2]*mutex.Leased, server goredis.UniversalClient) []string {
 	t.Helper()
 	if err := pair[0].Lock(t.Context()); err != nil {
@@ -163,7 +163,8 @@ func contendAndReadOwner(t *testing.T, pair [2]*mutex.Leased, server goredis.Uni
 		t.Error(err)
 	}
 	if owner == "" {
-		return nil // the other two servers formed a majority first
+		// This server had not stored the key yet: the other two servers formed a majority first.
+		return nil
 	}
 	return []string{owner}
 }

@@ -12,12 +12,12 @@ const (
 	// for it.
 	maxStallGap = 10 * time.Minute
 
-	// maxTokenlessStallGap is used instead of maxStallGap if the holder's token is unknown, so that
-	// a change of holder can't be detected. It is well below the five minutes after which the
-	// stuck-lock alert fires, so that two unrelated time-outs don't trigger that alert.
+	// maxTokenlessStallGap replaces maxStallGap if the holder's token is unknown, because a change
+	// of holder can't be detected then. The stuck-lock alert fires after five minutes. This gap is
+	// much shorter, so that two unrelated time-outs don't trigger the alert.
 	maxTokenlessStallGap = 90 * time.Second
 
-	// maxStalls bounds the locks whose stalls a layer remembers.
+	// maxStalls is the largest number of stalled locks that a layer remembers.
 	maxStalls = 1024
 )
 
@@ -34,7 +34,8 @@ type stallID struct {
 	reader bool
 }
 
-// stall is a series of Locks that have given up, with no sign that the lock has changed hands.
+// stall is a series of Lock calls that gave up waiting for one lock, with no sign that its holder
+// changed in between.
 type stall struct {
 	holderToken backend.Token // zero if unknown
 	first, last time.Time

@@ -28,8 +28,8 @@ type Options struct {
 	TracerProvider trace.TracerProvider
 	MeterProvider  metric.MeterProvider
 
-	// KeyOnMetrics puts the key on metrics too. It is for programs with a few
-	// keys: each key adds time series.
+	// KeyOnMetrics adds the lock's key to metrics as an attribute, as on spans. Set it only in
+	// programs with few keys, since each key adds time series.
 	KeyOnMetrics bool
 }
 
@@ -50,7 +50,7 @@ type Instrumentation struct {
 	holders *sync.Map
 }
 
-// New creates the instruments. It returns the error of the MeterProvider, or a
+// New creates the instruments. It returns an error if the MeterProvider fails to create them, and a
 // *backend.InvalidError if a provider is a nil pointer.
 func New(o *Options) (*Instrumentation, error) {
 	var opts Options
@@ -96,12 +96,12 @@ func (o *Options) check() error {
 	return nil
 }
 
-// Middleware returns a layer that measures b. The layer is a mutex.Observer: a
-// session sends it waits, holds and losses, and it passes them on to an observer
-// below. It offers Wait and batches if b does.
+// Middleware returns a layer that measures b. The layer is a mutex.Observer: a session reports
+// waits, holds and losses to the layer, which passes them on to any observer below. The layer
+// offers Wait and batches if b does.
 //
-// Around the node of a quorum, it measures the node's calls under the node's name;
-// see the package documentation. If both providers are noops, Middleware returns b.
+// If b is a node of a quorum, the layer measures the node's calls under the node's name; see the
+// package documentation. If both providers are noops, Middleware returns b.
 func (t *Instrumentation) Middleware(b backend.Backend) backend.Backend {
 	if t.noTraces && t.noMetrics {
 		return b
@@ -136,8 +136,9 @@ func (t *Instrumentation) isTracing() bool {
 	return idle == nil || *idle != otel.GetTracerProvider()
 }
 
-// noteMissingSDK records that the global provider has no SDK if span has an invalid SpanContext, so
-// that isTracing returns false. An SDK gives even unrecorded spans a valid SpanContext.
+// noteMissingSDK checks whether span has an invalid SpanContext. If so, it records that the global
+// provider has no SDK, and isTracing then returns false. An SDK would give even an unrecorded span
+// a valid SpanContext.
 func (t *Instrumentation) noteMissingSDK(span trace.Span) {
 	if !t.usesGlobalTracer || span.SpanContext().IsValid() {
 		return

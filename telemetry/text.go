@@ -7,8 +7,8 @@ import (
 
 // escapeInvalidUTF8 returns s if it is valid UTF-8. Otherwise it returns s with Go's escapes, the
 // way error messages show a key. OTLP allows only UTF-8, and an exporter drops a whole batch
-// because of one invalid string. Escapes keep different keys apart, which replacement characters
-// would not.
+// because of one invalid string. Using replacement characters instead of escapes could make
+// different keys look the same.
 func escapeInvalidUTF8(s string) string {
 	if utf8.ValidString(s) {
 		return s

@@ -82,7 +82,8 @@ func (l *Locker) TryLock(ctx context.Context, name string) (bool, error) {
 func (l *Locker) Unlock(ctx context.Context, name string) error {
 	var err error
 	if sec, h := l.sections.find(name); sec == nil {
-		// This repeats a failed Unlock, or releases a lock that another Locker took.
+		// This Locker has no section for the name. The call either repeats a failed Unlock, or
+		// releases a lock that another Locker took.
 		err = l.mutex(name).Unlock(ctx)
 	} else {
 		defer l.sections.end(sec)
@@ -96,12 +97,13 @@ func (l *Locker) Unlock(ctx context.Context, name string) error {
 	return err
 }
 
-// RenewLockLease returns nil if the lock of a name is held. The session renews it, so the duration
-// is ignored.
+// RenewLockLease returns nil if the lock of a name is held. The session renews the lock, so the
+// duration is ignored.
 //
-// If the lock was lost, RenewLockLease waits for it again, as Lock does. certmagic calls it before
-// each attempt, and then checks whether another server has obtained the certificate meanwhile.
-// After an error the caller has no lock, and may call RenewLockLease again, or Unlock.
+// If the lock was lost, RenewLockLease waits to take it again, as Lock does. certmagic calls
+// RenewLockLease before each attempt, and then checks whether another server has obtained the
+// certificate meanwhile. After an error the caller has no lock, and may call RenewLockLease again,
+// or Unlock.
 func (l *Locker) RenewLockLease(ctx context.Context, name string, _ time.Duration) error {
 	m := l.mutex(name)
 	sec, h := l.sections.find(name)

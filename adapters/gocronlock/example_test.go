@@ -38,8 +38,8 @@ func ExampleNewLocker() {
 	// Output: the first host runs the job with token 1
 }
 
-// A gocron.DurationJob counts from the start of each host, so its lock has to cover almost the
-// whole interval.
+// The interval of a gocron.DurationJob counts from each host's own start time, so the hosts try at
+// different times. MinHold therefore has to cover almost the whole interval.
 func ExampleLocker_With() {
 	ctx := context.Background()
 	b := memory.New(nil) // or redis.Open

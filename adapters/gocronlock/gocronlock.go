@@ -69,9 +69,9 @@ func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] {
 }
 
 // Lock takes the lock of a job, or returns mutex.ErrHeld if another host runs the job. Like
-// mutex.Leased.TryDo, it waits out a quarantine, in which a restarted store grants no locks. It
-// also waits out an outage that follows the quarantine, but fails if an outage comes first. After
-// any error, gocron skips this run.
+// mutex.Leased.TryDo, it waits for the end of a quarantine, in which a restarted store grants no
+// locks. If an outage follows the quarantine, Lock keeps waiting. If the store is down before Lock
+// has seen a quarantine, Lock fails. After any error, gocron skips this run.
 func (l *Locker[L]) Lock(ctx context.Context, job string) (L, error) {
 	m := l.s.Mutex(job).With(l.options)
 	reporter := jobReporter{l.failedJobs, m}
@@ -115,15 +115,16 @@ type Elector struct {
 
 // NewElector returns an Elector whose leader holds m. To resign, close the session of m.
 //
-// gocron asks for the leader only before a run, so a job may still be running when another host
-// takes over. MaxHold is therefore unlimited, unless m or its session sets it. The session's
-// MinHold does not apply, so another host can lead as soon as this one has resigned.
+// MaxHold is unlimited unless m or its session sets it: gocron asks for the leader only before a
+// run, so a job could still be running when MaxHold lets another host take over. The session's
+// MinHold is ignored, so another host can lead as soon as this one has resigned.
 func NewElector(m *mutex.Leased) *Elector {
 	return &Elector{m: m.ForLeader(), reporter: m.Reporter(), turn: make(chan struct{}, 1)}
 }
 
-// releaseWait is how long a former leader waits to get the lock back. It has to wait because its
-// old lease is released in the background, and until then no host can become the leader.
+// releaseWait is how long a former leader waits to get the lock back. A single try could fail,
+// because the old lease is released in the background, and no host can become the leader until that
+// release is done.
 const releaseWait = time.Second
 
 // IsLeader returns nil if this host is the leader, or has just become it. If no host leads, it

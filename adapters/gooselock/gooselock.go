@@ -17,12 +17,13 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Locker is both a lock.Locker and a lock.SessionLocker of goose. The two behave alike, since it
-// never touches the database. Providers may share it.
+// Locker implements both of goose's interfaces lock.Locker and lock.SessionLocker. Their methods
+// behave alike, since the Locker never touches the database. Several goose providers may share one
+// Locker.
 type Locker struct{ m *mutex.Leased }
 
-// New returns a Locker that locks m. goose keeps migrating after the lock is lost, so MaxHold is
-// unlimited, unless m or its session sets it.
+// New returns a Locker that locks m. MaxHold is unlimited unless m or its session sets it, since
+// goose would keep migrating after MaxHold had ended the lock.
 func New(m *mutex.Leased) *Locker {
 	return &Locker{m.WithDefaults(mutex.LockOptions{MaxHold: mutex.Unlimited})}
 }

@@ -55,10 +55,10 @@ const defaultWait = 14 * time.Second
 // type argument is database.Driver. A migration keeps running after the lock is lost, so MaxHold is
 // unlimited, unless m or its session sets it.
 //
-// Lock gives up after wait, which must be less than Migrate.LockTimeout: after that time migrate
-// returns without telling the driver, and would never release a lock that is granted later. Zero
-// means 14 s, which suits the default. If migrations take longer, raise both, or the other
-// processes fail to start.
+// Lock gives up after wait, which must be less than Migrate.LockTimeout. After LockTimeout, migrate
+// returns without telling the driver, and would never release a lock that is granted later. A wait
+// of zero means 14 s, which suits the default LockTimeout. If migrations take longer than wait,
+// raise both wait and LockTimeout, or the waiting processes fail to start.
 func New[D Database[D]](db D, m *mutex.Leased, wait time.Duration) *Driver[D] {
 	if wait <= 0 {
 		wait = defaultWait
@@ -66,7 +66,8 @@ func New[D Database[D]](db D, m *mutex.Leased, wait time.Duration) *Driver[D] {
 	return &Driver[D]{db: db, m: m.WithDefaults(mutex.LockOptions{MaxHold: mutex.Unlimited}), wait: wait, reporter: m.Reporter()}
 }
 
-// Open returns what the database's own driver opens, without this lock.
+// Open calls Open of the wrapped driver. The driver that it returns does not use the distributed
+// lock.
 func (d *Driver[D]) Open(url string) (D, error) { return d.db.Open(url) }
 
 // Close closes the database's driver.
@@ -91,9 +92,9 @@ func (d *Driver[D]) Lock() error {
 	return nil
 }
 
-// Unlock releases the lock. It returns an error only if the driver is not locked, because after
-// any error a Migrate refuses all further work. A loss or a failed release goes to
-// mutex.Options.Report, and Run, SetVersion and Drop return the loss.
+// Unlock releases the lock. It returns an error only if the driver is not locked, because a Migrate
+// refuses all further work once Unlock has failed. A lost lock or a failed release is sent to
+// mutex.Options.Report instead. Run, SetVersion and Drop do return an error if the lock was lost.
 func (d *Driver[D]) Unlock() error {
 	d.mu.Lock()
 	h := d.hold
@@ -125,8 +126,9 @@ func (d *Driver[D]) Run(migration io.Reader) error {
 }
 
 // SetVersion stores the version, and returns mutex.ErrLost if the lock was lost. After a loss it
-// refuses to record the start of a migration (dirty is true), but still records the end of a
-// migration. Until that end, other processes find the database dirty, and leave it alone.
+// refuses to record the start of a migration (dirty is true), but still records the end of one
+// (dirty is false). Until the end is recorded, other processes find the database dirty, and leave
+// it alone.
 func (d *Driver[D]) SetVersion(version int, dirty bool) error {
 	if err := d.lostErr(); dirty && err != nil {
 		return err

@@ -60,8 +60,8 @@ func (l *Lock) Context(ctx context.Context) (held context.Context, cancel contex
 	return h.context(ctx)
 }
 
-// TTL returns how much longer all keys are locked, or zero if the lock has ended. On a session it
-// is at most one term of the store.
+// TTL returns how much longer all keys are locked, or zero if the lock has ended. If the lock runs
+// on a session, the result is at most one term of the lease in the store.
 func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	h := l.holdOrNil()
 	if h == nil {
@@ -70,9 +70,9 @@ func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	return h.ttl(ctx)
 }
 
-// Refresh makes the lock end ttl from now, which may be earlier than before. It returns
-// ErrNotObtained if the lock has ended. After other errors it tries again as the RetryStrategy
-// says, for ttl at most if ctx has no deadline.
+// Refresh makes the lock expire ttl from now, even if that shortens the lock. It returns
+// ErrNotObtained if the lock has ended. After other errors it retries according to the
+// RetryStrategy. If ctx has no deadline, it stops retrying after ttl.
 func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, o *Options) error {
 	h := l.holdOrNil()
 	if h == nil {
@@ -106,9 +106,9 @@ func (l *Lock) Release(ctx context.Context) error {
 	return h.release(ctx)
 }
 
-// holdOrNil returns the hold of l, or nil. A Lock that a program's mock has built has no hold. If
-// its Client came from New, holdOrNil returns a hold without keys, so that calls still reach that
-// client, as in the original library.
+// holdOrNil returns the hold of l, or nil if l has none, as when a program's mock has built l. But
+// if such a Lock has a Client from New, holdOrNil returns a hold without keys, so that the Lock's
+// methods still call the Redis client, as in the original library.
 func (l *Lock) holdOrNil() hold {
 	if l == nil {
 		return nil

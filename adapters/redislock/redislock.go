@@ -44,7 +44,7 @@ type Options struct {
 	// RetryStrategy sets the pauses between tries. Nil means one try.
 	RetryStrategy RetryStrategy
 
-	// Metadata follows the token in the value of the key.
+	// Metadata is appended to the token to form the value that is stored in the key.
 	Metadata string
 
 	// Token replaces the random token. The call then takes over any lock whose value begins with
@@ -100,8 +100,8 @@ func New(client RedisClient) *Client { return &Client{serverStore{client}} }
 func On(s *mutex.Session) *Client { return &Client{&sessionStore{expiring.Source{Session: s}}} }
 
 // Renewing is like [On], but its locks need no Refresh. They last until Release or the session's
-// MaxHold. The TTL sets the store's term as with On, so a crashed holder blocks others for that
-// long.
+// MaxHold. As with On, the TTL sets the term of the lease in the store, so a crashed holder blocks
+// others for one term.
 func Renewing(s *mutex.Session) *Client {
 	return &Client{&sessionStore{expiring.Source{Session: s, Renew: true}}}
 }

@@ -20,7 +20,8 @@ var errPipeline error = &backend.InvalidError{Field: "client", Reason: "is a pip
 type serverStore struct{ client RedisClient }
 
 func (s serverStore) obtain(ctx context.Context, keys []string, token string, ttl time.Duration, o Options) (hold, error) {
-	// Refuse a pipeline, since its Exec would take a lock that nobody holds.
+	// Refuse a pipeline: it would set the key only at Exec, after obtain has returned, and nobody
+	// would release it.
 	if _, queues := s.client.(goredis.Pipeliner); queues {
 		return nil, errPipeline
 	}
@@ -44,10 +45,11 @@ func (s serverStore) obtain(ctx context.Context, keys []string, token string, tt
 		if pause <= 0 {
 			return nil, ErrNotObtained
 		}
-		// Errors of an early try can be ignored. If the try succeeded but its reply was lost, the
-		// next try finds its own token in the key, and succeeds.
+		// Pause may call try before the pause is over. An error of that try can be ignored: if the
+		// try set the key but its reply was lost, the next try finds its own token in the key, and
+		// succeeds.
 		if waiter.Pause(ctx, pause, func() bool { return try() == nil }) {
-			h.publishesRelease = false // see plainlock.Waiter
+			h.publishesRelease = false // the lock was won by an early try: see plainlock.Waiter
 			return h, nil
 		}
 		if ctx.Err() != nil {
@@ -91,9 +93,9 @@ func (h *serverHold) context(ctx context.Context) (context.Context, context.Canc
 	return expiring.Ended(ctx, fmt.Errorf("redislock: Context for %q without a session: %w: use redislock.On", h.keys, errors.ErrUnsupported))
 }
 
-// run runs a script, and returns refusal if the script refuses. It does not wrap errors, since
-// programs compare them with ==. It also accepts the replies of mocks, which imitate the original
-// library's scripts: Nil for a refusal, and anything else for a success.
+// run runs a script. If the script refuses, run returns the error passed as refusal. It does not
+// wrap errors, since programs compare them with ==. It also accepts the replies of mocks, which
+// imitate the original library's scripts: Nil for a refusal, and anything else for a success.
 func (h *serverHold) run(ctx context.Context, script *goredis.Script, refusal error, args ...any) error {
 	cmd := script.Run(ctx, h.client, h.keys, args...)
 	reply, err := cmd.Result()
@@ -104,8 +106,9 @@ func (h *serverHold) run(ctx context.Context, script *goredis.Script, refusal er
 		return err
 	case reply == int64(0):
 		return refusal
-	// An empty reply to EVAL means that a pipeline has only queued the command. A mock's reply may
-	// be empty too, but has no command name.
+	// An empty reply to EVAL means that the client is a pipeline, which has only queued the
+	// command. Check the command's name to rule out a mock, which may also return an empty reply,
+	// but in a command without a name.
 	case reply == nil && strings.HasPrefix(cmd.Name(), "eval"):
 		return errPipeline
 	}

@@ -34,7 +34,8 @@ func TestDelayedObtainDoesNotShortenARefreshedTTL(t *testing.T) {
 		locks := redislock.New(client)
 		must(locks.Obtain(t.Context(), "loads the script", time.Hour, nil))
 
-		deliver := proxy.KeepBack("report") // go-redis sends the request again
+		// The proxy delays the next request for "report", so go-redis sends that request again.
+		deliver := proxy.KeepBack("report")
 		lock := must(locks.ObtainMulti(t.Context(), []string{"report", "archive"}, time.Hour, nil))
 		if err := lock.Refresh(t.Context(), 5*time.Hour, nil); err != nil {
 			t.Fatal(err)

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// RetryStrategy sets the pauses between the tries of a call. A try after a wake-up does not count.
+// RetryStrategy sets the pauses between the tries of a call. If a release wakes the call during a
+// pause, the call makes an extra try, which the strategy does not count.
 //
 // The strategies of this package are safe for concurrent use. But a strategy that counts tries
 // keeps its count from one call to the next, so create a new strategy for each call.
@@ -24,7 +25,7 @@ type constantStrategy struct{ pause time.Duration }
 
 func (c constantStrategy) NextBackoff() time.Duration { return c.pause }
 
-// LimitRetry gives up after n pauses of s.
+// LimitRetry returns a strategy that pauses as s does, but gives up after n retries.
 func LimitRetry(s RetryStrategy, n int) RetryStrategy {
 	return &countingStrategy{pauseForCall: func(call int64) time.Duration {
 		if call > int64(n) {
@@ -47,7 +48,8 @@ func ExponentialBackoff(shortest, longest time.Duration) RetryStrategy {
 	}}
 }
 
-// countingStrategy is a strategy whose pause depends on the number of the call, counted from 1.
+// countingStrategy computes each pause from the number of NextBackoff calls so far, including the
+// current call.
 type countingStrategy struct {
 	calls        atomic.Int64
 	pauseForCall func(call int64) time.Duration

@@ -16,8 +16,8 @@ import (
 
 // claim tracks the tries of one Lock call on the servers, and the hold that results from them.
 //
-// A request may outlive its call, and an Option may change the settings then. So requests use
-// copies of the settings.
+// Requests use copies of the settings, since a request may still be running after its call has
+// returned, when an Option may change the settings.
 type claim struct {
 	value string // the latest try's value
 
@@ -35,8 +35,8 @@ type claim struct {
 	// to another holder.
 	hasCustomValue bool
 
-	// wonEarly is true if the lock was won by a try that a wake-up triggered during a pause. The
-	// release of such a lock is not announced: see plainlock.Waiter.
+	// wonEarly is true if a wake-up interrupted a pause, and the extra try that followed got the
+	// lock. The release of such a lock is not announced to waiters: see plainlock.Waiter.
 	wonEarly bool
 
 	mu         sync.Mutex
@@ -51,8 +51,9 @@ func newClaim(nodes []*node, value string) *claim {
 	return c
 }
 
-// valuePrefixLength is how many characters of the random value all tries share. They hold 96 random
-// bits. With an eight-digit try number, the value is as long as in the original library.
+// valuePrefixLength is the length of the random prefix that the values of all tries share. The
+// prefix holds 96 random bits. Together with an eight-digit try number, it makes a value as long as
+// in the original library.
 const valuePrefixLength = 16
 
 // nextValue returns the value to store in the next try. It must differ from the value of any try
@@ -84,8 +85,8 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 	ctx, cancel := context.WithTimeout(ctx, s.fractionOfExpiry(s.timeoutFactor))
 	got := c.runRound(ctx, cancel, round{settled: settled, failFast: s.failFast, send: func(conn redis.Conn, l *requestQueue) answer {
 		a := setIfFree(conn, key, value, expiry)
-		// Even after a refusal the key may be ours: the client may have resent a request that was
-		// granted.
+		// Unless the value is a custom one, allow a delete even after a refusal. The key may be
+		// ours, since the client may have resent a request that was granted.
 		l.mayDelete = a.vote == voteAgreed || !c.hasCustomValue
 		c.forbidDeleteIfExpired(l, expires)
 		return a
@@ -99,22 +100,25 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 }
 
 // forbidDeleteIfExpired clears l.mayDelete if the try has expired and the program chose the value.
-// By then another holder may have set the key to the same value.
+// Another holder may by then have set the key to the same value, and a delete would release that
+// holder's lock.
 func (c *claim) forbidDeleteIfExpired(l *requestQueue, expires time.Time) {
 	if c.hasCustomValue && !time.Now().Before(expires) {
 		l.mayDelete = false
 	}
 }
 
-// settledWithoutLaggards reports whether an early try can stop waiting for answers. After a refusal
-// it does not wait for lagging servers: woken waiters often split the servers among themselves, and
-// would all block the lock while they wait for a dead server to break the tie.
+// settledWithoutLaggards reports whether an early try can stop waiting for answers. Once a server
+// has refused, the try does not wait for lagging servers. Waiters that wake together often get a
+// minority of the servers each. If they waited for a dead server to break the tie, nobody could get
+// the lock meanwhile.
 func (c *claim) settledWithoutLaggards(got answers) bool {
 	return got.settled() || got.count(voteRefused) > 0 && c.onlyLaggardsLeft(got)
 }
 
-// undoTry deletes what a failed try may have set, and waits for the servers that answered the try.
-// It wakes nobody, or waiters would keep waking each other.
+// undoTry deletes the key on each server where a failed try may have set it. It waits only for the
+// servers that answered the try. It does not announce the deletes; otherwise waiters would keep
+// waking each other with their failed tries.
 func (c *claim) undoTry(ctx context.Context, key, value string, expires time.Time, try answers) {
 	settled := func(undone answers) bool {
 		for i, a := range try {
@@ -139,7 +143,9 @@ func (c *claim) unlock(ctx context.Context, s *settings) (bool, error) {
 	key := s.key
 	ctx, cancel := plainlock.ForRelease(ctx)
 	got := c.runRound(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, isRelease: true, send: func(conn redis.Conn, l *requestQueue) answer {
-		if c.hasCustomValue && !l.mayDelete { // the next holder may have set the key already
+		// Only read the key instead of deleting it: the next holder may already have set it to the
+		// same value.
+		if c.hasCustomValue && !l.mayDelete {
 			return freeOrTaken(conn, key)
 		}
 		channel := ""

@@ -7,8 +7,8 @@ import (
 
 // The errors have the same texts as in the original library, since programs and alerts match them.
 var (
-	// ErrFailed says that the context of a Lock ended before its last try, or that a grant came too
-	// late.
+	// ErrFailed says that the context of a Lock ended before the last try, or that the servers
+	// granted the lock so late that it had already expired.
 	ErrFailed = errors.New("redsync: failed to acquire lock")
 
 	// ErrExtendFailed says that an Extend took so long that the new expiry is over too.
@@ -26,15 +26,16 @@ type ErrTaken struct {
 
 func (e ErrTaken) Error() string { return fmt.Sprint("lock already taken, locked nodes: ", e.Nodes) }
 
-// ErrNodeTaken is the refusal of one server, if no majority has refused. Calls wrap a pointer to
-// it.
+// ErrNodeTaken reports that one server refused the request. It is used only if the servers that
+// refused are not a majority. The errors that calls return wrap a *ErrNodeTaken.
 type ErrNodeTaken struct {
 	Node int
 }
 
 func (e ErrNodeTaken) Error() string { return fmt.Sprintf("node #%d: lock already taken", e.Node) }
 
-// RedisError is the failure of one server. A session counts as node 0. Calls wrap a pointer to it.
+// RedisError is the failure of one server. With [On] or [Renewing], the session's errors are
+// reported as those of node 0. The errors that calls return wrap a *RedisError.
 type RedisError struct {
 	Node int
 	Err  error

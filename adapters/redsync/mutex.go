@@ -33,8 +33,8 @@ func (m *Mutex) Value() string {
 }
 
 // Until returns the time before which the holder may rely on the lock, or zero before the first
-// Lock or Extend. On a session it is at most one term of the store ahead, and moves with each
-// renewal.
+// Lock or Extend. If the Mutex runs on a session, that time is at most one lease term from now, and
+// each renewal moves it forward.
 func (m *Mutex) Until() time.Time { return m.latestHold().until() }
 
 // FencingToken returns the token of the latest hold, as mutex.Hold.Token does. With [New] it is
@@ -56,8 +56,9 @@ func (m *Mutex) Context(ctx context.Context) (held context.Context, cancel conte
 // Lock is LockContext without a deadline.
 func (m *Mutex) Lock() error { return m.LockContext(context.Background()) }
 
-// LockContext tries for the lock as often as [WithTries] says. It returns the error of the last
-// try, which is an *ErrTaken if another holds the lock, or ErrFailed if ctx ends before that try.
+// LockContext tries to take the lock, up to the number of times set by [WithTries]. If all tries
+// fail, it returns the error of the last try, which is an *ErrTaken if someone else holds the lock.
+// If ctx ends before the last try, it returns ErrFailed.
 func (m *Mutex) LockContext(ctx context.Context) error { return m.lock(ctx, m.settings.tries) }
 
 // TryLock is TryLockContext without a deadline.

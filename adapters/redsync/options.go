@@ -45,7 +45,8 @@ type OptionFunc func(*Mutex)
 // Apply implements Option.
 func (f OptionFunc) Apply(m *Mutex) { f(m) }
 
-// DelayFunc returns the pause that follows a number of failed tries, counted from 1.
+// DelayFunc returns the pause before the next try. tries is the number of tries that have failed so
+// far, starting at 1.
 type DelayFunc func(tries int) time.Duration
 
 // WithExpiry sets how long a lock lasts after Lock or Extend. Default 8 s.
@@ -53,7 +54,8 @@ func WithExpiry(d time.Duration) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.expiry = d })
 }
 
-// WithTries sets how often Lock tries. A try after a wake-up does not count. Default 32.
+// WithTries sets the maximum number of tries that Lock makes. An extra try that Lock makes because
+// a release has woken it does not count. Default 32.
 func WithTries(n int) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.tries = n })
 }
@@ -68,14 +70,13 @@ func WithRetryDelayFunc(f DelayFunc) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.pause = f })
 }
 
-// WithDriftFactor sets the share of the expiry that Until leaves out, for clocks that run at
-// different speeds. Default 0.01.
+// WithDriftFactor sets the fraction of the expiry that Until subtracts, to allow for clocks that
+// run at different speeds. Default 0.01.
 func WithDriftFactor(share float64) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.driftFactor = share })
 }
 
-// WithTimeoutFactor sets the share of the expiry after which the context of a try ends. Default
-// 0.05.
+// WithTimeoutFactor sets the time-out of each try, as a fraction of the expiry. Default 0.05.
 func WithTimeoutFactor(share float64) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.timeoutFactor = share })
 }
@@ -83,10 +84,12 @@ func WithTimeoutFactor(share float64) Option {
 // WithGenValueFunc makes each Lock take its value from f. Lock calls f again after a failed try
 // that some servers may have granted.
 //
-// Mutexes with equal values exclude each other. So a try whose reply was lost or late is not
-// undone, since the key might belong to another mutex, and the key blocks that server until the
-// expiry. Prefer unique values: a release or an undo that the network delays frees any later key
-// with the same value, even a key set by a later try of the same Lock.
+// Mutexes exclude each other even if their values are equal. So if the reply to a try is lost or
+// late, Lock does not undo the try by deleting the key, which might belong to another mutex. The
+// key then stays locked on that server until it expires.
+//
+// Prefer unique values. If the network delays a release or an undo, that request frees any later
+// key with the same value, even a key set by a later try of the same Lock.
 func WithGenValueFunc(f func() (string, error)) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.genValue = f })
 }
@@ -98,14 +101,15 @@ func WithValue(v string) Option {
 	return OptionFunc(func(m *Mutex) { m.setLatest(v, nil) })
 }
 
-// WithSetNXOnExtend makes Extend take the key again where it is free. Others may have held it
-// meanwhile.
+// WithSetNXOnExtend makes Extend set the key again on each server where the key is free. Someone
+// else may have held the lock in the meantime.
 func WithSetNXOnExtend() Option {
 	return OptionFunc(func(m *Mutex) { m.settings.retakeOnExtend = true })
 }
 
-// WithFailFast makes a call return as soon as its result is certain. By default it gives the
-// remaining servers 50 ms more, unless they were slow or failed the last time.
+// WithFailFast makes a call return as soon as its result is certain. Without this option, the call
+// waits up to 50 ms more for the servers that have not answered, unless they were slow or failed
+// the last time.
 func WithFailFast(on bool) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.failFast = on })
 }

@@ -35,8 +35,9 @@ type store interface {
 	// the winning try's value, which may differ from the given value.
 	lock(ctx context.Context, s *settings, value string, tries int) (hold, string, error)
 
-	// adopt returns a hold for a mutex on which Lock has not succeeded, so that it can unlock or
-	// extend a lock by its value. value is empty unless WithValue has set it.
+	// adopt returns a hold for a mutex on which Lock has not succeeded. With that hold, the mutex
+	// can unlock or extend a lock that has the given value. value is empty unless WithValue has set
+	// it.
 	adopt(value string) hold
 }
 
@@ -68,8 +69,8 @@ func New(pools ...redis.Pool) *Redsync { return &Redsync{newServerStore(pools)} 
 func On(s *mutex.Session) *Redsync { return &Redsync{&sessionStore{expiring.Source{Session: s}}} }
 
 // Renewing is like [On], but its locks need no Extend. They last until Unlock or the session's
-// MaxHold. The expiry sets the store's term as with On, so a crashed holder blocks others for that
-// long.
+// MaxHold. As with On, the expiry sets the term of the lease in the store, so a crashed holder
+// blocks others for one term.
 func Renewing(s *mutex.Session) *Redsync {
 	return &Redsync{&sessionStore{expiring.Source{Session: s, Renew: true}}}
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
 )
 
-// stragglerWait is how long a call waits for the remaining servers once its result is certain. So
-// all healthy servers agree when the call returns, as in the original library, and the process may
-// then exit.
+// stragglerWait is how long a call waits for the remaining servers once its result is certain. The
+// wait lets all healthy servers execute the request before the call returns, as in the original
+// library, so that the process may then exit.
 const stragglerWait = 50 * time.Millisecond
 
 // round is one request to each server.
@@ -20,7 +20,8 @@ type round struct {
 	settled  func(answers) bool // whether the result is certain
 	failFast bool               // the call does not wait for stragglers
 
-	// isRelease means that the request is sent however long it has to wait in its requestQueue.
+	// isRelease marks a release. A release is always sent, no matter how long it has had to wait in
+	// its requestQueue.
 	isRelease bool
 }
 
@@ -82,14 +83,15 @@ func (c *claim) markPendingAsLagging(got answers) {
 	}
 }
 
-// requestQueue sends the requests of one claim to one server, one at a time and in order. Calls
-// don't wait for all servers, so a release could otherwise overtake its own grant, or delete the
-// next grant.
+// requestQueue sends the requests of one claim to one server, one at a time and in order. A call
+// may return before a slow server has answered. Without the queue, a release could then overtake
+// the request that sets the key, or arrive late and delete the next grant.
 type requestQueue struct {
 	node *node
 
-	// mayDelete is true if the claim may have set the key on this server, and a key with the
-	// claim's value can't belong to another holder. Only the running request accesses it.
+	// mayDelete is true if the claim may delete the key on this server. That takes two conditions:
+	// the claim may have set the key there, and no other holder can have set it to the same value.
+	// Only the running request accesses the field.
 	mayDelete bool
 
 	mu       sync.Mutex

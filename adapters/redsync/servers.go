@@ -11,8 +11,8 @@ import (
 )
 
 // serverStore is the store that New uses. It does not build on backend/redis, which differs from
-// the original library: backend/redis grants a lock again to an equal value, stores more than the
-// value, and limits keys and terms.
+// the original library in three ways: it grants a held lock again to a caller with the same value,
+// it stores more than the value, and it limits keys and terms.
 type serverStore struct {
 	nodes   []*node
 	clients []goredis.Scripter // each node's client

@@ -75,7 +75,7 @@ func (s *fakeServer) Eval(script *redis.Script, keyAndArgs ...any) (any, error) 
 	return int64(0), nil
 }
 
-// newQuorumWith returns a quorum of third and two healthy servers.
+// newQuorumWith returns a quorum of two healthy servers and the given third server.
 func newQuorumWith(third *fakeServer) *redsync.Redsync {
 	return redsync.New(fakePool{&fakeServer{}}, fakePool{&fakeServer{}}, fakePool{third})
 }

@@ -2,7 +2,8 @@ package redsync
 
 import "context"
 
-// zeroStore is the store of a zero Mutex, which programs' mocks return in place of a held lock.
+// zeroStore is the store of a zero Mutex. A zero Mutex has to work because the mocks of some
+// programs return one in place of a held lock.
 type zeroStore struct{}
 
 func (zeroStore) lock(context.Context, *settings, string, int) (hold, string, error) {
@@ -11,8 +12,9 @@ func (zeroStore) lock(context.Context, *settings, string, int) (hold, string, er
 
 func (zeroStore) adopt(string) hold { return zeroHold{} }
 
-// zeroHold is the hold of a zero Mutex, and answers as the original library does. Such a Mutex has
-// no servers, so that library finds both a majority of grants and a majority of refusals.
+// zeroHold is the hold of a zero Mutex, and answers as the original library does. A zero Mutex has
+// no servers, so the original concludes both that a majority has agreed and that a majority has
+// refused. That is why valid returns true together with an *ErrTaken.
 type zeroHold struct{ noHold }
 
 func (zeroHold) unlock(context.Context, *settings) (bool, error) { return true, nil }

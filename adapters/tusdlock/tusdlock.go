@@ -56,13 +56,14 @@ type Locker[L Lock] struct {
 // handler.Lock. tusd locks any ID that a client sends, before it checks that the upload exists, so
 // no other key of the program may begin with prefix.
 //
-// Pass handler.ErrLockTimeout as failed. If Lock fails, its error wraps both failed and the cause,
-// and tusd sends only its own text to the client.
+// Pass handler.ErrLockTimeout as the argument failed. If Lock fails, its error wraps both that
+// error and the cause, and tusd sends the client only the text of ErrLockTimeout.
 //
 // A request may take arbitrarily long, so MaxHold is unlimited unless the session or With sets it.
 //
-// The backend has to know who waits: see mutex.Hold.Wanted. If it does not, as with Unordered
-// Redis, a holder releases the lock only for requests to its own server.
+// A holder is asked to release its lock when another request waits, so the backend has to know who
+// waits: see mutex.Hold.Wanted. If it does not, as with Unordered Redis, a holder notices only the
+// requests that wait on the same tusd server.
 func NewWithPrefix[L Lock](s *mutex.Session, prefix string, failed error) *Locker[L] {
 	if _, ok := any((*uploadLock)(nil)).(L); !ok {
 		panic(fmt.Sprintf("tusdlock: the type argument is handler.Lock, not %v", reflect.TypeFor[L]()))
@@ -100,11 +101,12 @@ type uploadLock struct {
 	hold                         *mutex.Hold // nil until Lock has succeeded
 }
 
-// Lock waits for the lock until ctx ends. Afterwards it calls requestUnlock once if another request
-// waits, or if the lock is lost.
+// Lock waits for the lock until ctx ends. After Lock has succeeded, requestUnlock is called, at
+// most once, when another request waits for the lock or the lock is lost.
 func (u *uploadLock) Lock(ctx context.Context, requestUnlock func()) error {
 	h, err := u.m.Hold(ctx)
-	// Report only valid keys, so that a client can't fill the log with bad IDs.
+	// Report the attempt only if the key is valid, so that a client can't fill the log by sending
+	// bad IDs.
 	if backend.ValidateKey(u.m.Key()) == nil {
 		watch.Attempt(u.lockReporter, err)
 	}
@@ -130,7 +132,7 @@ func (u *uploadLock) awaitReasonToYield(h *mutex.Hold) bool {
 	for {
 		select {
 		case <-ctx.Done():
-			return errors.Is(context.Cause(ctx), mutex.ErrLost) // Unlock reports it
+			return errors.Is(context.Cause(ctx), mutex.ErrLost) // Unlock will report the loss
 		case <-tick.C:
 			wanted, err := h.Wanted(ctx)
 			ended := ctx.Err() != nil || errors.Is(err, mutex.ErrLost) || errors.Is(err, mutex.ErrNotLocked)

@@ -32,9 +32,10 @@ type Options struct {
 	// whenever another reader gets the key from the queue.
 	Poll time.Duration
 
-	// MaxPoll is the longest pause of the first waiter in the queue. It must be between Poll and a
-	// second. If more than 50 calls are waiting, this limit grows in proportion to their number.
-	// The default is 50 times Poll if Poll is set, and otherwise a second.
+	// MaxPoll is the longest time that the first waiter in the queue pauses between two reads. It
+	// must be between Poll and a second. If more than 50 calls are waiting, this limit grows in
+	// proportion to their number. The default is 50 times Poll if Poll is set, and otherwise a
+	// second.
 	MaxPoll time.Duration
 
 	// Retain is how long an unused record is kept, from a minute to backend.MaxPark. A released key
@@ -50,9 +51,10 @@ type Options struct {
 	// block. If it is nil, they are dropped.
 	Report func(error)
 
-	// Check replaces the self-test. Set it for a store that is known to honor the conditions of
-	// writes; a lock then needs no record but its own. Only [Backend.Check] calls the function. It
-	// should test the connection and the access rights, and set time limits for its own requests.
+	// Check replaces the backend's self-test. Set it for a store that is known to honor the
+	// conditions of writes. Without the self-test, taking a lock needs access only to that lock's
+	// record. Only [Backend.Check] calls the function. The function should test the connection and
+	// the access rights, and set time limits for its own requests.
 	Check func(context.Context) error
 }
 
@@ -136,7 +138,7 @@ func New(s Store, o *Options) (*Backend, error) {
 		return nil, &backend.InvalidError{Field: "Retain", Reason: fmt.Sprintf("is %v, not from %v to %v", opts.Retain, minRetain, backend.MaxPark)}
 	}
 	// A request may wait in the limiter for only three quarters of its time-out. If it were sent
-	// later, it would load the store in vain.
+	// later, it would load the store with too little time left to get the reply.
 	requests := limit.Adaptive(limit.MaxPeriod, opts.Timeout-opts.Timeout/4, backend.ErrUnavailable)
 	return &Backend{store: s, opts: opts, limiter: requests, guesser: newGuesser(s), trust: newStoreTrust()}, nil
 }
@@ -145,8 +147,8 @@ func New(s Store, o *Options) (*Backend, error) {
 func (b *Backend) Store() Store { return b.store }
 
 // Close implements [backend.Closer]. If this client is removing unused records, Close lets that
-// work go on for up to a second, so that short-lived programs make progress, and leaves the rest to
-// the next client. Then it closes the store, if the store is a backend.Closer.
+// work go on for up to a second, so that even short-lived programs remove some. The next client
+// removes the rest. Then Close closes the store, if the store is a backend.Closer.
 func (b *Backend) Close(ctx context.Context) error {
 	err := b.sweeps.close(ctx)
 	if c, ok := b.store.(backend.Closer); ok {

@@ -187,7 +187,7 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 			s := newFakeServer(fineClockResolution)
 			c := newCheckedClient(t, s)
 			held := mustAcquire(t, c, newLease("k", "holder", time.Hour))
-			var order []int // guarded by the lock
+			var order []int // guarded by the distributed lock "k"
 			var wg sync.WaitGroup
 			for i := range 10 {
 				wg.Go(func() {
@@ -223,7 +223,8 @@ func TestDeadWaitersBlockAcquireForOnlyOneTurn(t *testing.T) {
 		}
 		wantErrorIs(t, "Release", c.Release(t.Context(), held), nil)
 		wantRefused(t, newCheckedClient(t, c.server), "k")
-		// Wait for the turn to end, and for a waiter to pass it on.
+		// Wait for the turn to end, and then for the short time in which only a waiter may pass the
+		// turn on.
 		time.Sleep(2*time.Second + 41*time.Millisecond)
 		mustAcquire(t, newCheckedClient(t, c.server), newLease("k", "cron", time.Second))
 	})

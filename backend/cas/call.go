@@ -25,8 +25,8 @@ type call struct {
 	urgent  bool // see newUrgentCall
 	sent    bool // a Swap may have taken effect
 
-	// These fields serve to admit callers in order. checkedQueue is set once the call has checked
-	// the queue for waiters that the lock's record did not show.
+	// These fields are used to admit callers in queue order. checkedQueue is set once the call has
+	// read the queue record, to look for waiters that the lock's record does not mention.
 	checkedQueue bool
 
 	queue  *call   // see queueCall
@@ -35,11 +35,11 @@ type call struct {
 	// groupRaces counts the write conflicts that the call has had while readers held the key.
 	groupRaces lostRaces
 
-	nextBarrierCheck time.Time // when to check the barrier again, so that it stays closed
+	nextBarrierCheck time.Time // when to check whether the barrier has to be closed for longer
 
 	// These fields describe the conflicts that the call's writes have met.
 	refusedVersion string // the version of the last Swap that ended in a conflict
-	refusals       int    // the number of such Swaps with that version
+	refusals       int    // the number of conflicts of Swaps that expected refusedVersion
 
 	// duplicates says whether any Swap that ended in a conflict may have been sent twice.
 	duplicates duplicateStatus
@@ -51,8 +51,9 @@ func (b *Backend) newCall(op, key string) *call {
 	return &call{Backend: b, op: op, key: strings.Clone(key)}
 }
 
-// newUrgentCall begins a call that keeps, passes on or frees a held lock. Such a call never pauses
-// after contention, so it gets ahead of the calls that do pause.
+// newUrgentCall begins a call that keeps, transfers or frees a held lock. Such a call retries
+// without backoff when other writers cause conflicts, so it gets ahead of the calls that do back
+// off.
 func (b *Backend) newUrgentCall(op, key string) *call {
 	c := b.newCall(op, key)
 	c.urgent = true
@@ -63,8 +64,9 @@ func (b *Backend) newUrgentCall(op, key string) *call {
 const retriesWithoutBackoff = 8
 
 // update lets decide change the state of the key, writes the result, and returns decide's answer.
-// It starts again after a conflict. The conflict may be with a copy of its own Swap, so decide has
-// to give the same answer for a state that it has already changed.
+// It starts again after a conflict. If the Swap was sent twice, the conflict may mean that the
+// other copy succeeded. So when decide gets a state that already contains its change, it has to
+// give the same answer as before.
 func (c *call) update(ctx context.Context, decide func(*state) error) error {
 	if err := c.ensureTrusted(ctx); err != nil {
 		return c.wrapError(ctx, err)
@@ -75,8 +77,8 @@ func (c *call) update(ctx context.Context, decide func(*state) error) error {
 			return c.wrapError(ctx, err)
 		}
 		answer := decide(s)
-		// A refusal may need a write too, to cancel a Swap in flight or to move on to the next
-		// waiter.
+		// Skip the write only if the request is invalid or the state is not dirty. Even a refusal
+		// may need a write, to cancel a Swap in flight or to move on to the next waiter.
 		if isInvalid(answer) || !s.dirty {
 			return c.wrapError(ctx, answer)
 		}
@@ -104,7 +106,8 @@ var errStuck = backend.Unavailable(errors.New("the store keeps refusing a write 
 // key for a waiter, swap checks that the waiter is still in the queue.
 //
 // A store may report a conflict although the version is unchanged, as when another write is under
-// way. swap pauses after such a conflict, and fails after maxRefusals of them.
+// way. swap pauses after such a conflict, and fails once maxSwapsPerVersion Swaps with the same
+// version have been refused.
 func (c *call) swap(ctx context.Context, s *state) error {
 	err := c.write(ctx, s)
 	if err == nil && s.newTurn {
@@ -132,8 +135,8 @@ func (c *call) swap(ctx context.Context, s *state) error {
 	return err
 }
 
-// read returns the state of the key. It marks the state as dirty if an earlier Swap may still
-// arrive, and only a write can cancel it.
+// read returns the state of the key. If an earlier Swap may still arrive and only a new write can
+// cancel that Swap, read marks the state as dirty.
 func (c *call) read(ctx context.Context) (*state, error) {
 	var asked time.Time
 	var e Entry
@@ -175,7 +178,8 @@ func (b *Backend) stateOf(key string, e Entry) (*state, error) {
 			return nil, err
 		}
 	} else {
-		// Start above the tokens of any earlier record that was removed.
+		// There is no record. Derive the token from the clock, so that it exceeds the tokens of any
+		// earlier record that was removed.
 		s.Token = tokenAt(s.now.UnixMicro())
 	}
 	s.recordExtras = unpackExtras(&s.record)
@@ -188,15 +192,16 @@ func (b *Backend) stateOf(key string, e Entry) (*state, error) {
 	return s, nil
 }
 
-// write stores s if the record is unchanged.
+// write stores s, provided that nobody has changed the record since s was read.
 func (c *call) write(ctx context.Context, s *state) error {
 	data, err := packExtras(c.key, s.record, s.recordExtras).encode()
 	if err != nil {
 		return err
 	}
 	if !s.guessed && limit.ClassOf(ctx) == limit.Ordinary {
-		// Give the write priority in the limiter, since the read has waited there already. During a
-		// second wait the version would go stale, and a new lease could expire.
+		// Give the write priority in the limiter, since the call has already waited there for its
+		// read. If the write waited too, the version that was read would go stale, and the new
+		// lease could expire.
 		ctx = limit.WithClass(ctx, limit.Renewal)
 	}
 	var next string
@@ -232,7 +237,8 @@ func (c *call) write(ctx context.Context, s *state) error {
 }
 
 // send makes a request once the limiter admits it. The wait in the limiter counts towards
-// Options.Timeout, except for a poll, where it only lengthens the pause.
+// Options.Timeout, unless the request is a poll. For a poll, that wait only lengthens the pause
+// since the previous poll.
 func (b *Backend) send(ctx context.Context, do func(context.Context) error) error {
 	began := time.Now()
 	class := limit.ClassOf(ctx)
@@ -252,8 +258,8 @@ func (b *Backend) send(ctx context.Context, do func(context.Context) error) erro
 	return err
 }
 
-// request calls the store at once, within Options.Timeout. It is for scans and sweeps, which pace
-// themselves.
+// request calls the store without waiting in the limiter, and times out after Options.Timeout. It
+// is for scans and sweeps, which pace themselves.
 func (b *Backend) request(ctx context.Context, do func(context.Context) error) error {
 	return b.requestSince(ctx, time.Now(), do)
 }
@@ -268,8 +274,9 @@ func (b *Backend) requestSince(ctx context.Context, began time.Time, do func(con
 	failed := err != nil && !errors.Is(err, ErrConflict)
 	timedOut := limited.Err() != nil && ctx.Err() == nil
 	if failed && timedOut {
-		// err may wrap the expiry of Options.Timeout. backend.WrapError later hides that context
-		// error, so that the caller does not mistake it for its own deadline.
+		// err may wrap the context error that Options.Timeout has caused. That is harmless:
+		// backend.WrapError later hides the context error, so that the caller does not think that
+		// its own deadline has passed.
 		return backend.Unavailable(fmt.Errorf("no answer within %v: %w", b.opts.Timeout, err))
 	}
 	return err

@@ -16,7 +16,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// injectConflicts makes the next n Swaps of c lose against another write.
+// injectConflicts makes the next n Swaps of c fail with a conflict, by rewriting the record just
+// before each of them.
 func injectConflicts(c *client, n int) {
 	c.setRoute(func(_ context.Context, r request) error {
 		if s := c.server; r.op == "swap" && n > 0 {
@@ -223,7 +224,8 @@ func TestReleaseCancelsALateSwap(t *testing.T) {
 				wantErrorIs(t, "Release", holder.Release(t.Context(), held), nil)
 				c.intercept("k", "swap", 0, keep)
 				_, err = c.Acquire(t.Context(), want)
-				// Keep the client from passing its turn on.
+				// Fail the client's next read of the queue, so that it can't pass its turn to the
+				// next waiter.
 				c.intercept(cas.QueueKey("k"), "get", 0, failingRoute)
 				held.Token = 0
 			}

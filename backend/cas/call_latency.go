@@ -9,8 +9,9 @@ import (
 
 const writeTimesMaxAge = 30 * time.Second
 
-// writeTimes holds the durations of the last two successful writes. The duration of a read would be
-// a poor estimate, since a write may wait for a disk or for replicas.
+// writeTimes holds the durations of the last two successful writes, to estimate how long a write
+// takes. The duration of a read would be a poor estimate, since a write may wait for a disk or for
+// replicas.
 type writeTimes struct {
 	mu             sync.Mutex
 	last, previous time.Duration
@@ -20,7 +21,7 @@ type writeTimes struct {
 func (w *writeTimes) note(took time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.previous = cmp.Or(w.last, took) // the first write has none before it
+	w.previous = cmp.Or(w.last, took) // for the first write, use its own duration
 	w.last = took
 	w.lastEnded = time.Now()
 }
@@ -40,7 +41,8 @@ func (w *writeTimes) usual() time.Duration {
 	return min(w.last, w.previous)
 }
 
-// outdated reports whether the store's speed may have changed since the last write.
+// outdated reports whether the last measured write is older than writeTimesMaxAge, so that the
+// store's speed may have changed since.
 func (w *writeTimes) outdated() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

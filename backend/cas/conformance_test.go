@@ -150,7 +150,8 @@ func newHarness(tick time.Duration, allInterfaces bool) conformance.Harness {
 				return func() { s.withLock(func() { s.down = false }) }
 			},
 			Forget: func(_ testing.TB, b backend.Backend) {
-				// A restart takes time, though less than one tick of a coarse clock.
+				// Simulate the time that a restart takes. It is less than one tick of a coarse
+				// clock.
 				time.Sleep(time.Millisecond)
 				s := of(b).server
 				s.withLock(func() { clear(s.records) })
@@ -170,9 +171,9 @@ func (l *link) reroute(route func(context.Context, request) error) (restore func
 	return func() { l.setRoute(nil) }
 }
 
-// intercept passes one request to f, and lets all others through. Among the requests that match key
-// and op, it skips the first skip and takes the next. An empty key or op matches every request.
-// disarm ends the interception, and reports whether the request has come.
+// intercept passes one request to f, and lets all others through. That request is number skip+1
+// among those that match key and op. An empty key or op matches every request. disarm ends the
+// interception, and reports whether f got its request.
 func (l *link) intercept(key, op string, skip int, f func(context.Context, request) error) (disarm func() bool) {
 	var seen atomic.Int64
 	l.mu.Lock()

@@ -79,7 +79,8 @@ func ExampleBackend_Check() {
 }
 
 func ExampleTurn() {
-	// A store with notifications calls Turn in Swap, and wakes the Watch of that waiter.
+	// A store with notifications calls Turn in Swap to learn whose turn it is, and wakes the Watch
+	// of that waiter.
 	data := []byte(`{"format":1,"nonce":"N","token":9,"queue":["ann","bob"],"turn":{"stamp":"T","length_ms":2000}}`)
 	fmt.Println(cas.Turn(data))
 	// Output: ann

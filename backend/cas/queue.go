@@ -52,7 +52,8 @@ type queueEntry struct {
 	timeToTakeKey time.Duration // how long the waiter needs to take the key
 }
 
-// queue is the record of a queue as one call has read it. Its Token is the last number given out.
+// queue is the record of a queue as one call has read it. The record's Token field holds the last
+// queue number that was assigned to a waiter.
 type queue struct {
 	*state
 
@@ -79,8 +80,9 @@ func (q *queue) findOrAdd(id string, next, former int64) (i int, ok bool) {
 	stillToCome := former >= max(next, 1) && former <= int64(q.Token)
 	if stillToCome {
 		i, stillThere := slices.BinarySearchFunc(q.entries, former, func(e queueEntry, n int64) int { return cmp.Compare(e.number, n) })
-		// If the former entry is still there, reuse it. The Release of the former attempt is in
-		// flight, and will find no entry to remove.
+		// Insert the entry at its former position, or reuse the former entry if it is still there.
+		// A reused entry gets the new id, so the former attempt's Release, which is still in
+		// flight, will not remove it.
 		if !stillThere {
 			q.entries = slices.Insert(q.entries, i, queueEntry{})
 		}
@@ -149,7 +151,8 @@ func (c *call) writeQueue(ctx context.Context, q *queue) error {
 // waiter's entry. If nobody waits, it removes the queue mark from s. If the queue can't be read,
 // the key stays reserved for the number in the mark, whether or not a waiter has that number.
 func (c *call) startNextTurn(ctx context.Context, s *state) (called queueEntry, ok bool) {
-	// Leave time for the write of the lock's record.
+	// Spend at most half of the remaining time on reading the queue, so that the caller still has
+	// time to write the lock's record.
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)

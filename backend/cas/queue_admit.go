@@ -20,9 +20,10 @@ type applicant struct {
 // the caller has to write that change even after a refusal.
 //
 // Once an owner is refused, a delayed Swap of that owner must not grant it the key. For a writer
-// this needs no extra step. If it is refused without a write, the refusal follows from the lock's
-// record alone, so no Swap based on this version of the record can be a grant. A reader may also be
-// refused because of the queue, so it relies on call.read to cancel a delayed Swap.
+// this needs no extra step. A refusal that writes the record cancels the Swap. A refusal without a
+// write follows from the lock's record alone, so an earlier attempt that read the same version was
+// refused too, and sent no grant. A reader, however, may also be refused because of the queue, so
+// call.read has to cancel a reader's delayed Swap.
 func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	switch {
 	case s.isRetired(a.ownerDigest):
@@ -37,24 +38,24 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	switch {
 	case s.isFirst(a.number): // it is the applicant's turn, even if that turn has run out
 	case len(s.TurnList) == 0:
-		// The queue may have waiters although the lock's record shows none. A caller without a
-		// queue entry checks the queue only once: with an extra read in each retry, it would always
-		// lose to the other callers.
+		// The queue may have waiters although the lock's record shows none, so check the queue
+		// itself. A caller without a queue entry checks at most once per call: an extra read in
+		// each retry would delay its write, so that other callers would always write first.
 		checkIsDue := !c.checkedQueue && queueCheckIsDue(&s.draft, a.ttl)
 		if a.number > 0 || checkIsDue {
 			c.checkedQueue = true
 			c.startNextTurn(ctx, s)
 		}
 	case !a.isWait && s.turnHasJustEnded():
-		// Leave the key to the waiters, who are about to reserve it briefly for the next in the
-		// queue. If this caller took the key, its release would reserve it for a full turnLength,
-		// perhaps for another dead waiter.
+		// Refuse this caller, since the waiters are about to reserve the key briefly for the next
+		// waiter in the queue. If this caller took the key, its release would reserve the key for a
+		// full turnLength, perhaps for another dead waiter.
 	case !s.reserved(): // a lease or a turn has run out
 		missed := s.Turn
 		s.advanceTurn()
 		if !a.isWait {
-			// Let an Acquire overtake the remaining waiters. Otherwise dead waiters could keep a
-			// cron job from running.
+			// Let an Acquire overtake the remaining waiters. Otherwise dead waiters could lock out
+			// a caller that tries only once, such as a cron job.
 			return true
 		}
 		called, ok := c.startNextTurn(ctx, s)
@@ -81,16 +82,16 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 // while a nearby process locks in a loop.
 func queueCheckIsDue(d *draft, ttl time.Duration) bool {
 	if d.clockToken <= d.Token {
-		// The tokens don't follow the clock, so they don't show when the last grant was. Check the
-		// queue on one grant in 32 instead. A hash of the token chooses that grant, since a holder
-		// may use up tokens in steps of any size.
+		// The token is not behind the clock, so it doesn't show when the last grant was. Check the
+		// queue on one grant in 32 instead. Choose that grant by a hash of the token: a holder may
+		// use up tokens in steps of any size, so the token's low bits might never be zero.
 		fiveBits := uint64(d.Token) * 0x9e3779b97f4a7c15 >> 59
 		return d.exists() && fiveBits == 0
 	}
 	const second = 1e6 // tokens and Keep are in µs
 	sinceGrant := int64(d.clockToken - d.Token)
-	// Assume that the key was last released with the TTL that is asked for now, as it is when one
-	// process keeps the key busy.
+	// Estimate the time since the last release from d.Keep. This assumes that the released lease
+	// had the TTL that is asked for now, which is true when one process keeps the key busy.
 	sinceRelease := d.latest.Add(ttl).UnixMicro() - d.Keep
 
 	busy := min(sinceGrant, sinceRelease) < second/2

@@ -31,8 +31,8 @@ const (
 	// time left was written by a client with a wrong clock, and counts as open.
 	maxBarrierLength = 10 * time.Second
 
-	// stuckAfter is how long a caller's writes keep conflicting before it closes the barrier to
-	// make new callers pause.
+	// stuckAfter is how long a caller's writes must keep conflicting before the caller closes the
+	// barrier. A closed barrier makes new callers pause.
 	stuckAfter = 250 * time.Millisecond
 )
 
@@ -64,7 +64,7 @@ func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (
 		s.note = barrierNote(b)
 		s.markUsedFor(length)
 		err := via.writeOptional(ctx, s)
-		if ignoreConflict(err) == nil { // after a conflict, another caller has closed it
+		if ignoreConflict(err) == nil { // a conflict means that another caller closed the barrier
 			left = length
 		}
 	}

@@ -27,7 +27,8 @@ type crowd struct {
 	holds, requests, currentHolders atomic.Int64
 }
 
-// runWithAndWithoutWatch runs f for a store with Watch, and for one with only two methods.
+// runWithAndWithoutWatch runs f twice: for a store with Watch, and for a store with only Get and
+// Swap.
 func runWithAndWithoutWatch(t *testing.T, name string, f func(*testing.T, *crowd)) {
 	for _, watch := range []bool{true, false} {
 		runInBubble(t, fmt.Sprint(name, ",watch=", watch), func(t *testing.T) {
@@ -129,8 +130,9 @@ func (c *crowd) wantNewcomerServed(roundTrip, limit time.Duration) {
 }
 
 // A waiter with high latency can't announce itself in the lock's record, which changes too often.
-// It must still get the key: a single busy process finds it by checking the queue. Several busy
-// processes keep changing the queue too, so the waiter has to pause them with the barrier.
+// The waiter must still get the key. If there is one busy process, that process finds the waiter by
+// checking the queue. If there are several, they keep changing the queue too, so the waiter has to
+// pause them with the barrier.
 func TestFarWaiterIsServed(t *testing.T) {
 	for _, near := range []int{1, 3} {
 		for _, far := range []time.Duration{50 * ms, 200 * ms} {
@@ -191,8 +193,8 @@ func TestFarWaiterJoinsWithoutSeeingAHolder(t *testing.T) {
 	})
 }
 
-// Lock begins with an Acquire, which here always finds the key free and always loses the write.
-// Acquire must give up, so that Lock joins the queue.
+// Lock begins with an Acquire. Here that Acquire always finds the key free, but its write always
+// conflicts with the nearby client's. Acquire must give up, so that Lock joins the queue.
 func TestDistantClientGetsAKeyThatIsOftenHeldBriefly(t *testing.T) {
 	runWithAndWithoutWatch(t, "every 20 ms", func(t *testing.T, c *crowd) {
 		near := c.newSession(c.newClient(100 * time.Microsecond))

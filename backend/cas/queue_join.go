@@ -16,7 +16,8 @@ const (
 	minGroupCapacity = 4
 
 	// timeToJoinBeforeWait limits how long a reader's Acquire tries to join other readers if a Wait
-	// will follow. It is short, since a session suspects a dead connection after a second.
+	// will follow. It is short, since a session suspects a dead connection when a call takes a
+	// second.
 	timeToJoinBeforeWait = 400 * time.Millisecond
 
 	maxTimeToJoin = 5 * time.Second
@@ -39,13 +40,13 @@ type joiner struct {
 	passedBarrier bool // the reader has found the barrier open
 	isTryLock     bool // the call is an Acquire that no Wait will follow
 
-	// The reader reads the queue only once for all its retries, since the delay of another read
-	// would make its next write conflict too.
+	// queue caches the queue, which the reader reads only once for all its retries. Reading it
+	// again would delay the reader's next write, so that this write would conflict too.
 	queue        *queue // nil if the read failed
 	hasReadQueue bool
 
-	// stall records since when the queue has not advanced. It is set only if the sole reason for
-	// the last refusal was that other readers are ahead in the queue.
+	// stall records how long the queue has been standing still. It is set only if the reader's last
+	// attempt to join was refused solely because other readers are ahead of it in the queue.
 	stall queueStall
 }
 
@@ -67,17 +68,18 @@ func newJoinerIfReader(ctx context.Context, want backend.Lease, a applicant) *jo
 	return j
 }
 
-// readerCapacity returns how many readers can keep their leases alive in one record. A renewal
-// conflicts if another renewal succeeds during its write, and gets no priority when it retries. A
-// reader renews about three times per TTL, so with this many readers, fewer than half of the writes
-// conflict.
+// readerCapacity returns how many readers can share one record and still renew their leases. The
+// number is limited because a renewal conflicts if another renewal succeeds during its write, and
+// its retry has no priority. A reader renews about three times per TTL, so at the returned capacity
+// fewer than half of the writes conflict.
 func (c *call) readerCapacity(read time.Duration) int {
 	readers := c.joiner.ttl / (8 * max(read, c.writeTimes.usual(), 1))
 	return int(min(max(readers, minGroupCapacity), maxReaders))
 }
 
-// timeToJoin returns how long a reader's Acquire may compete with other readers. The lease's term
-// is already running, and enough of it has to remain for a renewal.
+// timeToJoin returns how long a reader's Acquire may keep trying to join other readers. It is at
+// most half the TTL, since the lease's term is already running, and enough of the term has to
+// remain for a renewal.
 func (j *joiner) timeToJoin() time.Duration {
 	if j.isTryLock {
 		return min(j.ttl/2, maxTimeToJoin)
@@ -86,14 +88,15 @@ func (j *joiner) timeToJoin() time.Duration {
 }
 
 // outOfTime reports whether the reader has to give up, rather than try again after the pause. It is
-// always false for a Wait: there the lease's term begins at the last read, so waiting does not use
-// it up.
+// always false for a Wait, whose lease's term begins only at the last read, so that waiting does
+// not use up the term.
 func (j *joiner) outOfTime(pause time.Duration) bool {
 	return !j.isWait && time.Until(j.giveUpAt) <= pause
 }
 
-// arrival returns the time at which the reader counts as having come to the barrier. A Wait follows
-// an Acquire that has run out of time, and keeps that Acquire's place.
+// arrival returns the time at which the reader counts as having come to the barrier. For a Wait,
+// that time is backdated, so that the reader keeps the place of the preceding Acquire, which ran
+// out of time.
 func (j *joiner) arrival(s *state) time.Time {
 	if j.isWait {
 		return s.now.Add(-timeToJoinBeforeWait)
@@ -101,8 +104,9 @@ func (j *joiner) arrival(s *state) time.Time {
 	return s.now
 }
 
-// readAndAwaitBarrier reads the lock. If the caller is a new reader and other readers hold the key,
-// it first waits until the barrier, which pauses new callers, is open.
+// readAndAwaitBarrier reads the lock's record. If the caller is a new reader and other readers hold
+// the key, it waits until the barrier is open or the reader is out of time, and returns the latest
+// read.
 func (c *call) readAndAwaitBarrier(ctx context.Context) (*state, error) {
 	j := c.joiner
 	if j == nil || j.passedBarrier {
@@ -127,14 +131,15 @@ func (c *call) readAndAwaitBarrier(ctx context.Context) (*state, error) {
 	}
 }
 
-// noteGroupConflict records a conflict on the record of a group. Readers that come and go may
-// change that record within each round trip of this call, which may be a renewal. So a call that is
-// stuck closes the barrier, to make new readers pause.
+// noteGroupConflict records a write conflict on a record that readers hold. If the call's writes
+// keep conflicting, it closes the barrier to make new readers pause. Otherwise readers that come
+// and go could change the record within each round trip, and this call, which may be a renewal,
+// would never succeed.
 func (c *call) noteGroupConflict(ctx context.Context) {
 	c.groupRaces.noteLoss()
 	// The barrier does not stop renewals, so a reader with high latency may never manage to join.
-	// Such a reader leaves the barrier open at intervals, or it would keep all other readers out
-	// for ever.
+	// So that it does not keep all other readers out for ever, a joining reader closes the barrier
+	// only during the first maxTimeToJoin of each barrierRecloseInterval.
 	rests := c.joiner != nil && time.Since(c.groupRaces.firstLossAt)%barrierRecloseInterval > maxTimeToJoin
 	if c.groupRaces.stuck() && !rests {
 		c.closeBarrier(ctx)
@@ -162,7 +167,9 @@ func (c *call) joinGroup(ctx context.Context, s *state) (admitted bool) {
 		}
 		admitted = c.tryJoinInQueueOrder(s, others, lastStall)
 	}
-	j.hasReadQueue = admitted // after a refusal, only a newer queue can change the answer
+	// After a refusal, make the next attempt read the queue again, since only a change in the queue
+	// can change the answer.
+	j.hasReadQueue = admitted
 	return admitted
 }
 
@@ -172,7 +179,8 @@ func (c *call) joinGroup(ctx context.Context, s *state) (admitted bool) {
 func (c *call) tryJoinInQueueOrder(s *state, others int, lastStall queueStall) bool {
 	j := c.joiner
 
-	// A queue mark without a number stands for a waiting writer that can't write the queue.
+	// Decide without the queue if it is unknown, or if the queue mark has no number. Such a mark
+	// means that a writer waits but could not add itself to the queue.
 	if j.queue == nil || s.hasQueueMark() && s.next == 0 {
 		return !s.hasQueueMark() && others < c.readerCapacity(s.roundTrip)
 	}
@@ -185,8 +193,9 @@ func (c *call) tryJoinInQueueOrder(s *state, others int, lastStall queueStall) b
 	if writerAhead || full {
 		return false
 	}
-	// A reader without an entry must not displace waiting readers, whose estimate of the capacity
-	// may be lower.
+	// Admit a reader that has no queue entry only if nobody waits, or if it and all waiting readers
+	// fit into minGroupCapacity. Otherwise it could displace a waiting reader, whose estimate of
+	// the capacity may be lower.
 	if own == 0 {
 		return len(ahead) == 0 || others+len(ahead) < minGroupCapacity
 	}

@@ -27,8 +27,9 @@ func forceReaderConflicts(t *testing.T, s *fakeServer, c *client, d time.Duratio
 	})
 }
 
-// keepBarrierClosed makes a reader's renewal keep conflicting, so that it closes the barrier, which
-// pauses new readers. That lasts until about d after keepBarrierClosed returns.
+// keepBarrierClosed makes a reader's renewal keep conflicting, so that the renewal closes the
+// barrier and new readers have to pause. The barrier stays closed for about d after
+// keepBarrierClosed returns.
 func keepBarrierClosed(t *testing.T, s *fakeServer, _ *client, d time.Duration) {
 	stuck := newCheckedClient(t, s)
 	held := mustAcquireShared(t, stuck, "stuck", time.Hour)
@@ -101,8 +102,8 @@ func TestReaderThatHasPassedTheBarrierGetsAQueueEntry(t *testing.T) {
 	})
 }
 
-// The nearby reader always finds the key free, so the barrier, which only pauses readers that join
-// other readers, does not stop it. The distant reader must still get the key.
+// The barrier pauses only readers that join other readers. The nearby reader always finds the key
+// free, so the barrier never stops it. The distant reader must still get the key.
 func TestFarReaderIsNotStarvedByOneBusyReader(t *testing.T) {
 	runWithAndWithoutWatch(t, "", func(t *testing.T, c *crowd) {
 		work := func(context.Context) error {

@@ -39,7 +39,7 @@ type queueMember struct {
 	hasLeft bool // the member has removed its entry
 
 	failures  int // requests for the queue that have failed in a row
-	lostRaces     // the races lost to others who wrote the queue first
+	lostRaces     // counts the consecutive conflicts of writes to the queue
 }
 
 // ensureEntry takes or renews a queue entry if that is due, and reports whether it did so.
@@ -89,7 +89,8 @@ func (m *queueMember) ensureEntry(ctx context.Context, lock *state) bool {
 // tryPassBarrier reports whether the member may write the queue. If not, it schedules the next
 // attempt.
 func (m *queueMember) tryPassBarrier(ctx context.Context) bool {
-	// A reader passes the barrier only once, since it may have closed the barrier itself.
+	// A reader that has passed the barrier once is not stopped by it again. Otherwise the reader
+	// could wait at a barrier that it has closed itself.
 	if m.joiner != nil && m.joiner.passedBarrier {
 		m.arrived = time.Time{}
 	}
@@ -136,8 +137,8 @@ func (m *queueMember) hasTurn(lock *state) bool {
 }
 
 // leaveQueue gives up a queue entry that has not expired. If the key is reserved for this member,
-// it passes the reservation to the next waiter. It reports whether the caller has to read the lock,
-// and then call leaveQueue again.
+// it passes the reservation to the next waiter. If it returns true, the caller has to read the
+// lock's record again and repeat the call.
 func (m *queueMember) leaveQueue(ctx context.Context, lock *state) (again bool) {
 	if m.hasLeft && !m.hasTurn(lock) {
 		return false
@@ -150,8 +151,8 @@ func (m *queueMember) leaveQueue(ctx context.Context, lock *state) (again bool) 
 		return false
 	}
 	i := q.find(m.id)
-	// Take the queue number from the entry. The caller's ticket may lack it, since a cancelled Wait
-	// returns no ticket with the number.
+	// Take the queue number from the entry. The caller's ticket may lack the number, since a
+	// cancelled Wait does not return it.
 	if i >= 0 {
 		m.number = q.entries[i].number
 	}

@@ -37,10 +37,10 @@ func (c *call) writeOptional(ctx context.Context, s *state) error {
 
 const maxSuspension = time.Minute
 
-// breaker is a circuit breaker: it suspends requests that keep failing. The first failure suspends
-// nothing, since a suspension ends the client's queue entries for all keys. After that, each
-// ErrUnavailable doubles the suspension, from a second up to maxSuspension. Any other error
-// suspends requests for maxSuspension at once.
+// breaker is a circuit breaker: it suspends requests that keep failing. It tolerates the first
+// failure, since a suspension makes the client lose its queue entries for all keys. After the first
+// failure, each ErrUnavailable doubles the suspension, from a second up to maxSuspension, and any
+// other error suspends requests for maxSuspension at once.
 type breaker struct {
 	mu             sync.Mutex
 	nextSuspension time.Duration

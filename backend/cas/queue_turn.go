@@ -6,19 +6,19 @@ import (
 	"time"
 )
 
-// A turn is the time for which a free key is reserved for the first waiter. It is long, because
-// that waiter may be in a pause between two reads. But the other waiters read more often once they
-// see a turn, so the turn after a missed turn can be shorter. That way several dead waiters in a
-// row cost little more than one.
+// A turn is the time for which a free key is reserved for the first waiter. A turn is long, because
+// that waiter may be sleeping between two polls. The other waiters poll more often once they see a
+// turn, so if the first waiter misses its turn, the next turn can be shorter. That way several dead
+// waiters in a row cause little more delay than one dead waiter.
 const (
 	turnLength      = 2 * time.Second
 	minPauseInTurn  = 40 * time.Millisecond
 	lateTimerMargin = 10 * time.Millisecond // margin for timers that fire late
 )
 
-// maxPauseDuringTurn returns a waiter's longest pause between two reads while the key is reserved
-// for another waiter for the given length of time. The waiter can't simply read when the
-// reservation ends, since that would need an exact clock.
+// maxPauseDuringTurn returns a waiter's longest pause between two reads during another waiter's
+// turn. length is the duration of that turn. The waiter can't simply sleep until the turn ends,
+// since that would need an exact clock.
 func maxPauseDuringTurn(length time.Duration) time.Duration { return max(length/4, minPauseInTurn) }
 
 // neededTurnLength returns how long a key must stay reserved for a waiter whose reads and writes

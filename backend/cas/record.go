@@ -83,7 +83,8 @@ func (p period) valid() bool {
 
 // description is what Describe or Park has stored.
 type description struct {
-	// Token is the token of the hold. One lease may have several tokens.
+	// Token is the token of the described hold. It may differ from the record's Token, since one
+	// lease may have several tokens.
 	Token backend.Token `json:"token"`
 
 	By    backend.Holder `json:"by"`
@@ -140,8 +141,8 @@ func damagedRecordError(reason string) error {
 	return fmt.Errorf("%w: %s; delete it from the store when nobody uses the lock", ErrBadRecord, reason)
 }
 
-// wrapWithKey adds the key of a record to err. It is for calls that read records other than their
-// own.
+// wrapWithKey adds the key of a record to err. It is for calls that read the records of keys other
+// than the call's own key.
 func wrapWithKey(key string, err error) error { return fmt.Errorf("%q: %w", key, err) }
 
 // flaw says which rule of the format r breaks, or returns "".
@@ -170,9 +171,9 @@ func (r *record) flaw() string {
 	return ""
 }
 
-// lastUse returns the latest time that the record depends on, in µs by the store's clock. It
-// returns false if a period has no end by that clock. Token counts as a time too: it is the time of
-// the last grant, or later.
+// lastUse returns the latest of the times in the record, in µs by the store's clock: Keep, the end
+// of each period, and Token. Token counts because it is at least the time of the last grant.
+// lastUse returns false if a period has no end by the store's clock.
 func (r *record) lastUse() (int64, bool) {
 	last := max(int64(r.Token), r.Keep)
 	for _, p := range []period{r.Term, r.Park, r.Turn, r.Sweep} {
@@ -189,7 +190,8 @@ func (r record) encode() ([]byte, error) {
 	r.Format = recordFormat
 	r.Nonce = newStamp()
 	data, err := json.Marshal(r)
-	// This happens only if another program has written the record.
+	// Encoding fails or exceeds MaxRecord only if the record was last written by a program other
+	// than distmutex.
 	if err != nil || len(data) > MaxRecord {
 		return nil, damagedRecordError("it can't be written again")
 	}

@@ -13,8 +13,8 @@ type draft struct {
 	version string // empty if there was no record
 	data    []byte // the bytes that are stored with that version
 
-	// guessed is true if the record was predicted instead of read. The store then also has to check
-	// data, and that its clock is between earliest and latest.
+	// guessed is true if the record was predicted instead of read. The store must then accept the
+	// write only if its record equals data and its clock is between earliest and latest.
 	guessed bool
 
 	dirty bool // the record has to be written
@@ -36,8 +36,8 @@ func (d *draft) beginPeriod(length time.Duration) period {
 	return period{Stamp: newStamp(), Length: roundedUp, Ends: d.endOf(length)}
 }
 
-// extendPeriod is like beginPeriod, but the result does not end before old, by the local clock or
-// the store's. left is the remaining time of old.
+// extendPeriod is like beginPeriod, but the new period lasts at least as long as the period old, by
+// both the local clock and the store's clock. left is the remaining time of old.
 func (d *draft) extendPeriod(old period, left, length time.Duration) period {
 	if left <= 0 {
 		return d.beginPeriod(length)
@@ -51,9 +51,9 @@ func (d *draft) extendPeriod(old period, left, length time.Duration) period {
 	return p
 }
 
-// markUsedFor protects the record from being swept for ttl from now, if the draft gets written. A
-// delayed Swap that creates the record would succeed once a sweep has deleted it, so the record has
-// to outlast the lease in that Swap.
+// markUsedFor protects the record from being swept for ttl from now, if the draft gets written. As
+// long as the record exists, a delayed Swap that would create it fails. So the record has to exist
+// until the lease in such a Swap has expired.
 func (d *draft) markUsedFor(ttl time.Duration) {
 	if d.hasClock() {
 		d.Keep = max(d.Keep, d.latest.Add(ttl).UnixMicro())

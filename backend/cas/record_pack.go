@@ -24,7 +24,7 @@ import (
 // recordExtras holds the data of a record that has no JSON field of its own in format 1.
 type recordExtras struct {
 	readers readerGroup // nil unless Owner is the placeholder of a group
-	next    int64       // the entries of the queue below this number were served or passed over
+	next    int64       // queue entries with a lower number were served or skipped
 	note    packedNote
 }
 
@@ -47,8 +47,8 @@ func unpackExtras(r *record) (x recordExtras) {
 	return x
 }
 
-// packExtras returns the record of key as it is stored. state.setReaders has packed the readers
-// already.
+// packExtras returns r with the extras x encoded in it, ready to be stored under key. It skips the
+// readers, which state.setReaders has packed already.
 func packExtras(key string, r record, x recordExtras) record {
 	if x.next > 0 {
 		x.note = nextNumberNote(x.next)

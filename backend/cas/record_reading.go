@@ -7,14 +7,15 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// clockReading has the clocks of the client and of the store at one read.
+// clockReading records what the client's clock and the store's clock showed at one read of a
+// record.
 type clockReading struct {
 	askedAt   time.Time // the local time before the read
 	roundTrip time.Duration
 
 	earliest, latest time.Time     // the bounds of the store's clock, as in Entry
-	now              time.Time     // the local time, clamped to those bounds
-	clockToken       backend.Token // now as a token; zero if the store has no clock
+	now              time.Time     // the local time, clamped between earliest and latest
+	clockToken       backend.Token // the field now as a token; zero if the store has no clock
 }
 
 var errClock = errors.New("the store returned a clock whose Earliest is missing or after its Latest")
@@ -28,8 +29,9 @@ func clockReadingOf(e Entry) (clockReading, error) {
 	r := clockReading{earliest: e.Earliest, latest: e.Latest}
 	now := time.Now().UnixMicro()
 	if r.hasClock() {
-		// The local clock only adds precision to a coarse store clock, so that tokens still rise if
-		// a record is lost within one tick of the store's clock.
+		// Use the local time, clamped to the bounds of the store's clock. That adds precision to a
+		// coarse store clock, so that tokens still rise if a record is lost and created again
+		// within one tick.
 		now = min(max(now, e.Earliest.UnixMicro()), e.Latest.UnixMicro())
 		r.clockToken = tokenAt(now)
 	}
@@ -52,8 +54,8 @@ func (r *clockReading) skew() time.Duration {
 	return min(r.clockUncertainty(), most)
 }
 
-// endOf returns period.Ends for a period that begins at the read. It counts from the upper bound,
-// so the period may end late, but never early.
+// endOf returns period.Ends for a period that begins at the time of this reading. It counts from
+// the upper bound of the store's clock, so the period may end late, but never early.
 func (r *clockReading) endOf(length time.Duration) int64 {
 	if !r.hasClock() {
 		return 0

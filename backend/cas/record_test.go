@@ -98,7 +98,7 @@ func TestBadRecordIsAnErrorAndIsKept(t *testing.T) {
 		c.server.put("k", []byte(data))
 		for i, err := range callEveryMethod(t.Context(), c) {
 			if i == 3 && errors.Is(err, context.DeadlineExceeded) {
-				continue // the machine stalled before Wait had read
+				continue // the machine stalled, and Wait timed out before it read the record
 			}
 			if !errors.Is(err, cas.ErrBadRecord) || errors.Is(err, backend.ErrUnavailable) || !strings.Contains(err.Error(), want) {
 				t.Errorf("verb %d on %.60q: got %v, want ErrBadRecord with %q", i, data, err, want)

@@ -16,9 +16,11 @@ const (
 	trackedKeyMaxIdle = time.Minute
 )
 
-// tracker remembers when this client first saw each period, and the lease that it wrote last.
-// Forgetting a key is safe, and only costs time: the key's periods look longer, its Release needs
-// one more request, and a Swap that is over a minute late can block the key as a dead holder does.
+// tracker remembers, for each key, when this client first saw each period, and which lease this
+// client wrote last. Forgetting a key is safe, and only costs time:
+//   - The key's periods seem to have more time left.
+//   - Its Release needs one more request.
+//   - A Swap that is over a minute late can block the key, as a dead holder does.
 type tracker struct {
 	mu      sync.Mutex
 	keys    map[string]*trackedKey
@@ -80,8 +82,8 @@ func (g *periodSighting) left(p period, elapsed func(time.Duration) time.Duratio
 
 func ignoreDrift(d time.Duration) time.Duration { return d }
 
-// subtractDrift shortens d to allow for a local clock that runs fast. A term does not need this,
-// since its holder allows for the drift.
+// subtractDrift shortens the elapsed time d to allow for a local clock that runs fast. It is not
+// needed when timing a lease's term, since the holder already allows for the drift.
 func subtractDrift(d time.Duration) time.Duration { return max(0, d-backend.Drift(d)) }
 
 // observe computes the remaining time of each period of s, and stores it in s.left. s must just
@@ -95,7 +97,7 @@ func (t *tracker) observe(key string, s *state) {
 func (t *tracker) observeLocked(key string, s *state) {
 	hasPeriods := s.Term.isSet() || s.Turn.isSet() || s.Sweep.isSet()
 	hasClaims := t.keys[key] != nil && len(t.keys[key].claims) > 0
-	if !hasPeriods && !hasClaims { // a free key takes no memory
+	if !hasPeriods && !hasClaims { // forget a free key, so that it takes no memory
 		delete(t.keys, key)
 		s.left = periodsLeft{}
 		return
@@ -114,9 +116,9 @@ func (t *tracker) observeLocked(key string, s *state) {
 	k.observeReaders(s, now)
 }
 
-// observeReaders sets the remaining time of each reader's term, and forgets the terms that are
-// gone. The group's term and the longest term of a reader are both upper bounds for the hold, so
-// the shorter of the two counts.
+// observeReaders sets the remaining time of each reader's term, and forgets the terms that are no
+// longer in the record. The group's hold ends with the group's own term or with the longest term of
+// its readers, whichever ends first.
 func (k *trackedKey) observeReaders(s *state, now time.Time) {
 	if len(s.readers) == 0 {
 		k.readers = nil
@@ -165,7 +167,8 @@ func (t *tracker) prune(now time.Time) {
 		return
 	}
 	maps.DeleteFunc(t.keys, func(_ string, k *trackedKey) bool { return now.Sub(k.lastUsed) > trackedKeyMaxIdle })
-	keys := make(map[string]*trackedKey, len(t.keys)) // a map never shrinks
+	// Copy the keys to a new map, since deleting entries never shrinks a map.
+	keys := make(map[string]*trackedKey, len(t.keys))
 	maps.Copy(keys, t.keys)
 	t.keys = keys
 	t.pruneAt = max(minKeysToPrune, 2*len(keys))
@@ -202,10 +205,10 @@ func (t *tracker) noteUnanswered(key string, s *state) {
 	}
 }
 
-// findUnansweredSwaps reports whether a Swap of this client that got no reply can still succeed
-// after s was read. It also returns the longest term of the leases that such Swaps would write. A
-// Swap that creates the record can succeed again once a sweep has deleted the record, which matters
-// if its term outlasts Retain.
+// findUnansweredSwaps reports whether any unanswered Swap of this client could still succeed after
+// s was read. It also returns the longest term of the leases that such Swaps would write. A Swap
+// that creates the record counts even if the record exists now, provided that its term outlasts
+// Retain: a sweep may delete the record, and the Swap would then succeed.
 func (t *tracker) findUnansweredSwaps(key string, s *state) (term time.Duration, found bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -221,7 +224,9 @@ func (t *tracker) findUnansweredSwaps(key string, s *state) (term time.Duration,
 			found = true
 			term = max(term, c.term)
 			open = append(open, c)
-		case c.failedAt.After(s.askedAt): // s may be older than the version that the Swap expects
+		// Keep a Swap that failed after s was requested: it may expect a newer version than that of
+		// s, and so may still succeed.
+		case c.failedAt.After(s.askedAt):
 			open = append(open, c)
 		}
 	}

@@ -92,7 +92,7 @@ type simulation struct {
 	t             *testing.T
 	server        *fakeServer
 	allInterfaces bool
-	faultPercent  int // the share of requests that each kind of fault hits
+	faultPercent  int // the percentage of requests that each kind of fault hits
 	inFlight      sync.WaitGroup
 
 	mu         sync.Mutex
@@ -152,8 +152,9 @@ func simulate(t *testing.T, seed uint64, plant func(*fakeServer)) (w *simulation
 	return w
 }
 
-// runRound runs the clients for a while. It either deletes records or sets the store's clock back:
-// tokens are not promised to rise if both happen within simRetain.
+// runRound runs the clients for a while. Meanwhile it either deletes records or sets the store's
+// clock back, but not both: the backend does not promise rising tokens if both happen within
+// simRetain.
 func (w *simulation) runRound(round int, deletes bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
@@ -179,8 +180,8 @@ func (w *simulation) runRound(round int, deletes bool) {
 
 // deleteFreeRecords acts as an operator who deletes the records that have no lease, once the
 // store's clock has passed their tokens. It leaves a new record alone for one term plus the margins
-// of a coarse clock. During that time, a client that found no record could still create it again,
-// with a token from that read.
+// of a coarse clock. Otherwise a client that read the key before the record existed could still
+// create the record again, with a token based on that old read.
 func (w *simulation) deleteFreeRecords(firstSeen map[string]time.Time) {
 	s, n := w.server, 0
 	s.withLock(func() {
@@ -392,8 +393,8 @@ func (w *simulation) checkProgress() {
 	wg.Wait()
 }
 
-// checkFairness checks, without faults, that a patient process gets a key that impatient ones keep
-// busy, and keeps it for two terms.
+// checkFairness runs without faults. While impatient processes keep a key busy, it checks that a
+// patient process gets that key and holds it for two terms.
 func (w *simulation) checkFairness() {
 	ctx, cancel := context.WithTimeout(context.Background(), 40*time.Second)
 	var wg sync.WaitGroup

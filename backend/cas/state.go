@@ -73,8 +73,9 @@ func (s *state) take(owner string) error {
 		return &backend.InvalidError{Field: "Token", Reason: "can't be reached: the key has had the largest token"}
 	}
 	s.replaceOwner(owner)
-	// A late write can bring a deleted record back with an old counter. So the store's time is a
-	// floor for every token, not only for the record's first token.
+	// Use the store's time as a floor for every token, not only for the record's first token.
+	// Counting up is not enough, since a delayed write can recreate a deleted record with an old
+	// token.
 	s.Token = max(s.Token+1, s.clockToken)
 	s.First = s.Token
 	return nil
@@ -117,11 +118,11 @@ func (s *state) retireOwner() {
 	s.dirty = true
 }
 
-// confirmLost returns ErrLost for an owner that does not hold the key, and makes that answer
-// definite. An earlier Swap of that owner may still be on its way. If another owner holds the key,
-// the version has changed since, and that Swap will fail. Otherwise only a write makes sure that it
-// fails. For the same reason, confirmLost removes a reader whose term has ended while other readers
-// remain.
+// confirmLost returns ErrLost for the owner me, which does not hold the key. For that answer to be
+// definite, any Swap of me that is still in flight has to fail. If another owner holds the key, the
+// version has changed, so the Swap will fail anyway. If the key is free, confirmLost marks s as
+// dirty, so that a write changes the version. If me is an expired reader and other readers remain,
+// confirmLost removes me from the group, which also causes a write.
 func (s *state) confirmLost(me string, ttl time.Duration) error {
 	s.dropReader(me)
 	s.markUsedFor(ttl)
@@ -131,13 +132,13 @@ func (s *state) confirmLost(me string, ttl time.Duration) error {
 	return backend.ErrLost
 }
 
-// adoptForeign copies the state of another protocol's lock into the record. The next write then
-// stores when that lock expires, so a process that tries only once gets a dead holder's key at its
-// next run.
+// adoptForeign copies the state of another protocol's lock into the record, so that the next write
+// stores when that lock expires. If the foreign holder has died, even a process that tries only
+// once per run then gets the key at its next run.
 func (s *state) adoptForeign(f Foreign) {
 	if f.Holder == "" {
-		// Keep a distmutex holder even if the other protocol no longer shows it, since it may still
-		// be working.
+		// The other protocol shows no holder, so free the key if a foreign client held it. If a
+		// distmutex client holds the key, keep its lease, since that holder may still be working.
 		if s.Owner == foreignOwner {
 			s.free()
 		}
@@ -149,7 +150,8 @@ func (s *state) adoptForeign(f Foreign) {
 	}
 	s.replaceOwner(foreignOwner)
 	s.Term = s.beginPeriod(f.term())
-	// All clients that see this renewal compute the same stamp.
+	// Use the stamp derived from f.Stamp instead of a random one, so that all clients that see this
+	// foreign renewal agree on it.
 	s.Term.Stamp = stamp
 	s.Holder = &description{By: f.holder(), Shown: s.Term}
 }
@@ -187,7 +189,8 @@ func (s *state) shared() bool { return len(s.readers) > 0 && s.heldBy(s.Owner) }
 // hasReader reports whether me holds the key as a reader.
 func (s *state) hasReader(me string) bool { return s.shared() && s.readers.find(me).left > 0 }
 
-// grantShared adds me to the group, or starts its term anew. On a free key it creates the group.
+// grantShared adds the reader me to the group, or restarts that reader's term if it is a member
+// already. If the key is free, grantShared creates the group.
 func (s *state) grantShared(me string, want backend.Lease) (backend.Lease, error) {
 	if !s.shared() {
 		if err := s.take(groupPrefix + newStamp()); err != nil {
@@ -204,8 +207,8 @@ func (s *state) grantShared(me string, want backend.Lease) (backend.Lease, error
 	return want, nil
 }
 
-// dropReader removes me from the group, even if its term has ended, provided that other readers
-// remain. If me is the last reader, dropReader only returns true. The caller then has to free the
+// dropReader removes the reader me from the group, even if that reader's term has ended. But if me
+// is the last reader, dropReader changes nothing and returns true. The caller then has to free the
 // key or write the record in some other way.
 func (s *state) dropReader(me string) (last bool) {
 	if !s.readers.contains(me) || s.isRetired(s.Owner) { // a revoked group never changes
@@ -237,7 +240,8 @@ func (s *state) reserved() bool     { return s.Owner == "" && s.left.turn > 0 }
 // the queue record.
 func (s *state) queueHasTurn() bool { return s.Turn.isSet() && s.isFirst(s.next) }
 
-// isFirst reports whether the waiter with this queue number is at the head of the turn list.
+// isFirst reports whether the waiter with this queue number gets the key next: the turn list begins
+// with the queue mark, and the mark has this number.
 func (s *state) isFirst(number int64) bool {
 	return len(s.TurnList) > 0 && s.TurnList[0] == queueMark && s.next == number
 }
@@ -263,8 +267,9 @@ func (s *state) removeQueueMark() {
 	}
 }
 
-// popFirstWaiter removes the first item of the turn list. If that item is queueMark, it goes to the
-// end with the next queue number, so the queue alternates with the other items.
+// popFirstWaiter removes the first item of the turn list. If that item is queueMark, the mark is
+// appended again with the next queue number. So waiters from the queue take turns with the other
+// items of the list.
 func (s *state) popFirstWaiter() {
 	first := s.TurnList[0]
 	s.TurnList = s.TurnList[1:]
@@ -273,7 +278,7 @@ func (s *state) popFirstWaiter() {
 	}
 }
 
-// beginTurn reserves a key without an owner for the first waiter.
+// beginTurn reserves the key for the first waiter. The key must have no owner.
 func (s *state) beginTurn(length time.Duration) {
 	s.Turn, s.left.turn = s.beginPeriod(length), length
 }
@@ -287,8 +292,9 @@ func (s *state) advanceTurn() {
 	}
 	s.free()
 	if queueMissed {
-		// Remove the queue mark, or a client that can't read the queue would for ever reserve the
-		// key for numbers that no waiter has.
+		// A waiter from the queue has missed its turn, so remove the queue mark. Otherwise a client
+		// that can't read the queue would keep reserving the key for one number after another,
+		// although no waiter has those numbers.
 		s.removeQueueMark()
 	}
 }

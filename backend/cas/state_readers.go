@@ -13,11 +13,11 @@ const (
 	maxReaders = 48
 )
 
-// readerGroup is the readers of a key. It is stored as one ordinary lease, whose owner is a
-// placeholder, and whose term covers those of all readers. doc/dev/formats/record.md has the proof
-// of exclusion.
+// readerGroup lists the readers of a key. The group is stored as one ordinary lease, whose owner is
+// a placeholder, and whose term lasts at least as long as every reader's term.
+// doc/dev/formats/record.md has the proof of exclusion.
 //
-// Its methods never change it.
+// Its methods never modify the receiver.
 type readerGroup []reader
 
 // reader is one shared lease.
@@ -50,8 +50,8 @@ func (g readerGroup) without(owner string) readerGroup {
 	return slices.DeleteFunc(g.unexpired(), func(r reader) bool { return r.owner == owner })
 }
 
-// with returns a copy of g without the expired readers, in which owner is a reader with the given
-// term. The term must just have begun.
+// with returns a copy of g that omits the expired readers and lists owner as a reader with the
+// given term. The term must just have begun.
 func (g readerGroup) with(owner string, term period) readerGroup {
 	return append(g.without(owner), reader{owner, term, term.length()})
 }

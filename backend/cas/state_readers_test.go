@@ -410,8 +410,8 @@ func TestFarProcessIsServedBesideBusyReaders(t *testing.T) {
 	})
 }
 
-// The record takes about 200 writes a second, so each of these readers waits for a third of a
-// second.
+// The record can be written only about 200 times a second, so each of these 32 readers waits about
+// a third of a second.
 func TestReadersThatSaturateTheRecordMakeProgress(t *testing.T) {
 	effort.Long(t, "32 busy readers")
 	runWithAndWithoutWatch(t, "", func(t *testing.T, c *crowd) {

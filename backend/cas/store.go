@@ -96,8 +96,9 @@ type Entry struct {
 	Foreign *Foreign
 }
 
-// EntrySwapper is an optional interface of a Store that has a clock, and can use it in a write. The
-// backend then guesses what the read before a grant would return, and the store fills in the token.
+// EntrySwapper is an optional interface of a Store that can read its own clock during a write. It
+// lets the backend skip the read before a grant: the backend guesses what that read would return,
+// and the store fills in the token.
 type EntrySwapper interface {
 	// SwapEntry is like Swap with old.Version, but the store puts its own time into the data. It
 	// returns the new Data and Version.
@@ -123,9 +124,10 @@ type EntrySwapper interface {
 
 // Watcher is an optional interface of a Store, which spares waiters from polling.
 type Watcher interface {
-	// Watch blocks until the record of key, which the caller has read with the given version, is
-	// replaced by one for which [Turn] returns waiter. It may return nil earlier: a simple store
-	// does so at every change. If it misses the change, the waiter is late by up to a second.
+	// Watch blocks until the record of key is replaced by a record for which [Turn] returns waiter.
+	// version is the version that the caller last read. Watch may return nil earlier: a simple
+	// store does so at every change. If Watch misses the change, the waiter is late by up to a
+	// second.
 	//
 	// After an error the waiter polls, and calls Watch again after each poll.
 	Watch(ctx context.Context, key, version, waiter string) error
@@ -155,9 +157,10 @@ type PageQuery struct {
 	// Prefix selects the records whose keys begin with it.
 	Prefix string
 
-	// Cursor is empty, or the Next of a page with the same Prefix and Owned. Another client may
-	// have read that page, and its records may be deleted. If Page fails for a cursor, with an
-	// error that is not marked as unavailable, the next sweep begins without one.
+	// Cursor is empty, or the Next of an earlier page with the same Prefix and Owned. That page may
+	// have been read by another client, and its records may have been deleted since. If Page fails
+	// for a cursor, with an error that is not marked as unavailable, the next sweep begins with an
+	// empty cursor.
 	Cursor string
 
 	// Owned lets the store leave out the records of free keys, if it can filter cheaply. The record
@@ -184,8 +187,8 @@ type Page struct {
 const MaxCursor = 2 << 10
 
 // Deleter is an optional interface of a Store. If a store is also a Scanner or a Pager, and has a
-// clock, the backend removes unused records (see [Options].Retain). It sends eight Deletes at once,
-// and up to 1024 while it is behind and the store answers quickly.
+// clock, the backend removes unused records (see [Options].Retain). The backend runs eight Deletes
+// concurrently, and up to 1024 while it has a backlog and the store answers quickly.
 type Deleter interface {
 	// Delete removes the record of key if it still has the given version, in one atomic step.
 	// Otherwise it returns ErrConflict, or nil if there is no record.

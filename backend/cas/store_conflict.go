@@ -6,8 +6,9 @@ import "errors"
 // the write more than once. If so, the write may have conflicted with its own first copy.
 //
 // Swap should use Conflict if it knows whether the write was sent again. Unlock can then tell
-// whether another owner got the key before the release or after it. After a bare ErrConflict,
-// Unlock reports a loss if that owner still has the key, and no loss if that owner has left.
+// whether another owner got the key before the release, which means that the lock was lost, or
+// after it. If Swap returns a bare ErrConflict, Unlock has to guess: it reports a loss only if the
+// other owner still has the key.
 func Conflict(sentAgain bool) error {
 	if sentAgain {
 		return conflictError{knownDuplicate}
@@ -15,13 +16,13 @@ func Conflict(sentAgain bool) error {
 	return conflictError{noDuplicate}
 }
 
-// duplicateStatus says whether a write that ended in a conflict had a copy that may have taken
-// effect. To combine the statuses of two writes, take the larger value.
+// duplicateStatus says whether a write that ended in a conflict was sent twice, in which case the
+// duplicate may have taken effect. To combine the statuses of two writes, take the larger value.
 type duplicateStatus uint8
 
 const (
 	noDuplicate       duplicateStatus = iota
-	possibleDuplicate                 // the store does not say
+	possibleDuplicate                 // the store does not say whether it sent the write twice
 	knownDuplicate
 )
 

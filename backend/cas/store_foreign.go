@@ -8,12 +8,12 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Foreign is the state of another protocol's lock that shares its object with a record, as the
-// leader election of Kubernetes shares a Lease. The store reports that lock in [Entry].Foreign, and
-// shows our holders to the other protocol with [TermOf].
+// Foreign is the state of another protocol's lock that is stored in the same object as a record.
+// For example, the leader election of Kubernetes may use the Lease that holds the record. The store
+// reports that lock in [Entry].Foreign, and shows our holders to the other protocol with [TermOf].
 //
-// While a foreign holder's term lasts, the key is held, and waiters queue as usual. The version
-// must change when the foreign lock does.
+// While a foreign holder's term lasts, the key is held, and waiters queue as usual. The record's
+// version must change when the foreign lock does.
 type Foreign struct {
 	// Holder names the foreign client that holds the lock, or is empty if none does. Inspect
 	// reports it as the Label.
@@ -33,10 +33,10 @@ const foreignOwner = "foreign"
 
 var errForeign = fmt.Errorf("%w: the holder is not a client of distmutex, so stop it by its own means", errors.ErrUnsupported)
 
-// term returns Length within the range that a record allows.
+// term returns Length, clamped to the range that a record allows.
 func (f Foreign) term() time.Duration { return min(max(f.Length, time.Millisecond), backend.MaxPark) }
 
-// holder returns a description that fits into a record.
+// holder returns a description of the foreign holder, with its name truncated to fit into a record.
 func (f Foreign) holder() backend.Holder {
 	return backend.Holder{Label: fmt.Sprintf("%.256s", f.Holder)}
 }
@@ -53,8 +53,8 @@ type Term struct {
 	Stamp string
 
 	// Length is how long the holder relies on its term, and Park is how long the key stays parked.
-	// Both count from before the write that changed Stamp. Park can be too short by the uncertainty
-	// of the store's clock, which is an Entry's Latest minus its Earliest.
+	// Both durations began before the write that changed Stamp. Park may understate the true time
+	// by the uncertainty of the store's clock, which is an Entry's Latest minus its Earliest.
 	Length, Park time.Duration
 }
 

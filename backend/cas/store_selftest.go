@@ -50,12 +50,12 @@ func (b *Backend) ensureTrusted(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if b.isTrusted() { // another call was first
+	if b.isTrusted() { // another call has passed the self-test while this one waited
 		return nil
 	}
 	err := b.selfTest(ctx)
-	// Name the control record. The caller's error names only the caller's key, whose record is
-	// healthy.
+	// Add the control record's key to the error. Otherwise the error would name only the caller's
+	// key, whose record is healthy.
 	if errors.Is(err, ErrBadRecord) {
 		return wrapWithKey(controlKey, err)
 	}
@@ -64,7 +64,9 @@ func (b *Backend) ensureTrusted(ctx context.Context) error {
 
 func (b *Backend) selfTest(ctx context.Context) error {
 	err := b.selfTestOnce(ctx)
-	if errors.Is(err, ErrUnsafe) { // somebody may have deleted the record meanwhile
+	// Repeat the test once before accepting ErrUnsafe, since the test also fails if somebody
+	// deletes its record meanwhile.
+	if errors.Is(err, ErrUnsafe) {
 		err = b.selfTestOnce(ctx)
 	}
 	if err == nil || errors.Is(err, ErrUnsafe) {
@@ -79,12 +81,12 @@ func (b *Backend) selfTestOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Schedule the next sweep now. That saves reading the control record again after the first
-	// write.
+	// Schedule the next sweep now, while the control record is at hand. Otherwise the backend's
+	// first write would make it read that record again, to see whether a sweep is due.
 	b.sweeps.delay(controlRecord{&s.draft}.timeUntilNextShift())
 
-	// Write the record to make its present version stale. A conflict does as well, since it means
-	// that another client has changed the version.
+	// Write the record to make its present version stale. If the write conflicts, another client
+	// has changed the version, which serves the same purpose.
 	stale := s.version
 	err = c.write(ctx, s)
 	if errors.Is(err, ErrConflict) {
@@ -121,7 +123,8 @@ func (c *call) readOrCreate(ctx context.Context) (*state, error) {
 	return s, nil
 }
 
-// tryWrongVersions returns nil if the store refuses to write s with a stale version, and with none.
+// tryWrongVersions tries to write s twice: with a stale version, and with an empty version. It
+// returns nil if the store refuses both writes.
 func (c *call) tryWrongVersions(ctx context.Context, s *state, stale string) error {
 	for _, wrong := range []struct{ version, what string }{
 		{stale, "it accepted a version that was out of date"},

@@ -11,8 +11,9 @@ import (
 // sweepCloseTimeout is the time for which Close lets a sweep go on.
 const sweepCloseTimeout = time.Second
 
-// startSweep removes unused records in the background, if that is due. It is called after each
-// write, since the records of a burst of keys must go even if no new key follows.
+// startSweep removes unused records in the background, if a sweep is due. It is called after every
+// write, not only when a key is new, so that the records left by a burst of keys are removed even
+// if no new key follows.
 func (b *Backend) startSweep() {
 	if b.opts.Retain < 0 || !b.canScan() || !b.canDelete() {
 		return
@@ -95,9 +96,9 @@ func (s *sweepSchedule) delay(d time.Duration) {
 	s.due = time.Now().Add(d)
 }
 
-// noteClaim records the result of an attempt to become the sweeping client. It doubles the interval
-// after each failure, since access to the control record may be denied permanently. It reports
-// whether the previous attempt had failed too.
+// noteClaim records the result of an attempt to become the sweeping client. Each consecutive
+// failure doubles the wait before the next attempt, since access to the control record may be
+// denied permanently. noteClaim returns true if both this attempt and the previous one failed.
 func (s *sweepSchedule) noteClaim(err error, interval time.Duration) (repeated bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -16,16 +16,17 @@ type lateCreates struct {
 	pruneAt       int
 }
 
-// noteSwap remembers the lease in d if its Swap creates the record, and was slow or got no reply.
-// It reports whether the Swap was so slow that the caller has to read again before it hands out the
-// token.
+// noteSwap remembers the lease in d if the Swap that wrote d both creates the record and was slow
+// or unanswered. It returns true if such a Swap was slow. The caller then has to read the record
+// again before it returns the token, which may be outdated.
 func (l *lateCreates) noteSwap(d *draft, answered bool) (late bool) {
 	createsLease := !d.exists() && d.Owner != ""
 	if !createsLease || !d.hasClock() { // without a clock there is no sweep
 		return false
 	}
 	now := time.Now()
-	// Only the wall clock advances while the machine is suspended.
+	// Measure the time by both the monotonic clock and the wall clock, since the monotonic clock
+	// stops while the machine is suspended.
 	underWay := max(now.Sub(d.askedAt), now.Round(0).Sub(d.askedAt))
 	late = underWay > minRetain/2
 	if answered && !late {
@@ -45,9 +46,11 @@ func (l *lateCreates) noteSwap(d *draft, answered bool) (late bool) {
 }
 
 // needsNewToken reports whether the token of the lease in d may be outdated. That is so if noteSwap
-// has remembered the lease, and the token is so old that a sweep may have run before the lease was
-// written. The token can be replaced, since no caller knows it: a grant that was returned to a
-// caller would have begun a term with another stamp.
+// has remembered the stamp of the lease's term, and the token is so old that a sweep may have run
+// before the lease was written.
+//
+// It is safe to replace such a token, since no caller has seen it. If the grant had been returned
+// to a caller, the term would have a different stamp.
 func (l *lateCreates) needsNewToken(d *draft) bool {
 	age := int64(d.clockToken - d.First) // tokens follow the clock, in µs
 	if d.Owner == "" || age < minRetain.Microseconds() {

@@ -32,7 +32,7 @@ func (p sweepPass) stamp() string {
 	if !p.complete() {
 		until = p.reservedUntil.UnixMicro()
 	}
-	// The slash keeps the field from being empty.
+	// Begin with a slash, so that an empty cursor still makes a field that Sscanf can parse.
 	cursor := "/" + base64.RawURLEncoding.EncodeToString([]byte(p.cursor))
 	return fmt.Sprintf(passFormat, p.shiftID, p.began.UnixMicro(), until, p.width, cursor)
 }
@@ -41,9 +41,10 @@ func (p sweepPass) stamp() string {
 // controlKey.
 type controlRecord struct{ *draft }
 
-// pass returns the stored pass, or false if there is none, as after a sweep by an earlier version.
-// It also ignores a pass that began in the future, which would stop the sweeps of short-lived
-// processes until the store's clock reaches that time again.
+// pass returns the stored pass. It returns false if there is none, as after a sweep by an earlier
+// version of distmutex. It also returns false if the pass's start time is in the future, because
+// the store's clock was set back. Such a pass would keep short-lived processes from sweeping until
+// the clock has caught up.
 func (c controlRecord) pass() (p sweepPass, ok bool) {
 	var began, until int64
 	var encoded string
@@ -61,9 +62,10 @@ func (c controlRecord) pass() (p sweepPass, ok bool) {
 	return p, err == nil && !inFuture
 }
 
-// setPass stores p. If p is complete, the next pass is due one Retain after p began. If it is
-// incomplete, the stored period only keeps earlier versions of distmutex from starting a sweep,
-// which would drop p's cursor.
+// setPass stores p in the Sweep period. If p is complete, the period ends when the next pass is
+// due, one Retain after p began. If p is incomplete, the period lasts a full Retain. Its only
+// purpose then is to keep earlier versions of distmutex from starting a sweep, which would
+// overwrite p's cursor.
 func (c controlRecord) setPass(p sweepPass, retain time.Duration) {
 	if p.complete() {
 		retain = max(retain-c.age(p), time.Millisecond)
@@ -80,9 +82,9 @@ func (c controlRecord) skipPass(retain time.Duration) {
 
 func (c controlRecord) age(p sweepPass) time.Duration { return max(c.earliest.Sub(p.began), 0) }
 
-// timeUntilNextShift returns how long it is until any client may start or continue a sweep. If an
-// earlier version of distmutex swept last, it ignores the stored delay and returns zero, since that
-// version may have left most unused records behind.
+// timeUntilNextShift returns how long it is until any client may start or continue a sweep. It
+// returns zero if an earlier version of distmutex made the last sweep, whatever delay that version
+// has stored, since such a sweep may have left most unused records behind.
 func (c controlRecord) timeUntilNextShift() time.Duration {
 	switch p, ok := c.pass(); {
 	case !ok:

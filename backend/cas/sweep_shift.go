@@ -17,8 +17,9 @@ const (
 	saveSlack                          = 2 * time.Second
 	maxSaveTries                       = 32
 
-	// finalSaveTime is the part of sweepCloseTimeout that is reserved for saving. The duration of a
-	// read would be a poor estimate for it, since a write may wait for a disk.
+	// finalSaveTime is the part of sweepCloseTimeout that is reserved for saving the sweep's
+	// progress. It is fixed rather than estimated from the duration of a read, since a write may
+	// also have to wait for a disk.
 	finalSaveTime = sweepCloseTimeout / 4
 
 	minRoundWidth, maxRoundWidth = 8, 1024
@@ -26,8 +27,8 @@ const (
 	// maxGatherTime limits the time for collecting the records of one round of Deletes.
 	maxGatherTime = 100 * time.Millisecond
 
-	// A round of Deletes that exceeds two round trips by slowRoundMargin is assumed to be delaying
-	// lock requests.
+	// slowRoundMargin defines a slow round of Deletes. If a round takes longer than two round trips
+	// plus this margin, the sweep assumes that it is delaying lock requests.
 	slowRoundMargin = 250 * time.Millisecond
 )
 
@@ -126,7 +127,9 @@ func (sh *sweepShift) run(ctx context.Context, closing <-chan time.Time) error {
 		case <-time.After(pause):
 			pause = min(2*pause, maxSaveInterval)
 			err := sh.save(ctx, func(c controlRecord) time.Time { return c.latest.Add(pause + saveSlack) })
-			// After any other error the next save may succeed, and two sweeps at once do no harm.
+			// Stop only if another client has taken over the sweep. After any other error, keep
+			// going: the next save may succeed, and it does no harm if a second sweep starts
+			// meanwhile.
 			if err == errTakenOver {
 				stop()
 			}
@@ -136,8 +139,8 @@ func (sh *sweepShift) run(ctx context.Context, closing <-chan time.Time) error {
 	}
 }
 
-// end saves the final progress of this client's shift, and when another client may continue. It
-// returns the error to report.
+// end saves the final progress of this client's shift, together with the time from which another
+// client may continue the sweep. It returns the error to report.
 func (sh *sweepShift) end(ctx context.Context, err error, stopped bool) error {
 	// By default, mark the pass as complete. That also applies after a permanent error, so that the
 	// error recurs only once per Options.Retain.
@@ -148,7 +151,7 @@ func (sh *sweepShift) end(ctx context.Context, err error, stopped bool) error {
 		err = nil
 		until = func(c controlRecord) time.Time { return c.earliest }
 	case isUnavailable(ctx, err):
-		sh.pass.width /= 4 // the next shift doubles it
+		sh.pass.width /= 4 // in effect this halves the width, since the next shift doubles it
 		// If an overdue pass has made no progress, restart the scan. The cursor itself may cause
 		// the error, as after a restore from a backup.
 		if sh.scannedCursor == sh.startCursor && sh.overdue {
@@ -189,7 +192,9 @@ func (sh *sweepShift) save(ctx context.Context, until func(controlRecord) time.T
 		if err == nil {
 			sh.sweeps.delay(ctl.timeUntilNextShift())
 		}
-		if !errors.Is(err, ErrConflict) { // each new client's self-test writes the record
+		// Retry after a conflict. It need not come from another sweep, since each new client's
+		// self-test also writes the control record.
+		if !errors.Is(err, ErrConflict) {
 			return err
 		}
 	}
@@ -275,9 +280,9 @@ func (sh *sweepShift) advance(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// deleteRound deletes the gathered records. The number of Deletes per round keeps doubling during a
-// pass, so the duration of a pass grows only with the logarithm of the number of records. The
-// number is halved when the store is slow.
+// deleteRound deletes the gathered records, and adjusts the width, which is the number of Deletes
+// per round. The width keeps doubling during a pass, so the duration of a pass grows only with the
+// logarithm of the number of records. A slow round halves the width.
 func (sh *sweepShift) deleteRound(ctx context.Context) error {
 	<-sh.deleteTestDone
 	if sh.testErr != nil || len(sh.unused) == 0 {

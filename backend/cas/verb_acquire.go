@@ -52,9 +52,10 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	return got, err
 }
 
-// maxOvertakesPerAcquire is how often other owners may take the key during one Acquire before it
-// returns ErrHeld. A caller with high latency may find a busy key free in each read and conflict in
-// each write. It has to be refused, so that it goes on to Wait and joins the queue.
+// maxOvertakesPerAcquire is how many times other owners may take the key during one Acquire before
+// that Acquire returns ErrHeld. Without a limit, a caller with high latency could retry for ever:
+// each read finds the busy key free, and each write conflicts. After ErrHeld, the caller goes on to
+// Wait and joins the queue.
 const maxOvertakesPerAcquire = 3
 
 // overtakeCounter counts how often another owner has taken the key between two reads of one
@@ -66,7 +67,8 @@ type overtakeCounter struct {
 
 func (o *overtakeCounter) note(s *state, me string) {
 	switch {
-	// If a copy of the caller's own write has won, ErrHeld would be wrong.
+	// The caller holds the key, since a duplicate of its own write has succeeded. Reset the count,
+	// or Acquire could wrongly return ErrHeld.
 	case s.Owner == me || s.hasReader(me):
 		o.count = 0
 	case s.exists() && s.Token > o.lastToken:

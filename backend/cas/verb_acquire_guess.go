@@ -25,10 +25,10 @@ const (
 	maxFreedRecords = 1024
 )
 
-// guesser predicts the read before a grant, for a store that is an EntrySwapper: the record is the
-// one that this client's Release has left, or there is none. The store checks the guess, so a wrong
-// one costs a request and nothing else. A right guess saves the read, so that a free key is granted
-// in one round trip. A nil guesser never guesses.
+// guesser predicts what the read before a grant would return, so that a free key can be granted in
+// one round trip. It needs a store that is an EntrySwapper. It guesses that the record is still as
+// this client's Release left it, or that there is no record. The store checks the guess, so a wrong
+// guess only costs a request. A nil guesser never guesses.
 type guesser struct {
 	store EntrySwapper
 
@@ -76,13 +76,15 @@ func (g *guesser) noteRead(key string, s *state) {
 	g.lastWasRight = g.freed[key].Version == s.version && s.hasClock() && s.roundTrip < maxReadTimeForGuess
 	delete(g.freed, key)
 
-	// The store has read its clock at some moment of the round trip.
+	// Record the bounds of the store's clock at the time of the reply. The store may have read its
+	// clock at any moment of the round trip, so add the round trip to the upper bound.
 	g.readAt = s.askedAt.Add(s.roundTrip)
 	g.earliest = s.earliest
 	g.latest = s.latest.Add(s.roundTrip)
 }
 
-// noteGuessResult notes the result of a grant that was guessed.
+// noteGuessResult notes whether a grant succeeded that was written without a read, from a guess of
+// the record.
 func (g *guesser) noteGuessResult(key string, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -152,8 +154,8 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 	s.guessed = true
 	s.askedAt = time.Now()
 
-	// The store uses its current time as the token. So it may accept the write only if that time is
-	// above the record's last token, and at least want.Token.
+	// The store will use its current time as the token. So set s.earliest to make it refuse the
+	// write unless that time is above the record's last token, and at least want.Token.
 	s.clockToken = max(s.clockToken, s.Token+1, want.Token)
 	s.earliest = time.UnixMicro(int64(s.clockToken))
 	s.latest = e.Latest
@@ -161,8 +163,8 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 		return nil
 	}
 
-	// The first grant in each second of the clock may have to read the queue. This write skips that
-	// read, so it must succeed only within the same second as the last grant.
+	// Make the store refuse this write once its clock has left the second of the last grant. The
+	// first grant in each second may have to read the queue, and a guessed write skips that read.
 	nextSecond := time.UnixMicro(int64(s.Token)).Truncate(time.Second).Add(time.Second)
 	if s.exists() && nextSecond.After(s.earliest) && nextSecond.Before(s.latest) {
 		likelyArrival := e.Earliest.Add((e.Latest.Sub(e.Earliest) - guessSlack) / 2)
@@ -181,10 +183,10 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 	return s
 }
 
-// pendingToken is a placeholder, which the store replaces by its current time to make the token.
-// The client can't estimate that time instead, since tokens could then get out of order when a
-// record is lost: a low estimate may be below the previous token, and a high estimate above the
-// next token.
+// pendingToken is a placeholder for the token in a guessed write. The store replaces it with the
+// store's current time. A client's estimate of that time would not do, since tokens could then get
+// out of order when a record is lost: a low estimate may be below the previous token, and a high
+// estimate above the next token.
 const pendingToken = backend.MaxToken
 
 var pendingTokenText = strconv.AppendInt(nil, int64(pendingToken), 10)

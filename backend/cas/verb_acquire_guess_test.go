@@ -72,8 +72,8 @@ func TestGuessingStopsAfterAWrongGuess(t *testing.T) {
 	})
 }
 
-// The store's clock jumps, which is also what a client sees after it was suspended. A lease that is
-// granted from a guess of that clock must still last its whole TTL.
+// The store's clock jumps. A client that was suspended sees the same effect. Even if the client
+// grants a lease from its outdated estimate of that clock, the lease must last its whole TTL.
 func TestGrantWithoutAReadNeverExpiresEarly(t *testing.T) {
 	for _, leap := range []time.Duration{-time.Hour, 0, 40 * ms, 10 * time.Second} {
 		for _, key := range []string{"k", "new"} {

@@ -32,9 +32,10 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	})
 }
 
-// Transfer implements [backend.Transferrer]. Until its record is removed, a key remembers the last
-// 15 or 16 owners that have transferred it or were revoked. An owner that it has forgotten can
-// acquire the free key again, as a new lease with a new token.
+// Transfer implements [backend.Transferrer]. A key's record lists the last 15 or 16 owners that
+// have transferred the key or were revoked, and these owners can't acquire it again. Once an owner
+// has dropped off that list, or the record is removed, the owner can acquire the free key again, as
+// a new lease with a new token.
 func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got backend.Lease, err error) {
 	if err := backend.ValidateTransfer(from, to); err != nil {
 		return backend.Lease{}, err
@@ -47,7 +48,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got bac
 		case s.heldBy(giver) && !s.isRetired(taker):
 			s.Token = max(s.Token, from.Token)
 			s.retireOwner()
-		case s.heldBy(taker): // the call is repeated
+		case s.heldBy(taker): // an earlier try of this Transfer has already taken effect
 		default:
 			return s.confirmLost(taker, to.TTL)
 		}
@@ -88,7 +89,8 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	if endsLate {
 		backend.ReleaseAfterPark(ctx)
 	} else {
-		b.tracker.forget(held.Key) // a program may park millions of keys
+		// Forget the key to save memory, since a program may park millions of keys.
+		b.tracker.forget(held.Key)
 	}
 	return nil
 }
@@ -117,11 +119,12 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	if err := backend.ValidateKey(key); err != nil {
 		return 0, err
 	}
-	var revoked string // the owner that the last round has retired
+	var revoked string // the owner that the previous try of this update has retired
 	err = b.newCall("revoke", key).update(ctx, func(s *state) error {
 		left = 0
 		if revoked != "" && s.isRetired(revoked) && !s.held() {
-			// The store applied this call's Swap, and then reported a conflict with a copy of it.
+			// The previous try has revoked the owner after all. Its Swap was sent twice: the store
+			// applied the first copy, and reported a conflict for the second.
 			return nil
 		}
 		if !s.held() || s.holdToken() != token {

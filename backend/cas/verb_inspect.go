@@ -10,8 +10,9 @@ import (
 )
 
 // Inspect implements [backend.Inspector]. It writes no record. It counts at most 128 waiters, and
-// may count a dead waiter for up to 30 s. If the store refuses the queue's record, Inspect reports
-// one waiter if any has come during the present hold.
+// may count a dead waiter for up to 30 s. If the store denies access to the queue's record, Inspect
+// can't count the waiters. It then reports one waiter if anybody has begun to wait during the
+// current hold.
 func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return backend.Inspection{}, err
@@ -58,7 +59,7 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	if err != nil {
 		return nil, c.wrapError(ctx, err)
 	}
-	// A scan may return a key twice.
+	// Sort the keys, and remove duplicates, since a scan may return a key twice.
 	slices.SortStableFunc(all, func(a, b backend.Listing) int { return strings.Compare(a.Key, b.Key) })
 	return slices.CompactFunc(all, func(a, b backend.Listing) bool { return a.Key == b.Key }), nil
 }
@@ -75,7 +76,7 @@ func (c *call) inspect(ctx context.Context, s *state) (backend.Inspection, error
 		return seen, ctx.Err()
 	}
 	if q.exists() {
-		seen.Waiting-- // the mark stands for the whole queue
+		seen.Waiting-- // don't count the queue mark, since the loop counts the entries instead
 	}
 	for _, e := range q.entries {
 		seen.Waiting++

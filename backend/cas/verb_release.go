@@ -56,8 +56,9 @@ func (r *releaseCall) freeWithoutRead(ctx context.Context) (done bool, err error
 	if !known || !onlyHolder {
 		return false, nil
 	}
-	// A release begins no term, so it needs no fresh reading of the store's clock. An estimate
-	// will do for the next waiter's turn and for the sweep, on which exclusion does not depend.
+	// Estimate the store's clock from the last reading. That is safe, since a release begins no
+	// term. The estimate affects only the next waiter's turn and the sweep, and exclusion depends
+	// on neither.
 	if s.hasClock() {
 		s.latest = s.latest.Add(time.Since(s.askedAt))
 	}
@@ -76,9 +77,10 @@ func (r *releaseCall) freeWithoutRead(ctx context.Context) (done bool, err error
 
 // decide removes the caller's lease from s, and returns the error that Release should return.
 func (r *releaseCall) decide(ctx context.Context, s *state) error {
-	// Write even if nothing changes, to cancel any Swap of this owner that is still on its way. But
-	// a write would disturb a holder, or a waiter whose turn it is. So if the key is held or
-	// reserved, write only if call.read knows of such a Swap.
+	// If the key is neither held nor reserved, write even if nothing changes, to cancel any Swap of
+	// this owner that is still in flight. If it is held or reserved, that extra write would disturb
+	// the holder, or the waiter whose turn it is. So then it is made only if call.read knows of
+	// such a Swap.
 	if !s.held() && !s.reserved() {
 		s.dirty = true
 	}
@@ -87,11 +89,12 @@ func (r *releaseCall) decide(ctx context.Context, s *state) error {
 	wasHeld := s.heldBy(r.ownerDigest) || s.hasReader(r.ownerDigest)
 	amongReaders := r.held.Reader && s.shared()
 	taken := s.held() && !amongReaders
-	// A duplicate of this call's write can have freed the key only if the record exists and no
-	// longer names this owner.
+	// notFreedHere is true if no duplicate of this call's write can have freed the key. Such a
+	// duplicate would have left a record that no longer names this owner.
 	notFreedHere := r.duplicates == noDuplicate || !s.exists() || s.Owner == r.ownerDigest
 
-	owns := s.Owner == r.ownerDigest && !s.isRetired(r.ownerDigest) // true even after the term
+	// owns is true even if the lease has expired, as long as the record still names this owner.
+	owns := s.Owner == r.ownerDigest && !s.isRetired(r.ownerDigest)
 	lastReader := s.dropReader(r.ownerDigest)
 	if owns || lastReader {
 		r.freeForNextWaiter(ctx, s)
@@ -113,14 +116,15 @@ func (r *releaseCall) decide(ctx context.Context, s *state) error {
 // freeForNextWaiter frees the key, and reserves it for the next waiter. It does not grant the key,
 // since a dead waiter would then block it for a whole term.
 //
-// The lock's record already has the next waiter's number, in the queue mark. So the queue usually
-// need not be read before the write, and confirmTurn reads it afterwards. That costs a second write
-// if the waiter has left. So if writes are slow, freeForNextWaiter reads the queue first.
+// Usually it takes the next waiter's number from the queue mark in the lock's record, without
+// reading the queue. confirmTurn reads the queue afterwards, and has to write a second time if that
+// waiter has left. If writes are slow, freeForNextWaiter avoids that second write by reading the
+// queue first.
 func (r *releaseCall) freeForNextWaiter(ctx context.Context, s *state) {
 	s.free()
 	readIsCheap := r.writeTimes.estimateNext(s.roundTrip) > 4*s.roundTrip
-	// confirmTurn won't check the queue if the next waiter is a client that predates the queue
-	// record.
+	// Also read the queue now if confirmTurn won't read it afterwards. That is the case if the next
+	// waiter is an older client, which does not use the queue record.
 	unconfirmed := !s.queueHasTurn()
 	if s.hasQueueMark() && (readIsCheap || unconfirmed) {
 		r.startNextTurn(ctx, s)

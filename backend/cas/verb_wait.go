@@ -28,7 +28,7 @@ type waiter struct {
 
 	lastHold time.Duration // how long the previous hold was seen to last
 	woken    bool          // the last Watch returned nil
-	keyRaces lostRaces     // the races for the key that it has lost in a row
+	keyRaces lostRaces     // counts the consecutive conflicts of the writes that take the key
 }
 
 // Wait implements [backend.Waiter]. It joins the key's queue, and returns with a grant. The first
@@ -60,8 +60,9 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		}
 	}
 
-	// Return a hint if possible. After an error the caller would go to the end of the queue, and
-	// leave a dead entry behind.
+	// A request has failed. If the waiter has a queue entry, return a hint with its ticket instead
+	// of the error. After an error, the caller would start again at the end of the queue, and leave
+	// a dead entry behind.
 	hasEntry := w.lastState != nil && w.number > 0
 	if hasEntry && !isInvalid(err) && ctx.Err() == nil {
 		return backend.Lease{Key: want.Key, Ticket: w.ticket.String()}, nil
@@ -72,8 +73,8 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	return backend.Lease{}, w.wrapError(ctx, err)
 }
 
-// step reads the lock once, and takes it or waits for the next read. It returns Wait's result, or
-// nil.
+// step reads the lock's record once. Then it either takes the lock, or pauses until the next read
+// is due. It returns the lease for Wait to return, or nil if Wait has to go on.
 func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	s, err := w.readAndAwaitBarrier(limit.WithClass(ctx, w.classOfRead()))
 	if err != nil {
@@ -93,8 +94,8 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 		return w.take(ctx, s)
 	}
 	w.contended = true
-	// A write conflict in the previous step also means that the lock has changed hands. That step
-	// returned before it reached this comparison.
+	// Note when the lock changes hands. If the previous step's write conflicted, that also counts
+	// as a change of hands. It is noted here because that step returned early.
 	if last == nil || w.keyRaces.losses > 0 || w.hasChangedHands(last, s) {
 		if last != nil && last.held() {
 			w.lastHold = max(last.askedAt.Sub(w.changedHandsAt), 0) // zero if only one read saw the hold
@@ -106,8 +107,8 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 
 	err = w.announceWaiting(ctx, s)
 	conflict := errors.Is(err, ErrConflict)
-	// Ignore a failed write that only added the queue mark. But a new reservation of the key has to
-	// be stored.
+	// Fail only if the write was to store a new reservation of the key. If it only added the queue
+	// mark, its error can be ignored.
 	if err != nil && !conflict && s.newTurn {
 		return nil, err
 	}
@@ -125,8 +126,9 @@ func (w *waiter) applicant() applicant {
 	return applicant{ownerDigest: w.ownerDigest, ttl: w.want.TTL, number: w.number, isWait: true}
 }
 
-// classOfRead returns the limiter's class for the next read. The many reads that are unlikely to
-// find anything new count as polls, so that they don't delay other requests.
+// classOfRead returns the limiter's class for the next read. If the key has had the same holder for
+// a while and nothing has woken the waiter, the read is unlikely to find anything new. Such reads
+// are frequent, so they count as polls, which don't delay other requests.
 func (w *waiter) classOfRead() limit.Class {
 	holdIsOld := w.contended && time.Since(w.changedHandsAt) > maxPause
 	if holdIsOld && !w.woken {
@@ -160,8 +162,8 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 	if w.number == 0 && w.needsEntry() {
 		w.ensureEntry(ctx, s)
 	}
-	// Back off if readers hold the key. Their renewals and releases don't pause, and so get to
-	// write first.
+	// If readers hold the key and this waiter has no queue entry, back off. That lets the readers'
+	// renewals and releases, which retry without a pause, write first.
 	if s.wasShared && w.number == 0 {
 		sleep.For(ctx, backOff(s.roundTrip, min(w.keyRaces.losses, 5)))
 	}
@@ -172,8 +174,8 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 // queue. A waiter with high latency may find the key free in every read, and would otherwise never
 // join.
 func (w *waiter) needsEntry() bool {
-	// A reader first tries for a while to get in by closing the barrier. Once it joins the queue,
-	// all later readers have to queue too.
+	// A reader puts off joining the queue, since all later readers would then have to queue too.
+	// For maxPause, it tries to get the key by closing the barrier instead.
 	if w.want.Reader {
 		return time.Since(w.keyRaces.firstLossAt) > maxPause
 	}
@@ -181,11 +183,13 @@ func (w *waiter) needsEntry() bool {
 }
 
 // announceWaiting adds the queue mark to the lock's record, which tells the holder that somebody
-// waits. It also writes any change that call.admit has made to s. Waiters write nothing else to the
-// record of a held key, and one mark serves them all. A waiter that can't write the queue sets the
-// mark too, so that Inspect counts that waiter. If it is a writer, its mark also stops new readers.
+// waits. It also writes any change that call.admit has made to s. The mark is all that waiters
+// write to the record of a held key, and one mark stands for all waiters.
+//
+// Even a waiter that could not add itself to the queue sets the mark, so that Inspect counts it. If
+// that waiter is a writer, the mark also stops new readers.
 func (w *waiter) announceWaiting(ctx context.Context, s *state) error {
-	changed := *s // s stays as it is stored, unless the write succeeds
+	changed := *s // change a copy, so that s still matches the store if the write fails
 	queued := w.firstNumber > 0 && w.number >= max(s.next, 1)
 	refused := w.failures > 0 && s.next == 0
 	if s.shared() {
@@ -219,8 +223,8 @@ func (w *waiter) pause(ctx context.Context, s *state, joined, unchanged bool) {
 func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 	// Read when the lease or the reservation expires, since an expiry wakes nobody.
 	rest := max(s.left.term, s.left.park, s.left.turn)
-	// A coarse clock shows the same remaining time until its next tick. Keep a short remaining time
-	// from causing a busy loop.
+	// Set a minimum for the pause. A coarse clock shows the same remaining time until its next
+	// tick, so a very short remaining time would otherwise cause a busy loop.
 	rest = max(rest, min(w.opts.Poll, s.clockUncertainty()))
 
 	limit := min(rest+time.Millisecond, maxPause)
@@ -228,7 +232,8 @@ func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 		limit = min(limit, maxPauseDuringTurn(s.Turn.length()))
 	}
 	// After joining the queue, read again soon. The holder may have found the queue empty just
-	// before, and may now be removing the queue mark from the lock's record.
+	// before this waiter joined. It would then remove the queue mark from the lock's record, and
+	// not wake this waiter.
 	if joined {
 		limit = min(limit, max(w.opts.Poll, 2*s.roundTrip))
 	}
@@ -255,7 +260,9 @@ func (w *waiter) watch(ctx context.Context, s *state, limit time.Duration, uncha
 	if limited.Err() != nil {
 		return true
 	}
-	if w.woken && wokenInVain { // a Watch that never blocks must not cause a busy loop
+	// If Watch returns again after a wake-up that found nothing new, sleep for the rest of Poll.
+	// Otherwise a Watch that never blocks would cause a busy loop.
+	if w.woken && wokenInVain {
 		sleep.For(ctx, w.opts.Poll-time.Since(began))
 	}
 	return w.woken
@@ -274,8 +281,8 @@ func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
 	case s.next > 0 && len(s.TurnList) > 0: // not queued, so all queued waiters go first
 		ahead = maxQueueEntries
 	}
-	// If a client has more than crowd waiters, their longest pause grows, so that together they
-	// read no more often than crowd waiters would.
+	// If a client has more than 50 waiters, lengthen their longest pause in proportion, so that
+	// together they read no more often than 50 waiters would.
 	const crowd = 50
 	longest := w.opts.MaxPoll * time.Duration(max(w.waiters.Load(), crowd)) / crowd
 	ofFirst := min(w.opts.Poll+age/8, longest)

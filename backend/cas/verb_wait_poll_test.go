@@ -44,7 +44,8 @@ func TestPollPauseGrowsToItsLimitDuringALongHold(t *testing.T) {
 				mustAcquire(s.T, s.holder, newLease(key, "holder", time.Hour))
 				go b.Wait(s.Context(), newLease(key, "waiter", time.Minute))
 			}
-			// By now the pauses have grown. From 15 s on, a waiter also reads to renew its entry.
+			// Wait until the pauses have grown to their limit. The measurement has to end within
+			// 15 s, since from then on a waiter also reads to renew its queue entry.
 			time.Sleep(8 * time.Second)
 
 			store.reads.Store(0)

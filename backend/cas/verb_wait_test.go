@@ -169,8 +169,8 @@ func TestQueueEntryEndsByItself(t *testing.T) {
 // reacquireFromQueue replaces the fixture's hold by a hold that was granted from the queue, so that
 // the lock's record tells the next Release to serve the queue.
 func (s *heldKeyFixture) reacquireFromQueue() {
-	// Use a second client. A single client might record its release after its new grant, and would
-	// then have to read before its next release.
+	// Wait on a second client. If one client both released and waited, it might cache the released
+	// state after the new grant. Its next Release would then need an extra read.
 	next := s.newClient()
 	w := startWait(s.Context(), next, "waited")
 	s.releaseHolder()
@@ -547,7 +547,7 @@ func TestBarrier(t *testing.T) {
 func TestWaitersPollIfTheQueueIsRefused(t *testing.T) {
 	forbidden := errors.New("forbidden")
 	for name, test := range map[string]struct {
-		op          string // the request that fails for any other key than the lock's
+		op          string // the kind of request that fails for every key except the lock's own
 		err         error
 		maxRefusals int64
 	}{

@@ -32,8 +32,8 @@ type attempt struct {
 	readerGrant *readerGrant
 
 	// clockFloor is a lower bound for the next new token: the time in µs just before the entry was
-	// made, or zero. Later tokens grow with etcd's revision, which rises by less than one per µs,
-	// so they stay behind the clock.
+	// made, or zero. Tokens that start there never overtake the clock, since they then grow with
+	// etcd's revision, which rises by less than one per µs.
 	clockFloor backend.Token
 
 	// writeInDoubt is set while a request that changes or deletes the entry may be in flight.
@@ -104,7 +104,8 @@ func (a *attempt) endCall(l backend.Lease) {
 	s.byOwner[a.owner] = a
 }
 
-// dropReaderGrant withdraws the owner's readerGrant, so that later readers don't ask for its token.
+// dropReaderGrant removes the owner's readerGrant from the backend's list, so that later readers
+// don't try to share its token.
 func (a *attempt) dropReaderGrant() {
 	a.b.readers.remove(a.keys, a.readerGrant)
 	a.readerGrant = nil
@@ -120,7 +121,9 @@ func (a *attempt) newLease(ctx context.Context, ttl seconds) error {
 	return err
 }
 
-// markLeaseForRevocation notes that a request with a.lease may still give the owner an entry.
+// markLeaseForRevocation schedules a.lease to be revoked when the attempt ends. That is needed if a
+// request with this etcd lease may still give the owner an entry: the revocation undoes the
+// request, or makes it fail.
 func (a *attempt) markLeaseForRevocation() {
 	if !slices.Contains(a.leasesToRevoke, a.lease.id) {
 		a.leasesToRevoke = append(a.leasesToRevoke, a.lease.id)
@@ -173,8 +176,8 @@ func (a *attempt) settleRevocation(ctx context.Context) error {
 	return err
 }
 
-// discardParkLeases revokes the leases in a.parkLeases, except stored. No write of the owner's
-// entry may be pending.
+// discardParkLeases revokes the etcd leases in a.parkLeases, except the one whose ID is passed as
+// stored. It must not be called while a write of the owner's entry may be in flight.
 func (a *attempt) discardParkLeases(ctx context.Context, stored leaseID) {
 	for _, id := range a.parkLeases {
 		if id != stored {

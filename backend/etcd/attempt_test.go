@@ -21,8 +21,9 @@ func TestIsPermanentErrorExcludesOutagesAndEndedContexts(t *testing.T) {
 	wantEqual(t, "an ended context", isPermanentError(ended, ended.Err()), false)
 }
 
-// The attempt records that a Release got no reply. If it were forgotten, that Release could delete
-// the entry after a renewal. So it must be kept while the lease may last.
+// An attempt records that a Release got no reply. If the backend forgot the attempt, the delayed
+// Release could delete the entry after a later renewal. So the backend must keep the attempt for as
+// long as the lease may last.
 func TestAttemptIsRememberedWhileItsLeaseMayLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, owners := new(Backend), 0

@@ -20,9 +20,9 @@ import (
 	"github.com/distmutex/distmutex/internal/limit"
 )
 
-// cluster sends single requests. It uses the gRPC services on the client's connection, because the
-// client's own methods wait for a connection, hide why there is none, and repeat requests without
-// telling their caller.
+// cluster sends individual requests to etcd. It calls the gRPC services directly on the client's
+// connection. The client's own methods are unsuitable: they block until there is a connection, hide
+// why connecting fails, and repeat requests without telling their caller.
 type cluster struct {
 	client  *clientv3.Client
 	timeout time.Duration
@@ -96,8 +96,8 @@ func (c *cluster) askLeader(ctx context.Context, send requestFunc) error {
 	})
 }
 
-// withLimiterSlot calls ask. A request of Wait first waits for a slot in its session's limiter,
-// behind the session's renewals.
+// withLimiterSlot calls ask. If the request belongs to a Wait, withLimiterSlot first waits for a
+// slot in the session's limiter, where renewals have priority.
 func withLimiterSlot(ctx context.Context, ask func() error) error {
 	slot, err := limit.EnterPoll(ctx)
 	if err != nil {
@@ -111,14 +111,14 @@ func withLimiterSlot(ctx context.Context, ask func() error) error {
 	return err
 }
 
-// askMembers repeats a request until a member answers. The client sends each request to its next
-// endpoint, even if that member is frozen or cut off. Without the repeats, a call that needs
-// several requests would then always fail.
+// askMembers repeats a request until an etcd member answers. The client uses its endpoints in turn,
+// including any member that is frozen or cut off. Without the repeats, a call that needs several
+// requests would always reach that member, and fail.
 func (c *cluster) askMembers(ctx context.Context, by answeredBy, send requestFunc) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if c.client.Ctx().Err() != nil { // the client would repeat the request for seconds
+	if c.client.Ctx().Err() != nil { // fail now: a closed client would keep retrying for seconds
 		return errClosed
 	}
 	ctx = clientv3.WithRequireLeader(ctx) // a member that is cut off refuses at once
@@ -140,7 +140,7 @@ func (c *cluster) askMembers(ctx context.Context, by answeredBy, send requestFun
 			return err
 		case silent:
 			err = backend.Unavailable(fmt.Errorf("no answer within %v", c.timeout))
-			limit = limit * 3 / 2 // the whole cluster may be slow
+			limit = limit * 3 / 2 // wait longer next time, since the whole cluster may be slow
 		case refusal == nil:
 			refusal = fixedTokenError(c.client.Token, err)
 		}
@@ -162,7 +162,8 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, by answeredBy, s
 	defer cancel()
 	err = classifyError(send(ctx, c.connForRequest(l, by, end)))
 	deadline, _ := ctx.Deadline()
-	// The server can notice the deadline before ctx does.
+	// Check the time as well as ctx.Err, since the server can report the deadline before ctx has
+	// ended.
 	silent = ctx.Err() != nil || !time.Now().Before(deadline)
 	switch {
 	case !errors.Is(err, backend.ErrUnavailable):
@@ -170,8 +171,8 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, by answeredBy, s
 		c.roundTrip.Store(int64(time.Since(began)))
 	case !silent:
 		c.links.abandon(l)
-	// If the leader does not answer, the connection may still be fine. Don't redial, since the next
-	// member may be that very leader.
+	// If a request that only the leader can answer gets no reply, the connection may still be fine.
+	// Don't redial, since the new connection might lead to the unresponsive leader itself.
 	case by == onlyLeader:
 	case time.Since(began) >= c.timeout/10 && l.answers.Load() == answers:
 		c.links.redial(l)
@@ -191,8 +192,8 @@ func (c *cluster) connForRequest(l *link, by answeredBy, deadline time.Time) grp
 	return detachedConn{conn, c, deadline}
 }
 
-// txn sends a transaction, perhaps more than once. inFlight reports whether a copy got no answer,
-// so that it may have taken effect, or may do so later.
+// txn sends a transaction, perhaps more than once. inFlight is true if any of those requests got no
+// answer. Such a request may have taken effect already, or may do so later.
 func (c *cluster) txn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnResponse, inFlight bool, err error) {
 	// Detect hidden retries: even on the bare connection, etcd's client resends a request that a
 	// member or a proxy has cancelled.
@@ -237,10 +238,11 @@ func (c *cluster) revokeLease(ctx context.Context, id leaseID) error {
 	return err
 }
 
-// The leader answers the next two requests from its memory, without consensus. A leader that was
-// frozen or cut off does so even after another leader was elected. So an answer counts only if its
-// Raft term is at least raftTerm, which comes from a transaction that was sent during the same
-// call. A leader that is elected after that starts the lease anew by itself.
+// The leader answers timeToLive and keepAlive from its memory, without consensus. A former leader
+// that was frozen or cut off still answers after a new leader was elected. So both methods accept
+// an answer only if its Raft term is at least raftTerm, the term of a transaction that was sent
+// during the same call. An election after that transaction is harmless, since the new leader
+// restarts the lease's TTL by itself.
 
 // timeToLive returns the remaining time of an etcd lease, rounded down. It is negative if the lease
 // is gone.
@@ -311,10 +313,10 @@ func (c keepAliveConn) Invoke(ctx context.Context, method string, req, reply any
 	return err
 }
 
-// canKeepAlive reports whether a keep-alive is worth trying, since the client logs each keep-alive
-// that fails. It returns false while the leader is stalled, and after an answer that is typical of
-// etcd's gRPC proxy. Such an answer counts for only a minute, because a member that shuts down can
-// answer in the same way.
+// canKeepAlive reports whether a keep-alive is likely to work. Callers check it first, since the
+// client logs each keep-alive that fails. It returns false while the leader is stalled, and for a
+// minute after an answer that is typical of etcd's gRPC proxy. That answer counts for only a minute
+// because a member that is shutting down can answer in the same way.
 func (c *cluster) canKeepAlive() bool {
 	seen := c.proxySeenAt.Load()
 	behindProxy := seen != nil && time.Since(*seen) <= time.Minute

@@ -133,8 +133,8 @@ func wantErrorIs(t *testing.T, what string, got, want error) {
 	}
 }
 
-// A holder that trusted a deposed leader, or a lease that is gone, would overlap with the next
-// holder. So keepAlive must fail in both cases.
+// keepAlive must fail if the answer comes from a deposed leader, or says that the lease is gone.
+// Otherwise the holder would go on relying on the lock while the next holder has it.
 func TestAnswerAboutALeaseCountsOnlyFromTheLatestLeader(t *testing.T) {
 	for name, c := range map[string]struct {
 		raftTerm           uint64
@@ -281,7 +281,7 @@ func TestOnlyAFewRequestsOutlastTheirDeadlines(t *testing.T) {
 			defer pending.Add(-1)
 			return sleep(ctx, time.Hour)
 		}}).connect(t, "a")
-		for range 2 { // The second round needs the room that the first has given back.
+		for range 2 { // the second round checks that the first has freed its overdueSlots
 			for range 3 * maxOverdueRequests {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 				cluster.txn(ctx, &pb.TxnRequest{})

@@ -12,8 +12,8 @@ import (
 // This file contains the logic that ensures mutual exclusion and the order of tokens. Its functions
 // send no requests and read no clock.
 
-// maxClockToken is a time in the year 2112. A clock beyond it is wrong, and would use up the
-// tokens.
+// maxClockToken is the largest token that is taken from a clock: a time in the year 2112. A clock
+// that shows a later time is wrong, and following it would use up the tokens.
 const maxClockToken = 1 << 52
 
 // clockToken returns now as a token, in µs since 1970, as stores with time-based tokens would grant
@@ -105,14 +105,16 @@ func (e entry) revoked() entry {
 	return e
 }
 
-// noteWrite records whether a write of the owner's entry may still be in flight. An answered write
-// clears that flag, since the entry then no longer has the revision that earlier requests expect.
+// noteWrite sets a.writeInDoubt if a write of the owner's entry may still be in flight. A write
+// that etcd has answered clears the flag: the entry then no longer has the revision that earlier
+// writes expect, so they will fail if they arrive.
 func (a *attempt) noteWrite(err error, inFlight bool) {
 	a.writeInDoubt = err != nil && (a.writeInDoubt || inFlight)
 }
 
-// needsWrite reports whether next has to be written over the owner's entry in v before the call
-// returns.
+// needsWrite reports whether next has to replace the owner's entry in v before the call returns. It
+// has to if it differs, if its token needs a larger offset, or if an earlier write may still be in
+// flight and must be cancelled.
 func (a *attempt) needsWrite(v *view, next *entry) bool {
 	return *next != *v.own || v.offsetFor(next) != 0 || a.writeInDoubt
 }
@@ -128,9 +130,10 @@ type cleanupPlan struct {
 // planCleanup decides which of the attempt's etcd leases to revoke, and whether its lease and its
 // slot can be reused. holder is the lock's first entry, or nil.
 //
-// After a Revoke or a Transfer, holder is the owner's former entry, and still occupies the slot.
-// After a Revoke it also has the lease, which must neither end early nor be kept alive. In both
-// cases the owner is marked as spent, which makes its late requests fail.
+// After a Revoke or a Transfer, holder is the owner's former entry. It still occupies the slot, so
+// the slot can't be reused. After a Revoke, holder is also still bound to the etcd lease. Revoking
+// that lease would free the lock early, and reusing it would keep it alive, so it is left to
+// expire. In both cases the owner's late requests fail anyway, since the owner is marked as spent.
 func (a *attempt) planCleanup(holder *entry) cleanupPlan {
 	inUse := func(id leaseID) bool { return holder != nil && holder.lease == id }
 	return cleanupPlan{
@@ -159,10 +162,10 @@ func (q queue) unrevoked() queue {
 	return slices.DeleteFunc(slices.Clone(q), func(e *entry) bool { return e.Revoked })
 }
 
-// readersToRevoke returns the readers that hold the lock if one of them has the token, and
-// otherwise nil. begun says that this Revoke may have revoked some readers already. A revoked
-// reader then counts as a match too: the reader with the token may have left, but the hold is still
-// the same.
+// readersToRevoke returns all readers that hold the lock if one of them has the token, and
+// otherwise nil. begun is true if this Revoke may have revoked some readers already. It is then
+// enough that one of the holders is revoked: the reader with the token may have left meanwhile, but
+// the revoked reader shows that the hold is still the same.
 func (q queue) readersToRevoke(token backend.Token, begun bool) queue {
 	holders := q.holders()
 	isMeant := func(e *entry) bool {
@@ -178,9 +181,10 @@ func (q queue) readersToRevoke(token backend.Token, begun bool) queue {
 	return nil
 }
 
-// keysAhead returns the keys of the entries that e waits for, given the result of listAheadOp. That
-// list begins with e itself, unless e is a reader's entry. If the list begins with a later entry,
-// it may be incomplete, and the result is nil.
+// keysAhead returns the keys of the entries that e waits for. listed is the result of listAheadOp,
+// newest first. For a writer, listed normally begins with e itself, which is dropped. If listed
+// begins with an entry that is newer than e, some entries ahead of e may be missing, so keysAhead
+// returns nil.
 func (e *entry) keysAhead(listed []*mvccpb.KeyValue) []string {
 	switch {
 	case len(listed) > 0 && listed[0].CreateRevision == e.createRevision:

@@ -167,7 +167,7 @@ func TestWaiterReachesTheFrontBeforeItsTurn(t *testing.T) {
 		w.position.ahead = append(w.position.ahead, string(rune('a'+i)))
 	}
 	watched, _ := w.watchTarget()
-	// The watched entry is released, as were all entries before it.
+	// Simulate the release of the watched entry, and of all entries ahead of it in the queue.
 	w.position.ahead = w.position.ahead[:slices.Index(w.position.ahead, watched)]
 
 	// The waiter needs three round trips to start watching the queue, and each hand-over takes at

@@ -86,9 +86,10 @@ func isTLSFailure(message string) bool {
 	return strings.Contains(message, "x509: ") || strings.Contains(message, "tls: ")
 }
 
-// addHandshakeAdvice adds a likely reason to the error of a connection that has ended in its
-// handshake, unless a member has answered before. The error still counts as an outage, since a
-// proxy that reaches no member ends connections in the same way.
+// addHandshakeAdvice adds a likely reason to err if the connection ended during its handshake. It
+// adds nothing if any member has answered before. Even with the advice, the error counts as an
+// outage and not as a wrong configuration, since a proxy that can't reach any member ends
+// connections in the same way.
 func (c *cluster) addHandshakeAdvice(err error) error {
 	switch text := err.Error(); {
 	case c.roundTrip.Load() > 0:
@@ -103,8 +104,9 @@ func (c *cluster) addHandshakeAdvice(err error) error {
 	return err
 }
 
-// isBrokenStream recognizes a request that was cut short, for example by a proxy that has lost its
-// member. gRPC uses the same code for that as for a message that can't be decoded.
+// isBrokenStream reports whether an error message means that a request was cut short, for example
+// by a proxy that has lost its etcd member. The status code can't tell, since gRPC uses the same
+// code for a message that can't be decoded.
 func isBrokenStream(message string) bool {
 	return strings.Contains(message, "RST_STREAM") || strings.Contains(message, "without sending trailers") ||
 		strings.Contains(message, io.ErrUnexpectedEOF.Error())

@@ -49,11 +49,11 @@ type Options struct {
 	// third of Timeout. The default is 5 s.
 	Timeout time.Duration
 
-	// NoClockTokens keeps this process's clock from affecting tokens. By default, the first grant
-	// of a backend permanently raises the tokens of the whole prefix to at least the time in
-	// microseconds since 1970, so that tokens keep rising after a move from another store. Set
-	// NoClockTokens in all processes if tokens have to stay small. The order of tokens within the
-	// cluster never depends on a clock.
+	// NoClockTokens keeps this process's clock from affecting tokens. By default, a backend's first
+	// grant raises the tokens of all locks under Prefix to at least the current time in
+	// microseconds since 1970. That can't be undone, but it keeps tokens rising after a move from
+	// another store. Set NoClockTokens in all processes if tokens have to stay small. The order of
+	// tokens within the cluster never depends on a clock.
 	NoClockTokens bool
 }
 

@@ -13,20 +13,22 @@ import (
 // request.
 const abandonedRequestTimeout = time.Second
 
-// maxOverdueRequests limits the requests that keep running after their callers' deadlines. A
-// healthy program has only a few. When etcd is overloaded, every call would leave such a request,
-// and renewals would queue behind them all.
+// maxOverdueRequests limits the number of requests that keep running after their callers'
+// deadlines. A healthy program has only a few. Without the limit, every call to an overloaded etcd
+// would leave such a request behind, and renewals would have to wait for them all.
 const maxOverdueRequests = 8
 
-// detachedConn wraps a gRPC channel, so that a request keeps running when its caller gives up. The
-// caller sees a request without an answer, which its attempt undoes as usual.
+// detachedConn wraps a gRPC channel, so that a request keeps running when its caller gives up. To
+// the caller it looks like any other unanswered request, and is undone in the same way: see
+// attempt.
 type detachedConn struct {
 	grpc.ClientConnInterface
 	cluster  *cluster
 	deadline time.Time // no request runs past this time
 }
 
-// Invoke returns when ctx ends. After an error, reply may still be written to.
+// Invoke returns at the latest when ctx ends, but the request may keep running. So after an error,
+// the request may still write to reply.
 func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	if err := ctx.Err(); err != nil {
 		return status.FromContextError(err).Err()
@@ -39,7 +41,8 @@ func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any,
 	go func() {
 		defer c.cluster.running.End()
 		defer cancel()
-		// Cancel the request when the client closes, since a closed client would repeat it.
+		// Cancel the request when the etcd client is closed. Otherwise the closed client would keep
+		// retrying it.
 		defer context.AfterFunc(c.cluster.client.Ctx(), cancel)()
 		done <- c.ClientConnInterface.Invoke(own, method, req, reply, opts...)
 	}()
@@ -57,8 +60,8 @@ func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any,
 	return status.FromContextError(ctx.Err()).Err()
 }
 
-// admitOverdueRequest reports whether there is room for another overdue request. If so, the request
-// counts until its context ends.
+// admitOverdueRequest reports whether one more request may keep running after its caller's
+// deadline. If so, the request occupies one of the overdueSlots until its context ends.
 func (c *cluster) admitOverdueRequest(request context.Context) bool {
 	select {
 	case c.overdueSlots <- struct{}{}:

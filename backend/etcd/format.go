@@ -55,9 +55,9 @@ func (k lockKeys) entry(s slot) string { return k.queue() + string(s) }
 // readerSlotPrefix marks an entry's key as a reader's, and includes the version of the rules for
 // readers. It is part of the stored format, so all clients must agree on it.
 //
-// It sorts after all other entry keys, so a single range covers the entries that a reader has to
-// wait for. Unlike a field of the value, it survives a write by a client that does not support
-// readers.
+// Keys with this prefix sort after all other entry keys, so a single range covers the entries that
+// a reader has to wait for. The mark is in the key because a client that does not support readers
+// would drop it from the value when it rewrites the entry.
 const readerSlotPrefix = "~read1/"
 
 // keyRange is the half-open range of keys [from, to).
@@ -118,15 +118,16 @@ type record struct {
 	Term   leaseID     `json:"term"`          // the etcd lease that expires with the owner's term
 	Park   leaseID     `json:"park,omitzero"` // the etcd lease that expires with the park
 
-	// The token is Token if that is set, and otherwise the entry's create revision plus Offset. So
-	// the usual grant needs no second write.
+	// The entry's token is the field Token if that is set, and otherwise the entry's create
+	// revision plus Offset. The revision is known only after the entry is written, so deriving the
+	// token from it saves the usual grant a second write.
 	Offset int64         `json:"offset,omitzero"`
 	Token  backend.Token `json:"token,omitzero"`
 
 	Revoked bool `json:"revoked,omitzero"`
 
-	// Shown is the token that the holder passed with its description. Holds that share a lease have
-	// different tokens.
+	// Shown is the token that the holder passed with its description. It can differ from the
+	// entry's token, since successive holds on one lease each have their own.
 	Shown  backend.Token   `json:"shown,omitzero"`
 	Holder *backend.Holder `json:"holder,omitzero"`
 }
@@ -194,7 +195,8 @@ func (e *entry) shownToken() backend.Token { return cmp.Or(e.Shown, e.token()) }
 // belongsTo reports whether e exists and owner may use it.
 func (e *entry) belongsTo(owner ownerDigest) bool { return e != nil && e.Owner == owner && !e.Revoked }
 
-// encodeOffset pads the number, so that etcd's comparison of bytes orders offsets.
+// encodeOffset pads the offset with zeros, so that etcd, which compares bytes, orders offsets
+// numerically.
 func encodeOffset(offset int64) []byte { return fmt.Appendf(nil, "%d:%016d", formatVersion, offset) }
 
 // decodeOffset decodes a stored offset. It returns zero if kv is nil.

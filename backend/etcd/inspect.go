@@ -55,9 +55,9 @@ func (b *Backend) inspectQueue(ctx context.Context, q queue, raftTerm uint64) (b
 	}, nil
 }
 
-// longestTerm returns an upper bound for the remaining time of the readers' terms. It skips each
-// reader whose TTL is no longer than the result so far. While readers arrive or renew, that leaves
-// only a few to ask about.
+// longestTerm returns an upper bound for the remaining time of the readers' terms. It asks etcd
+// only about readers whose whole TTL exceeds the result so far. If some reader has recently arrived
+// or renewed, that takes only a few requests.
 func (b *Backend) longestTerm(ctx context.Context, readers queue, raftTerm uint64) (longest time.Duration, _ error) {
 	for _, e := range slices.Backward(readers) {
 		if e.TTL.duration() > longest {
@@ -98,9 +98,10 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	return b.wrapError(ctx, "describe", held.Key, b.lock(held.Key, digestOf(held)).describe(ctx, held, by))
 }
 
-// describe stores a description in the holder's entry. It sees only the lock's oldest entry. The
-// key of a later reader's entry is kept in the owner's attempt, which describe can't use because it
-// may run concurrently with the owner's other calls.
+// describe stores a description in the lock's oldest entry, if that is the owner's. For any later
+// reader it stores nothing, since it can't find that reader's entry. Only the owner's attempt knows
+// the entry's key, and describe must not use the attempt, because describe may run concurrently
+// with the owner's other calls.
 func (l lock) describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	v, err := l.read(ctx)
 	if err != nil {
@@ -160,8 +161,8 @@ type scanResult struct {
 	raftTerm uint64           // the Raft term in which the first page was read
 }
 
-// scan reads the entries whose keys begin with prefix. Each page is read at its own revision, so a
-// compaction does no harm.
+// scan reads the entries whose keys begin with prefix. It reads each page at the latest revision,
+// not at that of the first page, so a compaction during the scan can't make it fail.
 func (b *Backend) scan(ctx context.Context, prefix string) (scanResult, error) {
 	all := scanResult{queues: make(map[string]queue)}
 	req := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: rangeEnd(prefix), Limit: pageSize}
@@ -200,8 +201,9 @@ func (b *Backend) scan(ctx context.Context, prefix string) (scanResult, error) {
 	return all, nil
 }
 
-// readQueue returns the lock's entries. It leaves out entries that were created during the scan,
-// since such a reader might seem to hold the lock while it waits for a writer that the scan missed.
+// readQueue returns the lock's entries, except those that were created during the scan. Otherwise
+// the scan could see a new reader but miss the new writer ahead of it, and that reader would seem
+// to hold the lock.
 func (l lock) readQueue(ctx context.Context) (q queue, raftTerm uint64, _ error) {
 	read, err := l.b.scan(ctx, l.keys.queue())
 	for _, only := range read.queues {

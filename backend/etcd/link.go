@@ -19,9 +19,9 @@ type link struct {
 }
 
 // linkSelector chooses the link for the next request. It uses the client's link until that link
-// stops answering, as when a firewall has dropped its connections. gRPC would keep using those
-// connections until TCP gives up, and the client belongs to the program. So the backend then dials
-// one member itself, with the client's settings.
+// stops answering, as when a firewall has dropped its connections. Then it dials one member itself,
+// with the client's settings. That is necessary because gRPC would keep using the dead connections
+// until TCP gives up, and the backend must not reset a client that belongs to the program.
 type linkSelector struct {
 	client *clientv3.Client
 	shared *link // the client's own link
@@ -73,11 +73,11 @@ func (s *linkSelector) redial(silent *link) {
 	s.use(next)
 }
 
-// dial returns a channel to one member, with the settings and the auth token of client.
+// dial returns a gRPC channel to one member, with the settings and the auth token of client.
 //
-// A channel logs in through the Auth field of the client that has dialled it, and in the program's
-// client that field uses the channel that has stopped answering. So dial uses a copy of the client,
-// whose Auth uses the new channel.
+// It dials through a copy of the client, and points the copy's Auth field at the new channel. A
+// channel logs in through the Auth field of the client that dialled it. Without the copy, logins
+// would use the old channel, which has stopped answering.
 func dial(client *clientv3.Client, endpoint string) (*grpc.ClientConn, error) {
 	twin := shallowCopy(client)
 	conn, err := twin.Dial(endpoint)

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc"
 )
 
-// loginCoordinator lets only one request replace an auth token that has expired. Left alone, etcd's
-// client logs in for each request that was refused, and hundreds of bcrypt hashes take longer than
-// a term.
+// loginCoordinator lets only one request log in again when the auth token has expired. Without it,
+// etcd's client would log in once for each refused request. Each login costs a bcrypt hash, and
+// hundreds of those take longer than a lease's term.
 type loginCoordinator struct{ next atomic.Pointer[login] }
 
 // login is one attempt to replace an expired auth token.
@@ -40,9 +40,9 @@ type loginConn struct {
 	logins *loginCoordinator
 }
 
-// Invoke lets the client log in for the first request whose auth token is refused. It cancels the
-// other refused requests before the client logs in for them too, and sends them again after the
-// login.
+// Invoke sends a request, and makes sure that concurrent requests whose auth token is refused cause
+// only one login. The first such request lets etcd's client log in. Each of the others is cancelled
+// before the client can log in for it, and is sent again after the first login.
 func (c loginConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	for range maxLogins {
 		l := c.logins.next.Load()

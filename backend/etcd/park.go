@@ -8,8 +8,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Park binds the entry to an etcd lease for d. A new leader starts that lease anew, from its last
-// checkpoint if the cluster makes any, so an election prolongs a park.
+// Park binds the entry to an etcd lease that lasts for d. The park may last longer if etcd elects a
+// new leader, since that leader restarts the lease's countdown: from the last checkpoint if the
+// cluster makes checkpoints, and otherwise from the full duration.
 func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 	if err := cmp.Or(backend.ValidatePark(held, d), validateHolder(by)); err != nil {
 		return err
@@ -27,7 +28,9 @@ func (a *attempt) park(ctx context.Context, held backend.Lease, d seconds, by ba
 	}
 	var made leaseID // the park lease that this call has created
 	parked, err := a.update(ctx, v, func(e *entry, raftTerm uint64) error {
-		if made != 0 && e.Park == made { // a copy of the write has taken effect without an answer
+		// The entry is already parked by this call: an earlier request took effect, although it got
+		// no answer.
+		if made != 0 && e.Park == made {
 			return nil
 		}
 		e.Token = max(e.token(), held.Token)

@@ -7,8 +7,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// readerGrant identifies a reader that holds a lock. While it does, later readers of the same
-// backend get its token, so that a session can put all its readers under one lease.
+// readerGrant identifies a reader that holds a lock. As long as that reader holds the lock, later
+// readers of the same backend get the same token. That lets a session put all its readers under one
+// lease.
 type readerGrant struct {
 	key     string // the key of the reader's entry
 	created int64  // the entry's create revision
@@ -16,16 +17,17 @@ type readerGrant struct {
 	token   backend.Token
 }
 
-// readerGrants lists, for each lock and oldest first, the readers that one backend has granted and
-// not seen leave. They are only candidates for sharing a token: the transaction that writes a new
-// entry decides.
+// readerGrants lists, for each lock, the readers to which this backend has granted the lock and
+// which it has not seen leave, oldest first. A new reader may share the token of one of them. The
+// list is only a hint: the transaction that writes the new reader's entry decides whether the token
+// is shared.
 type readerGrants struct {
 	mu  sync.Mutex
 	all map[lockKeys][]*readerGrant
 }
 
-// oldest returns the lock's oldest grant, or nil if it has none. A newer grant is often about to be
-// released.
+// oldest returns the lock's oldest grant, or nil if it has none. The oldest is the best candidate
+// for sharing a token, since a newer grant is often about to be released.
 func (s *readerGrants) oldest(lock lockKeys) *readerGrant {
 	s.mu.Lock()
 	defer s.mu.Unlock()

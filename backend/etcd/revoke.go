@@ -11,12 +11,12 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Revoke marks the holder's entry, and leaves it on the etcd lease of the holder's term. So the
-// lock stays taken for as long as the holder can rely on it, even if a renewal is under way. left
-// is rounded up to whole seconds.
+// Revoke marks the holder's entry as revoked. The entry stays until the etcd lease of the holder's
+// term expires. So nobody else gets the lock while the holder may still rely on it, even if a
+// renewal is under way. left is rounded up to whole seconds.
 //
 // Readers may have different tokens. The token of any reader that still holds the lock revokes all
-// of them.
+// readers.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return 0, err
@@ -73,8 +73,8 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 // default.
 const revokeBatchSize = 64
 
-// revokeReaders marks the readers that hold the lock as revoked. The first transaction keeps new
-// readers out, so the loop comes to an end.
+// revokeReaders marks the readers that hold the lock as revoked. It repeats until none is left
+// unrevoked. New readers can't prolong that, since the first transaction keeps them out.
 func (l lock) revokeReaders(ctx context.Context, token backend.Token) (time.Duration, error) {
 	begun := false
 	for range maxConflictRounds {
@@ -123,26 +123,29 @@ func (l lock) markReadersRevoked(ctx context.Context, readers queue) (marked boo
 	return marked, nil
 }
 
-// unrevokedSince returns the condition that no owner of the lock was revoked or has transferred it
-// after the revision. It checks the "spent" keys, which every version of this package writes
-// together with a holder's entry. So while a reader holds the lock, a new such key means that a
-// reader of the same hold was revoked.
+// unrevokedSince returns the condition that the lock has had no Revoke and no Transfer after the
+// given revision. It checks the "spent" keys. Every version of this package writes such a key only
+// together with the entry of a current holder. So if a new "spent" key appears while a reader holds
+// the lock, a reader of the same hold was revoked.
 func (l lock) unrevokedSince(revision int64) *pb.Compare {
 	return unwrittenSince(prefixRange(l.keys.spent("")), revision)
 }
 
-// read is like lock.read, but a reader first revokes itself if another reader of the same hold was
-// revoked. That completes a Revoke that has failed halfway, or whose client does not support
-// readers and has marked only the oldest.
+// read is like lock.read. In addition, if the owner is a reader and another reader of the same hold
+// was revoked, read revokes the owner too. That completes a Revoke that has missed some readers:
+// either it failed halfway, or it came from a client that does not support readers and marks only
+// the oldest entry.
 func (a *attempt) read(ctx context.Context) (*view, error) {
 	if a.readerGrant == nil {
 		return a.lock.read(ctx)
 	}
-	// Check the reader's own "spent" key first. etcd stops at the first false condition, so a
-	// revoked reader does not load those keys of all other readers.
+	// Put the condition on the reader's own "spent" key first. etcd stops at the first false
+	// condition, so if this reader was revoked, etcd need not load the "spent" keys of all other
+	// readers.
 	unrevoked := []*pb.Compare{keyAbsent(a.keys.spent(a.owner)), a.unrevokedSince(a.readerGrant.since)}
-	// Skip reading the entries that could block this reader, since no entry can get ahead of one
-	// that was granted. After a Revoke there are many: one barrier entry for each other reader.
+	// Don't read the entries that block readers. None of them can get ahead of this reader's entry,
+	// which was already granted. And after a Revoke there would be many to read: one barrier entry
+	// for each other reader.
 	look := a.viewOpsWith(getOp(a.keys.queue()))
 	for range maxConflictRounds {
 		resp, _, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: unrevoked, Success: look, Failure: look})
@@ -153,7 +156,8 @@ func (a *attempt) read(ctx context.Context) (*view, error) {
 		switch {
 		case err != nil:
 			return nil, err
-		// In this case the granted entry is gone.
+		// The entry with which this reader was granted the lock is gone, so fall back to an
+		// ordinary read.
 		case v.first == nil || v.first.createRevision != a.readerGrant.created:
 			return a.lock.read(ctx)
 		case resp.Succeeded || v.own == nil:
@@ -167,9 +171,11 @@ func (a *attempt) read(ctx context.Context) (*view, error) {
 }
 
 // revokeReadersTxn returns a transaction that revokes each reader whose entry is unchanged. The
-// argument spent is an etcd lease: until it expires, those owners can't acquire again. New readers
-// don't see that other readers were revoked. So the transaction also adds a barrier entry for each
-// revoked reader, which keeps new readers out until that reader's entry expires.
+// revoked owners can't acquire again until the etcd lease spent expires.
+//
+// The transaction also adds a barrier entry for each revoked reader, which keeps new readers out
+// until the revoked reader's entry expires. Without it, new readers would get the lock, since they
+// don't see that other readers were revoked.
 func (l lock) revokeReadersTxn(readers queue, spent leaseID) *pb.TxnRequest {
 	all := new(pb.TxnRequest)
 	for _, e := range readers {

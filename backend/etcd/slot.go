@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// slot is the last part of an entry's key. Slots are reused because, until a compaction, etcd
-// visits every deleted key of a queue whenever it reads that queue.
+// slot is the last part of an entry's key. Slots are reused to keep the number of deleted keys
+// small: until a compaction, etcd visits every deleted key of a queue whenever it reads that queue.
 type slot string
 
 // firstSlot is the slot of a writer that does not wait: its entry is created only if the queue is

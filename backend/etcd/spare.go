@@ -20,8 +20,9 @@ func (l lease) age(now time.Time) time.Duration {
 	return max(now.Sub(l.renewed), now.Round(0).Sub(l.renewed.Round(0)))
 }
 
-// spareLeases are etcd leases without an entry. Reusing them saves two of the four writes of a
-// Lock and its Unlock. Nobody keeps them alive, so they expire when they are not needed.
+// spareLeases holds etcd leases to which no entry is attached. Reusing such a lease saves two of
+// the four writes that a Lock and its Unlock need. Nobody keeps spare leases alive, so unused ones
+// expire.
 type spareLeases struct {
 	mu     sync.Mutex
 	all    []lease
@@ -62,7 +63,7 @@ func (s *spareLeases) add(l lease) bool {
 	return true
 }
 
-// close returns all leases, and refuses later ones.
+// close removes and returns all spare leases. After that, add keeps no more leases.
 func (s *spareLeases) close() []lease {
 	s.mu.Lock()
 	defer s.mu.Unlock()

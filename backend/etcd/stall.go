@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// leaderStall is a circuit breaker for keep-alives. Only the leader answers those, and it answers
-// none while it defragments its database. It still leads, so the other members take writes, and an
-// entry can move to a new lease instead.
+// leaderStall is a circuit breaker for keep-alives. Only etcd's leader answers keep-alives, and it
+// answers none while it defragments its database. It remains the leader, and the other members
+// still accept writes. So during a stall, an entry can be renewed by moving it to a new etcd lease.
 type leaderStall struct {
 	timeout time.Duration // Options.Timeout
 
@@ -17,11 +17,12 @@ type leaderStall struct {
 }
 
 // silenceLimit returns how long a keep-alive may go unanswered before the leader counts as stalled.
-// The limit leaves the caller time to renew with a new etcd lease instead. It is longer if all
-// answers are slow, since those writes would then only add to the load.
+// The limit is short enough that the caller can still renew by moving to a new etcd lease. It grows
+// with the round trip: if all answers are slow, the writes for a new lease would only add to the
+// load.
 func (s *leaderStall) silenceLimit(ctx context.Context, roundTrip time.Duration) time.Duration {
-	// Leave time for two tries of askMembers. The first may go to a frozen member, which does not
-	// mean that the leader is stalled.
+	// A quarter of the time-out leaves room for two tries of askMembers. One unanswered try does
+	// not show that the leader is stalled, since it may have gone to a frozen member.
 	patience := s.timeout / 4
 	if deadline, ok := ctx.Deadline(); ok {
 		patience = min(patience, time.Until(deadline)/2)
@@ -37,8 +38,9 @@ func (s *leaderStall) blocks() bool {
 	return time.Now().Before(s.nextProbe)
 }
 
-// admit reports whether a keep-alive may be sent. During a stall, it admits one keep-alive in each
-// Timeout as a probe. More probes would use up the little time that a repeated renewal has left.
+// admit reports whether a keep-alive may be sent. During a stall, it admits only one keep-alive per
+// Options.Timeout, to find out whether the stall is over. With more such probes, a renewal that is
+// being retried would waste its little remaining time on another unanswered keep-alive.
 func (s *leaderStall) admit() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

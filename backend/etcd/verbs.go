@@ -202,9 +202,9 @@ func (a *attempt) refuse(ctx context.Context, qv queueView, want backend.Lease) 
 	if _, err := a.leave(ctx, qv.own, qv.first); err != nil {
 		return backend.Lease{}, err
 	}
-	// There is no holder to report. Either the lock is free and the owner was revoked or has
-	// transferred its lease, or the owner is a reader, and the writer that it sees may only be
-	// waiting.
+	// Return ErrHeld without the holder's token in two cases. If there is no first entry, the lock
+	// is free, and the owner is refused because it was revoked or has transferred its lease. If the
+	// owner is a reader, the writer that it sees may be a waiter rather than the holder.
 	if qv.first == nil || a.reader {
 		return backend.Lease{}, backend.ErrHeld
 	}
@@ -299,8 +299,9 @@ func (a *attempt) restartTerm(ctx context.Context, e *entry, ttl seconds, raftTe
 	return nil
 }
 
-// prolong sends a keep-alive for the etcd lease of e's term, if the length of that lease is ttl. In
-// either case it reports whether the lease lasts for ttl from now.
+// prolong reports whether the etcd lease of e's term lasts for at least ttl from now. If the
+// lease's TTL equals ttl, prolong first renews it with a keep-alive. Otherwise it only asks for the
+// lease's remaining time.
 func (a *attempt) prolong(ctx context.Context, e *entry, ttl seconds, raftTerm uint64) (lasts bool, _ error) {
 	if e.TTL != ttl {
 		left, err := a.b.cluster.timeToLive(ctx, e.Term, raftTerm)
@@ -370,8 +371,9 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	if own == nil {
 		v, err := a.read(ctx)
 		if isPermanentError(ctx, err) && held.Token == 0 && len(a.leasesToRevoke) == 0 {
-			// Nothing was written, for example because of a wrong password. So don't make the
-			// caller try again.
+			// The read has failed permanently, for example because of a wrong password. But this
+			// attempt has written nothing, so there is nothing to release. Drop the error, so that
+			// the caller does not retry.
 			return a.cleanUp(ctx, nil)
 		}
 		if err != nil {
@@ -384,8 +386,8 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	if err != nil || d.deleted {
 		return err
 	}
-	// A reader does not see other readers, so the writer that it saw may only be waiting for them.
-	// Read the whole lock to find the real holder.
+	// A reader's view omits other readers. So the writer that this reader saw may not hold the
+	// lock, but be waiting for those readers. Read the whole lock to find the real holder.
 	if a.reader && d.heldByOtherOrRevoked && held.Token != 0 {
 		v, err := a.b.lock(held.Key, "").read(ctx)
 		if err != nil {
@@ -398,8 +400,9 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	}
 	err = backend.ReleaseAnswer(held, d.heldByOtherOrRevoked)
 	if err != nil && d.perhapsDeleted {
-		// An unanswered request of this call may have freed the lock. Let package mutex decide
-		// whether the lock was lost, since it knows how long the lease was valid.
+		// An unanswered request of this call may have freed the lock, so mark the error as
+		// Repeated. Package mutex then decides whether the lock was lost, since it knows how long
+		// the lease was valid.
 		return backend.Repeated(err)
 	}
 	return err
@@ -421,7 +424,7 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d leaveResult, 
 		if round == maxConflictRounds {
 			return d, errEntryKeepsChanging
 		}
-		a.entry = own // remember the attempt even after an error
+		a.entry = own // with an entry, endCall keeps the attempt even if the delete fails
 		park = own.Park
 		resp, inFlight, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: entryUnchanged(own), Success: ops(deleteKey(own.key)), Failure: a.viewOps()})
 		if err != nil {
@@ -448,8 +451,9 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d leaveResult, 
 	}
 	a.b.discardLease(ctx, park)
 	d.heldByOtherOrRevoked = first != nil
-	// After a Revoke or a Transfer the entry still exists, but is no longer the owner's. So compare
-	// the create revisions to see whether it is really gone.
+	// An unanswered delete may have succeeded only if its entry is really gone. It is not enough
+	// that the owner has no entry now: after a Revoke or a Transfer, the entry still exists but is
+	// no longer the owner's. So compare the create revisions.
 	d.perhapsDeleted = unanswered != 0 && (first == nil || first.createRevision != unanswered)
 	return d, nil
 }

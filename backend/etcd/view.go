@@ -147,6 +147,6 @@ func (l lock) storeOps(e *entry, v *view) []*pb.RequestOp {
 	}
 }
 
-// maxConflictRounds bounds the loops that write again after a conflict. Only the owner's own
-// Describe and an operator write an entry, so a second round is rare.
+// maxConflictRounds limits how often a write is tried if it keeps conflicting. Conflicts are rare,
+// since the only other writers of an entry are the owner's own Describe and an operator.
 const maxConflictRounds = 8

@@ -11,10 +11,10 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// queueFrontSize is how many waiters at the front of a queue watch the whole queue. They learn of
-// their turn from its events, so a hand-over needs no request. Each other waiter watches a single
-// entry, and reads the queue when that entry is deleted. That bounds the events that a release
-// causes.
+// queueFrontSize is how many waiters at the front of a queue watch the whole queue. The events of
+// that watch tell them when their turn has come, so a hand-over needs no request. Every waiter
+// further back watches a single entry, and reads the queue when that entry is deleted. That limits
+// the number of events that a release causes.
 //
 // A reader never counts as being at the front, since any number of readers may wait for the same
 // entry.
@@ -54,8 +54,9 @@ func (a *attempt) decodeQueueView(resp *pb.TxnResponse, lookedAhead bool) (queue
 // waits for no other reader. The term of that grant may be up to an eighth shorter than want.TTL.
 // If the waiter's own entry expires, as when its process is paused, Wait returns a hint.
 //
-// A waiter keeps its place through an election, and through an outage of up to twice
-// Options.Timeout. If it can't watch the queue, it finds its turn when it renews its entry.
+// A waiter keeps its place through an election of etcd's leader, and through an outage of up to
+// twice Options.Timeout. A waiter that can't watch the queue notices that its turn has come only
+// when it next renews its entry.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
@@ -157,8 +158,8 @@ func (w *waiter) step(ctx context.Context) error {
 	if due <= 0 {
 		return w.renew(ctx)
 	}
-	// A repeated Wait finds its existing entry without reading the entries ahead of it. Read them
-	// now.
+	// If the entries ahead are unknown, read them now. That happens when a repeated Wait has found
+	// its existing entry, without reading the rest of the queue.
 	if len(w.position.ahead) == 0 {
 		return w.refresh(ctx)
 	}
@@ -177,7 +178,8 @@ func (w *waiter) step(ctx context.Context) error {
 		switch {
 		case !ok:
 			w.stopWatch()
-		// A watch that was created at a later revision may have missed an event.
+		// If the watch began at a later revision than the waiter's last read, it may have missed an
+		// event. So read the queue again.
 		case resp.Created && resp.GetHeader().GetRevision() > w.position.revision:
 			return w.refresh(ctx)
 		case !w.position.apply(resp.Events):
@@ -187,10 +189,11 @@ func (w *waiter) step(ctx context.Context) error {
 	}
 }
 
-// renewInterval returns the time between renewals of the waiter's entry. It is shorter at the front
-// of the queue, so that most of the TTL is left when the waiter gets the lock, but only if
-// keep-alives work, since renewals otherwise need writes. It also bounds the delay that an
-// unresponsive watch causes.
+// renewInterval returns the time between renewals of the waiter's entry. Each renewal also reads
+// the queue, so the interval bounds the delay that an unresponsive watch causes.
+//
+// A waiter at the front of the queue renews more often, so that most of the TTL is left when it
+// gets the lock. It does not if keep-alives don't work, since each renewal then needs writes.
 func (w *waiter) renewInterval() time.Duration {
 	every := min(w.ttl/3, 5*time.Second)
 	if w.position.atFront() && w.b.cluster.canKeepAlive() {
@@ -230,10 +233,10 @@ func (w *waiter) refresh(ctx context.Context) error {
 	return w.updatePosition(resp)
 }
 
-// refreshOps returns the operations that read the waiter's position. For a writer they skip the
-// holder's entry, since etcd would load the whole queue to find it; the view then has a first entry
-// only if it is the owner's. A reader can't skip that entry, since a reader that sees no writer
-// counts as a holder.
+// refreshOps returns the operations that read the waiter's position. For a writer they don't read
+// the holder's entry, since etcd would load the whole queue to find it. A writer's view therefore
+// has its field first set only if the writer itself is first. A reader has to read that entry: if
+// its view showed no writer, the reader would count as a holder.
 func (w *waiter) refreshOps() []*pb.RequestOp {
 	look := w.viewOps()
 	if !w.reader {
@@ -249,7 +252,8 @@ func (w *waiter) updatePosition(resp *pb.TxnResponse) error {
 	switch {
 	case err != nil:
 		return err
-	// A late request has made this entry, after the original entry had expired.
+	// The waiter's original entry has expired, and a delayed request has created this one. Treat
+	// the waiter as having no entry.
 	case qv.own != nil && qv.own.createRevision != w.position.own.createRevision:
 		qv.own = nil
 	case qv.ahead != nil && len(qv.ahead) == 0:
@@ -270,8 +274,9 @@ func (w *waiter) renew(ctx context.Context) error {
 		// Replace the watch: creating a new one tests the stream.
 		w.stopWatch()
 	}
-	// Send no keep-alive while an earlier rebind may be in flight, since that write would move the
-	// entry off the lease that was kept alive.
+	// While an earlier rebind may still be in flight, rebind again instead of sending a keep-alive.
+	// The delayed write would move the entry to another etcd lease, so the keep-alive would have
+	// renewed the wrong one.
 	err := errNoKeepAlive
 	if !w.writeInDoubt {
 		_, err = w.b.cluster.keepAlive(ctx, w.position.own.lease, w.position.raftTerm)
@@ -281,8 +286,8 @@ func (w *waiter) renew(ctx context.Context) error {
 	}
 	switch {
 	case isLeaseGone(err):
-		// Make the caller retry. Either its next read finds that the entry is gone, or the next
-		// rebind uses another etcd lease.
+		// The etcd lease has expired, so return an error that makes awaitTurn retry. The retry
+		// either finds that the entry is gone, or rebinds it to another etcd lease.
 		return errEntryKeepsChanging
 	case err != nil:
 		return err

@@ -16,20 +16,20 @@ type watch struct {
 	key      string
 	isPrefix bool
 
-	// responses receives the server's responses. The first says from which revision on the watch
-	// reports. The channel is closed when the watch has ended by itself, so the events never have a
-	// gap. Nothing arrives while there is no stream.
+	// responses receives the server's responses. The first response gives the revision at which the
+	// watch begins. If the watch ends without being removed, the channel is closed instead of
+	// resuming later, so the events never have a gap. Nothing arrives while there is no stream.
 	responses chan *pb.WatchResponse
 
 	id int64 // the watch's ID on its stream; only watchStream uses it
 }
 
-// watcher carries all watches of a backend on one gRPC stream, which stays open when it is idle,
-// because a client with a password logs in for each new stream.
+// watcher carries all watches of a backend on one gRPC stream. The stream stays open when it is
+// idle, because a client with a password logs in for each new stream.
 //
-// The stream is replaced if the server refuses a watch, as it does when the stream's auth token has
-// expired, or does not confirm one, as when the member is frozen. The client's own Watcher does
-// neither.
+// Unlike the client's own Watcher, it replaces the stream in two cases:
+//   - The server refuses a watch, as it does when the stream's auth token has expired.
+//   - The server does not confirm a watch, as when the member is frozen.
 type watcher struct {
 	parent  context.Context
 	open    func(context.Context) (_ pb.Watch_WatchClient, done func(), _ error)
@@ -88,7 +88,7 @@ func (w *watcher) signal() {
 	}
 }
 
-// close ends the stream for good. Later watches stay silent.
+// close ends the stream permanently. Watches that are added later receive no events.
 func (w *watcher) close() {
 	w.mu.Lock()
 	w.closed = true
@@ -99,7 +99,8 @@ func (w *watcher) close() {
 	w.wg.Wait()
 }
 
-// run opens one stream after the other, more slowly while they fail, until none is needed.
+// run serves a stream, and opens a new one whenever it ends, until no watch needs a stream. The
+// pause between streams grows while they keep failing.
 func (w *watcher) run(ctx context.Context) {
 	for pause := retryPause; ; pause = min(2*pause, max(w.timeout, retryPause)) {
 		began := time.Now()
@@ -113,8 +114,8 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
-// continueOrStop reports whether run has to open another stream. If not, it records that run has
-// ended.
+// continueOrStop returns true if run has to open another stream, which it does if may is true and
+// watches are waiting to be sent. Otherwise it records that run has ended.
 func (w *watcher) continueOrStop(may bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -146,7 +147,8 @@ func (w *watcher) serve(ctx context.Context) {
 	defer receiver.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// This timer runs while the server owes an answer.
+	// This timer ends the stream if the server takes too long to answer. It runs only while an
+	// answer is outstanding.
 	silence := time.AfterFunc(w.timeout/2, cancel)
 	defer silence.Stop()
 	stream, done, err := w.open(ctx)
@@ -192,8 +194,9 @@ func (w *watcher) serve(ctx context.Context) {
 	}
 }
 
-// watchStream is the state of one stream. It creates one watch at a time, because etcd's gRPC proxy
-// chooses the IDs itself and confirms in any order. It ignores errors of Send, which Recv gets too.
+// watchStream is the state of one stream. It creates one watch at a time, so that it knows which
+// watch a confirmation belongs to: etcd's gRPC proxy chooses the IDs itself, and confirms in any
+// order. It ignores errors of Send, since Recv then fails too.
 type watchStream struct {
 	stream            pb.Watch_WatchClient
 	watches           map[int64]*watch
@@ -201,8 +204,8 @@ type watchStream struct {
 	cancelOnceCreated bool   // the watch being created was removed meanwhile
 }
 
-// create watches from the current revision. A watch from an earlier one would get its events up to
-// 100 ms late, or find them compacted.
+// create asks etcd to start the watch x at the current revision. A watch that started at an earlier
+// revision would get its events up to 100 ms late, or find them compacted.
 func (s *watchStream) create(x *watch) {
 	req := &pb.WatchCreateRequest{Key: []byte(x.key), Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}}
 	if x.isPrefix {
@@ -248,7 +251,7 @@ func (s *watchStream) deliver(resp *pb.WatchResponse) bool {
 	}
 	select {
 	case x.responses <- resp:
-	default: // one slow waiter must not hold up the others
+	default: // cancel the watch, so that one slow waiter does not hold up the others
 		s.cancel(x)
 	}
 	return true

@@ -14,10 +14,10 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// check implements Backend.Check. It runs the self-test of package cas, which ordinary locking
-// skips, since the API server is known to honor the conditions of writes. A Role that lists its
-// Leases by name forbids that test. In that case check asks the server whether the user may lock
-// any of those Leases.
+// check implements Backend.Check by running the self-test of package cas. Ordinary locking skips
+// that test, since the API server is known to honor the conditions of writes. A Role that allows
+// only Leases with certain names forbids the test's requests. In that case check instead asks the
+// server whether the user may lock any of the named Leases.
 func (s *store) check(ctx context.Context) error {
 	tested, err := cas.New(s, &cas.Options{Timeout: s.opts.Timeout, Retain: -1})
 	if err != nil {

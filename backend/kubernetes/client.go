@@ -53,11 +53,12 @@ type client struct {
 const maxInFlight = 64
 
 // abandonedRequestTimeout is how long a request may run, counted from its start, if its caller has
-// cancelled the call. Cancelling the request itself would cost an HTTP/1 connection, and the API
-// server would log an error.
+// cancelled the call. The request is allowed to finish because cancelling it would close an HTTP/1
+// connection, and the API server would log an error.
 //
-// A deadline ends the request at once. Deadlines pass when the server is overloaded, and the
-// requests that nobody awaits would then make the next callers miss their deadlines too.
+// If the caller's deadline passes instead, the request ends at once. A missed deadline suggests an
+// overloaded server, and abandoned requests would add to the load, so that the next callers miss
+// their deadlines too.
 const abandonedRequestTimeout = time.Second
 
 var errClosed = backend.ClientClosed(errors.New("the backend is closed"))
@@ -82,13 +83,15 @@ func newClient(config *rest.Config, namespace string, timeout time.Duration) (*c
 	if own.UserAgent == "" {
 		own.UserAgent = rest.DefaultKubernetesUserAgent()
 	}
-	// With a Dial of its own, the client shares no connection with the program's other clients.
+	// Set a Dial function, so that client-go does not share this client's connections with the
+	// program's other clients.
 	dial := own.Dial
 	if dial == nil {
 		dial = (&net.Dialer{Timeout: 30 * time.Second}).DialContext
 	}
 	own.Dial = connrotation.NewDialerWithTracker(func(ctx context.Context, network, address string) (net.Conn, error) {
-		// Package net/http goes on dialling after its request has ended.
+		// Cancel the dial when the client's lifetime ends. Package net/http would keep dialling
+		// even after the request has ended.
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(c.lifetime, cancel)()
@@ -233,7 +236,8 @@ func (c *client) closeConnsIfSilent(sent time.Time) {
 	}
 }
 
-// start runs f in a goroutine that Close waits for, unless the client is closed.
+// start runs f in a goroutine that Close waits for. If the client is closed, start returns false
+// without running f.
 func (c *client) start(f func()) bool {
 	if !c.running.Begin() {
 		return false

@@ -28,8 +28,9 @@ func statusOf(err error) metav1.Status {
 }
 
 // isAboutLease reports whether the reply comes from the API server itself, and is about the Lease.
-// Proxies use the same status codes, and so do errors about a namespace or a quota. A delete's
-// failed precondition names the kind (Lease), and other replies name the resource (leases).
+// The status code can't tell, since proxies and errors about a namespace or a quota use the same
+// codes. So it checks Details.Kind, which is "Lease" if a delete's precondition failed, and
+// "leases" in other replies.
 func isAboutLease(err error) bool {
 	details := statusOf(err).Details
 	if details == nil || apierrors.IsUnexpectedServerError(err) {
@@ -43,7 +44,8 @@ func isMissing(err error) bool { return apierrors.IsNotFound(err) && isAboutLeas
 // isConflict reports whether a write was refused because the Lease is not in the expected state.
 func isConflict(err error) bool {
 	status := statusOf(err)
-	// The server refuses a patch that would change the UID as invalid.
+	// If the Lease has another UID than the patch expects, the server reports the patch as invalid.
+	// Count that as a conflict too.
 	if status.Reason == metav1.StatusReasonInvalid && status.Details != nil {
 		return slices.ContainsFunc(status.Details.Causes, func(c metav1.StatusCause) bool { return c.Field == "metadata.uid" })
 	}
@@ -124,9 +126,9 @@ type denialTracker struct {
 	lastReadNotDenied bool // if set, the next denial begins a grace period
 }
 
-// classifyError marks err as ErrUnavailable if credentials that worked before are rejected, since
-// they have probably just expired. The server's reply is the same for an expired token as for a
-// wrong token. Other errors are left to the function classifyError.
+// classifyError is like the function classifyError, but also marks err as ErrUnavailable if the
+// server rejects credentials that worked before. Those have probably just expired. The reply alone
+// can't show that, since it is the same for an expired token as for a wrong one.
 func (d *denialTracker) classifyError(err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -143,8 +145,8 @@ func (d *denialTracker) classifyError(err error) error {
 func (d *denialTracker) mayBeTemporary(key string, err error) bool {
 	denied := apierrors.IsUnauthorized(err) || apierrors.IsForbidden(err)
 	if denied && strings.HasPrefix(key, "distmutex-") {
-		// A Role that lists its Leases by name always forbids the backend's internal records, such
-		// as queues. So this denial is not temporary.
+		// Never treat a denial of an internal record, such as a queue, as temporary. A Role that
+		// allows only Leases with certain names forbids those records permanently.
 		return false
 	}
 	d.mu.Lock()
@@ -156,8 +158,8 @@ func (d *denialTracker) mayBeTemporary(key string, err error) bool {
 	return denied && time.Now().Before(d.graceEnds)
 }
 
-// isBrokenConnection recognizes the failures that backend.WrapError does not. net/http exports no
-// types for most errors of HTTP/2.
+// isBrokenConnection recognizes the connection failures that backend.WrapError misses. It matches
+// their texts, since net/http exports no types for most errors of HTTP/2.
 func isBrokenConnection(err error) bool {
 	text := err.Error()
 	return utilnet.IsProbableEOF(err) || utilnet.IsTimeout(err) ||

@@ -38,10 +38,10 @@ type Options struct {
 
 	// Skew is the largest difference between the clocks of the cluster's API servers, and of any
 	// proxy that sets the Date header of their replies. It is at most an hour, and the default is
-	// 1 s. A larger difference can end a term early.
+	// 1 s. If the clocks differ by more than Skew, a term can end early.
 	//
-	// If Skew is negative, this client does not use those clocks. It then gets a dead holder's lock
-	// only after it has seen it for a whole term, and deletes no Leases.
+	// If Skew is negative, this client does not use those clocks. It then deletes no Leases, and
+	// takes a dead holder's lock only after it has seen that lock go unrenewed for a whole term.
 	Skew time.Duration
 
 	// Name names the cluster in errors. The default is "Kubernetes namespace" followed by the

@@ -145,7 +145,9 @@ func mustAcquire(t *testing.T, b backend.Backend, key string) backend.Lease {
 	t.Helper()
 	held, err := b.Acquire(t.Context(), newLease(key, "holder"))
 	wantErrorIs(t, err, nil)
-	synctest.Wait() // the write starts a sweep, which must not meet the test's next fault
+	// The write starts a sweep. Let the sweep finish, or it could run into the next fault that the
+	// test injects.
+	synctest.Wait()
 	return held
 }
 
@@ -350,8 +352,9 @@ func TestLockRetriesOnlyDenialsThatMayBeTemporary(t *testing.T) {
 		},
 	} {
 		// deny makes the server unreachable for the duration down, and then makes it deny one HTTP
-		// method for the duration denied. An API server that starts answers 403 until it has read
-		// the Roles, and client-go replaces a plugin's credentials only after a 401.
+		// method for the duration denied. Such temporary denials occur in practice: an API server
+		// that is starting answers 403 until it has read the Roles, and client-go replaces a
+		// plugin's credentials only after a 401.
 		deny := func(f *fakeAPIServer, method string, down, denied time.Duration) {
 			began := time.Now()
 			f.setIntercept(func(r *http.Request) (*http.Response, error) {
@@ -364,8 +367,8 @@ func TestLockRetriesOnlyDenialsThatMayBeTemporary(t *testing.T) {
 				return nil, nil
 			})
 		}
-		// lock checks that a Lock ends after about the given time, with the denial or without an
-		// error.
+		// lock checks that a Lock returns when about the duration after has passed. The Lock must
+		// fail with the denial if denied is true, and succeed otherwise.
 		lock := func(t *testing.T, b *cas.Backend, after time.Duration, denied bool) {
 			t.Helper()
 			s, err := mutex.NewSession(b, nil)
@@ -405,7 +408,9 @@ func TestLockRetriesOnlyDenialsThatMayBeTemporary(t *testing.T) {
 			f := newFakeAPIServer()
 			b := mustOpen(t, f.config(), nil)
 			deny(f, "GET", 0, 40*time.Second)
-			if name == "401" { // a token may have expired, and be replaced at any time
+			// Lock keeps retrying after a 401, since the auth token may just have expired, and may
+			// be replaced at any time.
+			if name == "401" {
 				lock(t, b, 40*time.Second, false)
 			} else {
 				lock(t, b, 30*time.Second, true)
@@ -683,8 +688,9 @@ func TestSilentConnectionIsReplaced(t *testing.T) {
 	}
 }
 
-// The last reply arrives just after a second request was sent, which is never answered. The client
-// must count the silence from that reply, and close the connection.
+// The client sends two requests. The first is answered just after the second was sent, and the
+// second is never answered. The client must measure the time without replies from that one answer,
+// and close the connection.
 func TestSilenceCountsFromTheLastReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, err := newClient(newFakeAPIServer().config(), "locks", 5*time.Second)

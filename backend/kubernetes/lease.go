@@ -44,7 +44,8 @@ func LeaseName(key string) string {
 	if !strings.HasPrefix(key, digestPrefix) && len(validation.IsDNS1123Subdomain(key)) == 0 {
 		return key
 	}
-	// Only ASCII is folded, since Unicode's tables change between versions of Go.
+	// Convert only ASCII letters to lower case. Unicode's case tables change between versions of
+	// Go, so clients could otherwise disagree on the name.
 	readable := nonNameChars.ReplaceAllString(strings.Map(func(r rune) rune {
 		if 'A' <= r && r <= 'Z' {
 			return r + 'a' - 'A'
@@ -56,8 +57,8 @@ func LeaseName(key string) string {
 	return digestPrefix + strings.TrimPrefix(readable+"-", "-") + strings.ToLower(base32.StdEncoding.EncodeToString(sum[:20]))
 }
 
-// keyOf returns the key of a Lease. It returns false for a Lease without a record, and for a copy
-// under another name.
+// keyOf returns the key of a Lease. It returns false if the Lease has no record, or if its name
+// does not match its key, as when somebody has copied it.
 func keyOf(l *coordinationv1.Lease) (string, bool) {
 	key, err := url.PathUnescape(l.Annotations[keyAnnotation])
 	return key, err == nil && l.Annotations[recordAnnotation] != "" && LeaseName(key) == l.Name
@@ -73,7 +74,7 @@ type leaseVersion struct {
 	ResourceVersion string
 
 	Stamp       string // the stamp of the record's term
-	Shown       string // the record's owner, if the spec shows it as the holder
+	Shown       string // the record's owner if the Lease's spec names it as the holder, or else ""
 	Transitions int32
 
 	// Shared is true if another program has created the Lease, holds it, or has added metadata to
@@ -101,7 +102,7 @@ func entryOf(l *coordinationv1.Lease) (cas.Entry, error) {
 			cas.ErrBadRecord, l.Name, f, formatVersion)
 	}
 	e := cas.Entry{Data: []byte(l.Annotations[recordAnnotation]), Foreign: new(cas.Foreign)}
-	term, _ := cas.TermOf(e.Data) // package cas reports a bad record
+	term, _ := cas.TermOf(e.Data) // ignore a bad record, since package cas will report it
 	v := leaseVersion{UID: l.UID, ResourceVersion: l.ResourceVersion, Stamp: term.Stamp, Transitions: valueOf(l.Spec.LeaseTransitions)}
 	switch holder := valueOf(l.Spec.HolderIdentity); {
 	case holder == "":
@@ -130,8 +131,9 @@ func valueOf[T any](p *T) (v T) {
 	return v
 }
 
-// fieldsToWrite returns the fields that a write sets: the whole Lease if old is zero, and otherwise
-// a JSON merge patch that applies only to old.
+// fieldsToWrite returns the fields that a write sets. If old is zero, they are a whole new Lease.
+// Otherwise they are a JSON merge patch, which the server accepts only if the Lease still has the
+// version old.
 func fieldsToWrite(key string, old leaseVersion, record []byte, term cas.Term, o *Options) *coordinationv1.Lease {
 	l := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{
 		Name: LeaseName(key), UID: old.UID, ResourceVersion: old.ResourceVersion,
@@ -155,7 +157,7 @@ func fieldsToWrite(key string, old leaseVersion, record []byte, term cas.Term, o
 		if old.Shown != term.Owner {
 			l.Spec.HolderIdentity = new(o.Identity + "_" + term.Owner)
 			l.Spec.AcquireTime = &now
-			l.Spec.LeaseTransitions = new(max(old.Transitions+1, 0)) // the count may overflow
+			l.Spec.LeaseTransitions = new(max(old.Transitions+1, 0)) // restart at 0 on overflow
 			if created {
 				l.Spec.LeaseTransitions = new(int32(0))
 			}

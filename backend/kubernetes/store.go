@@ -38,7 +38,8 @@ var (
 	_ backend.Closer = (*store)(nil)
 )
 
-// pageSize is small, since Options.Timeout limits the transfer and the decoding of a whole page.
+// pageSize is the number of Leases in one page of a list. It is small, since a whole page has to be
+// transferred and decoded within Options.Timeout.
 const pageSize = "100"
 
 // withServerClock adds the server's clock to e. The Date header is rounded down to a second.
@@ -81,9 +82,10 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 		return "", cas.Conflict(false)
 	}
 	if err = s.denials.classifyError(err); err != nil {
-		// Report a conflict if the Lease exists already: the server checks the quota before it
-		// notices that. Otherwise a full quota would fail Check, and any call that has lost the
-		// race to create a Lease.
+		// If a create fails with ErrFull although the Lease exists already, report a conflict
+		// instead. The server checks the quota before it checks whether the Lease exists. Without
+		// this step, a full quota would make Check fail, and also any call that has lost the race
+		// to create a Lease.
 		if version == "" && errors.Is(err, backend.ErrFull) {
 			if e, _ := s.Get(ctx, key); e.Version != "" {
 				return "", cas.ErrConflict
@@ -121,15 +123,15 @@ func (s *store) Delete(ctx context.Context, key, version string) error {
 	}
 }
 
-// Page reads only the Leases that have our label. All pages of a list come from the snapshot of the
-// first page. So a cursor consists of that snapshot's Date, followed by the server's continue
-// token.
+// Page reads only the Leases that have formatLabel. The server takes all pages of a list from the
+// same snapshot, so all pages must use the Date of the first. A cursor therefore consists of that
+// Date, followed by the server's continue token.
 func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 	firstDate, token, _ := strings.Cut(q.Cursor, "|")
 	list, date, err := s.list(ctx, token)
 	if apierrors.IsResourceExpired(err) && statusOf(err).Continue != "" {
-		// The server keeps a snapshot for some minutes. After that, it offers a token that
-		// continues with the current data.
+		// The list's snapshot has expired, as it does after some minutes. Use the continue token in
+		// the server's error, which resumes the list with the current data.
 		list, date, err = s.list(ctx, statusOf(err).Continue)
 	} else if token != "" {
 		date, _ = http.ParseTime(firstDate)

@@ -23,9 +23,9 @@ const (
 
 // throttle makes requests pause after a 429, for as long as its Retry-After says.
 //
-// The pause applies to all requests except those for keys that this client holds. The server counts
-// a user's requests together, so the pause lets renewals through. A held key pauses only after a
-// 429 of its own, and for at most half of the rest of its term.
+// Requests for keys that this client holds are exempt from that pause. The server limits all
+// requests of a user together, so pausing the others leaves capacity for renewals. Requests for a
+// held key pause only if one of them gets a 429, and for at most half of the key's remaining term.
 type throttle struct {
 	mu       sync.Mutex
 	all      pause

@@ -9,9 +9,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// write stores the result of fieldsToWrite. It patches a Lease that exists. If the user may not
-// patch, it updates the Lease instead, since update is all that the leader election of client-go
-// needs.
+// write stores the result of fieldsToWrite. It creates the Lease, or patches it if it exists. If
+// the user may not patch, write updates the Lease instead. A Role made for client-go's leader
+// election may lack patch, since leader election uses only update.
 func (s *store) write(ctx context.Context, key string, exists bool, body []byte) (*coordinationv1.Lease, error) {
 	if !exists {
 		return s.submit(ctx, key, "POST", runtime.ContentTypeJSON, body)
@@ -32,9 +32,10 @@ func (s *store) write(ctx context.Context, key string, exists bool, body []byte)
 	return l, err
 }
 
-// update applies a merge patch to the Lease's JSON, which keeps the fields that this version of
-// client-go does not know. The resourceVersion and the UID in the patch make the update
-// conditional, and the UID also keeps it from creating a deleted Lease anew.
+// update reads the Lease, applies a merge patch to its raw JSON, and writes it back. Working on the
+// JSON preserves the fields that this version of client-go does not know. The resourceVersion and
+// the UID in the patch make the write conditional. The UID also prevents the write from recreating
+// a deleted Lease.
 func (s *store) update(ctx context.Context, key string, patch []byte) (*coordinationv1.Lease, error) {
 	present, _, err := sendRequest[runtime.Unknown](ctx, s.client, key, s.leaseRequest("GET").Name(LeaseName(key)))
 	if err != nil {

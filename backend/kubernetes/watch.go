@@ -20,9 +20,9 @@ const (
 	// whenever it rereads the Lease. It is also how long waiters poll after a watch has failed.
 	watchLinger = 5 * time.Second
 
-	// maxWatches limits the watches of single Leases. Waiters for further keys share one watch of
-	// all Leases, which needs more rights and also delivers the changes of locks that this client
-	// is not waiting for.
+	// maxWatches limits how many Leases have a watch of their own. Waiters for further keys share
+	// one watch of all Leases. That shared watch needs more rights, and also delivers the changes
+	// of locks that this client is not waiting for.
 	maxWatches = 8
 	allLeases  = ""
 )
@@ -40,7 +40,7 @@ type leaseWatch struct {
 // leaseState is what a watch has seen of a Lease.
 type leaseState struct {
 	last    leaseEvent
-	changed chan struct{} // closed and replaced whenever the last field changes
+	changed chan struct{} // closed and replaced whenever the field named last changes
 }
 
 func (w *leaseWatch) stateOf(name string) *leaseState {
@@ -153,8 +153,9 @@ func (s *store) runWatch(ctx context.Context, key, watched string, w *leaseWatch
 	if ctx.Err() == nil && err != io.EOF && s.opts.Report != nil {
 		s.opts.Report(backend.WrapError(ctx, "watch", key, s.opts.Name, classifyError(err)))
 	}
-	// The server ends each watch after a while. A watch that has run for watchLinger can be
-	// replaced at once.
+	// Allow no new watch until watchLinger has passed since this one began. That delays only the
+	// replacement of a watch that ended early, not of one that the server has ended routinely after
+	// a while.
 	select {
 	case <-time.After(watchLinger - time.Since(began)):
 	case <-ctx.Done():
@@ -171,8 +172,9 @@ func (s *store) followWatch(ctx context.Context, watched string, w *leaseWatch) 
 	if err := s.throttle.wait(ctx, ""); err != nil {
 		return err
 	}
-	// Version 0 begins with the state in the server's cache, so no change is missed. The version of
-	// the waiter's read would be refused with 410 Gone if the Lease has been unchanged for long.
+	// Watch from resourceVersion 0. The server then first sends the state in its cache, so no
+	// change is missed. Watching from the version that the waiter has read would fail with 410 Gone
+	// if the Lease has not changed for a long time.
 	r := s.leaseRequest("GET").Param("watch", "true").Param("resourceVersion", "0")
 	if watched == allLeases {
 		r = r.Param("labelSelector", formatLabel)

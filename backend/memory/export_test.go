@@ -15,7 +15,7 @@ func (b *Backend) Keys() int {
 	return n
 }
 
-// Released counts the owners that b remembers.
+// Released returns the number of released attempts that b still remembers.
 func (b *Backend) Released() int {
 	n := 0
 	for i := range b.shards {

@@ -32,7 +32,8 @@ func (h *hold) grantShared(want backend.Lease, r reader) backend.Lease {
 		h.readers = make(map[string]reader)
 	}
 	old := h.readers[want.Owner]
-	// Clone the owner even for a known reader, since an assignment replaces the map's key.
+	// Clone the owner even if it is in the map already. An assignment also replaces the stored key,
+	// which must not share the caller's buffer.
 	owner := strings.Clone(want.Owner)
 	h.readers[owner] = reader{max(old.termEnd, r.termEnd), old.duplicateMayArrive || r.duplicateMayArrive}
 	h.setOwner(sharedOwner)

@@ -18,9 +18,10 @@ type attemptID struct{ key, owner string }
 // measured by Backend.now.
 type releaseRecord struct{ releasedAt, keepUntil time.Duration }
 
-// firstRequestMaxAge is the age, counted from Lease.Start, below which a request can't be a retry:
-// no caller times out that fast. In-process calls arrive within this time, so the backend need not
-// remember their releases to reject late duplicates.
+// firstRequestMaxAge tells first requests from retries. A request that arrives within this time
+// after Lease.Start can't be a retry, since no caller times out that fast. In-process calls are
+// that quick. They have no late duplicates to reject, so the backend need not remember their
+// releases.
 const firstRequestMaxAge = time.Millisecond
 
 // mayBeRepeat reports whether the owner may have sent another request before this one.

@@ -27,8 +27,8 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	}
 	left = max(0, h.termEnd-now)
 	if !h.revoked {
-		// The holder may call Acquire again until it learns of the revocation, and that request may
-		// arrive late.
+		// Refuse further Acquires by the revoked holder. It may keep sending them until it learns
+		// of the revocation, and they may arrive late.
 		forGood := releaseRecord{releasedAt: math.MaxInt64, keepUntil: now + left + time.Minute}
 		b.refuseAttempt(s, attemptID{key, string(h.owner)}, forGood, now)
 		for owner := range h.readers {

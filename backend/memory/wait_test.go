@@ -38,7 +38,7 @@ func TestWaitersAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 				t.Fatalf("Release: %v", err)
 			}
 			released, token := time.Now(), held.Token
-			// The key has been handed over: whoever comes now is too late.
+			// Release has already handed the key to the next waiter, so a newcomer is refused.
 			if _, err := b.Acquire(t.Context(), newLease("k", "barger")); !errors.Is(err, backend.ErrHeld) {
 				t.Fatalf("Acquire of a key with a queue: %v, want ErrHeld", err)
 			}
@@ -58,7 +58,8 @@ func TestExpiryHandsTheKeyOnAtOnce(t *testing.T) {
 		b := memory.New(nil)
 		mustAcquire(t, b, newLease("k", "dead"))
 		start := time.Now()
-		grants := startWaiters(t, b, 2) // the first waiter never releases either
+		// Like the holder, the first waiter lets its lease expire.
+		grants := startWaiters(t, b, 2)
 		for i := range 2 {
 			got := <-grants
 			if passed, wanted := time.Since(start), testTTL*time.Duration(i+1); passed != wanted || got.Start != time.Now() {

@@ -16,8 +16,8 @@ type attemptNotes[T any] struct {
 
 type attemptID struct{ key, owner string }
 
-// add keeps the note for one TTL. That is long enough: a repeated call keeps its Start, so any
-// later grant would already have expired.
+// add stores the note for one TTL. That is long enough: a retry keeps its original Start, so a
+// lease granted to a later retry would already have expired.
 func (s *attemptNotes[T]) add(l backend.Lease, note T) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -29,7 +29,7 @@ func (s *attemptNotes[T]) add(l backend.Lease, note T) {
 	time.AfterFunc(l.TTL, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.notes[a] == &note { // keep a newer note for the same attempt
+		if s.notes[a] == &note { // don't delete a newer note that has replaced this one
 			delete(s.notes, a)
 		}
 	})

@@ -35,8 +35,8 @@ type Backend struct {
 	// got no answer.
 	pendingUndos *attemptNotes[partialFailure]
 
-	// storeAcquiredForTransfer records, for each Transfer, the index of the store in which it may
-	// have acquired the key instead of transferring it.
+	// storeAcquiredForTransfer records, for each Transfer, the index of the store that was sent an
+	// Acquire instead of a Transfer, and so may have granted the key.
 	storeAcquiredForTransfer *attemptNotes[int]
 }
 
@@ -79,7 +79,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}
-	// pendingUndos may keep the lease's strings after this call has returned.
+	// Clone the lease, since pendingUndos may keep its strings after this call has returned.
 	want = want.Clone()
 	want = want.Started()
 	if f := b.pendingUndos.find(want); f != nil {
@@ -98,16 +98,16 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		if i == first && !backend.IsDefinite(err) {
 			return got[i], err // this call has not touched the other store
 		}
-		// Even if this call has not asked the other store yet, that store may have granted the key
-		// to an earlier Wait, or to an earlier try of this Acquire.
+		// Undo the attempt in the other store, even if this call has not asked that store yet. It
+		// may have granted the key to an earlier Wait, or to an earlier try of this Acquire.
 		otherGranted := i != first || b.lastGrantingStore(want.Ticket) == 1-i
 		return b.undo(ctx, want, partialFailure{seen: got[i], err: err, other: other, otherGranted: otherGranted})
 	}
 	return b.agreeOnToken(ctx, want, got)
 }
 
-// validate checks l against the limits of both stores, so that neither store refuses a lease on
-// which the other has already acted.
+// validate checks l against the limits of both stores up front. Otherwise one store might grant a
+// lease that the other store then rejects as invalid.
 func (b *Backend) validate(l backend.Lease) error {
 	if err := l.Validate(); err != nil {
 		return err
@@ -166,12 +166,15 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	errs := b.callBoth(func(_ int, s memberStore) error {
 		ctx, onSide := backend.WithReceipt(ctx)
 		err := s.Release(ctx, s.withOwnTicket(held))
-		if onSide.Gone() { // a process that uses only this store may have had the key
+		// Report the key as gone if either store has lost it, since a process that uses only that
+		// store could have taken the lock meanwhile.
+		if onSide.Gone() {
 			found.NoteGone()
 		}
 		return err
 	})
-	// If one store has not answered, the caller has to repeat the call.
+	// If one store returned a definite error and the other store's outcome is unknown, report the
+	// unknown outcome, so that the caller repeats the call.
 	for i, err := range errs {
 		if err != nil && !backend.IsDefinite(err) && backend.IsDefinite(errs[1-i]) {
 			return backend.Repeated(err)
@@ -180,8 +183,8 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	return decisiveError(errs)
 }
 
-// Park implements [backend.Parker]. If only one store finds during the call that it cannot park,
-// the key stays parked in the other until it is released.
+// Park implements [backend.Parker]. If one store parks the key and the other then turns out to be
+// unable to park, the first park is not undone: the key stays parked there until it is released.
 func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 	if !b.stores[0].CanPark() || !b.stores[1].CanPark() {
 		return &backend.Error{Op: "park", Key: held.Key, Err: errors.ErrUnsupported}

@@ -166,7 +166,7 @@ func TestLeaderInEitherStoreIsSeenAndCanBeRevoked(t *testing.T) {
 		if all, err := s.List(t.Context(), ""); err != nil || len(all) != 1 {
 			t.Errorf("List: got %+v and %v, want the one key", all, err)
 		}
-		f.wantKeyFree(f.otherStore) // a waiter holds nothing
+		f.wantKeyFree(f.otherStore) // the waiter must not hold the other store's key meanwhile
 		wantErr(t, s.Revoke(t.Context(), "k", h.Token()), nil)
 		wantErr(t, <-waited, nil)
 		wantErr(t, h.Err(), mutex.ErrLost)
@@ -364,7 +364,9 @@ func TestImportWhileAnotherProcessTriesTheLock(t *testing.T) {
 				wantErr(t, err, nil)
 
 				distant := beforeEachCall(f.stores[1], func(op backend.Op) error {
-					if op == backend.OpInspect { // otherwise the rival would ask this store first
+					// Refuse Inspect, or the rival would see that the key is held in this store,
+					// and ask this store first.
+					if op == backend.OpInspect {
 						return errors.ErrUnsupported
 					}
 					time.Sleep(200 * time.Millisecond)

@@ -18,8 +18,9 @@ const (
 // surveyTimeout is the time after which a silent store counts as down.
 const surveyTimeout = time.Second
 
-// keySurvey is the state of one key in both stores. It decides only which store is asked first, so
-// exclusion does not depend on it. In a store that can't inspect, the key looks free.
+// keySurvey is the state of one key in both stores. It is used only to choose which store to ask
+// first, so mutual exclusion does not depend on it. If a store does not support Inspect, the survey
+// shows the key as free there.
 type keySurvey [2]storeView
 
 type storeView struct {
@@ -56,9 +57,9 @@ func (b *Backend) viewStore(ctx context.Context, store int, key string) storeVie
 	return storeView{down: down, taken: seen.Held, waiting: waiting}
 }
 
-// storeToAskFirst returns the store that is more likely to refuse the caller. A caller that asked
-// the other store first would hold the key there in vain, and block a process that could have
-// worked.
+// storeToAskFirst returns the store that is more likely to refuse the caller. If the other store
+// were asked first, the caller would hold the key there until the refusal, and needlessly block
+// other processes.
 //
 // For a free key it returns the old store, so that two callers can't get one store each.
 func (s keySurvey) storeToAskFirst() int {

@@ -25,13 +25,14 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	if err := b.validate(to); err != nil {
 		return backend.Lease{}, err
 	}
-	// The attempt notes keep these strings after the call has returned.
+	// Clone the leases, since the attempt notes keep their strings after the call has returned.
 	from, to = from.Clone(), to.Clone()
 	to = to.Started()
 	from.Ticket = ""
 	to.Ticket = ""
 	got, err := b.transfer(ctx, from, to)
-	// ErrHeld means that one store has lost the new lease, and that it was undone in the other.
+	// Report ErrHeld as ErrLost. Here it means that one store has lost the new lease, which was
+	// then released in the other store.
 	if errors.Is(err, backend.ErrHeld) {
 		err = &backend.Error{Op: "transfer", Key: to.Key, Err: backend.ErrLost}
 	}
@@ -50,7 +51,8 @@ func (b *Backend) transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, err
 	}
 
-	// The Acquire comes first, since its failure leaves the exported lease as it is.
+	// If a store lacks the lease, acquire it there before any Transfer. If that Acquire fails, the
+	// exported lease is still unchanged.
 	var got [2]backend.Lease
 	if lacking != noStore {
 		if got[lacking], err = b.acquireForTransfer(ctx, lacking, to); err != nil {
@@ -75,8 +77,8 @@ func (b *Backend) transfer(ctx context.Context, from, to backend.Lease) (backend
 }
 
 // storeWithoutLease returns the store that does not have the exported lease, or noStore if both may
-// have it. It can't find out by trying a Transfer, since a failed Transfer makes the new owner
-// unusable.
+// have it. It inspects the stores instead of just trying a Transfer, since a store may refuse
+// to.Owner after a failed Transfer.
 func (b *Backend) storeWithoutLease(ctx context.Context, from, to backend.Lease) (int, error) {
 	// On a retry, return the store in which the first call acquired the key. That store must not
 	// get a Transfer: to.Owner already holds the key there, so the Transfer would succeed as a
@@ -103,8 +105,8 @@ func (b *Backend) storeWithoutLease(ctx context.Context, from, to backend.Lease)
 }
 
 // matchScore rates how well a store's holder matches the exported lease. A lease that is held in
-// both stores has the same score in both. The token weighs most, but is no proof: a store that
-// takes its tokens from a counter can give the same token to a rival.
+// both stores has the same score in both. An equal token adds the most points, but does not prove a
+// match: a store that takes its tokens from a counter can give the same token to a rival.
 func matchScore(seen backend.Inspection, exported backend.Lease) int {
 	if !seen.Held {
 		return 0

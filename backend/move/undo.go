@@ -19,15 +19,17 @@ type partialFailure struct {
 // undo cleans up after a failed call for l, and returns the call's result. If the error is definite
 // or ErrUnsupported, the caller won't release l, so undo releases it in the other store.
 //
-// A Release without an answer may still arrive, and would free a new grant. So undo records the
-// attempt in pendingUndos, and a repeated call only repeats the Release. If a grant is known or ctx
-// has ended, undo returns the Release's error, which makes the caller repeat the call or release.
-// Otherwise it returns the refusal, and any unknown grant expires by itself.
+// If that Release gets no answer, it may still arrive later, and would free any new grant to the
+// same owner. So undo records the attempt in pendingUndos, and a retry of the call sends only the
+// Release. If the other store is known to have granted l, or ctx has ended, undo then returns the
+// Release's error, so that the caller retries or releases. Otherwise undo returns the original
+// error, and any grant in the other store expires by itself.
 func (b *Backend) undo(ctx context.Context, l backend.Lease, f partialFailure) (backend.Lease, error) {
 	if !backend.IsDefinite(f.err) && !errors.Is(f.err, errors.ErrUnsupported) {
 		return f.seen, backend.Repeated(f.err)
 	}
-	// Without a token, the Release also makes the store refuse a late copy of the request.
+	// Clear the token, so that the Release also makes the store refuse a delayed duplicate of the
+	// request that is being undone.
 	l.Token = 0
 	err := f.other.Release(ctx, f.other.withOwnTicket(l))
 	if err == nil || backend.IsDefinite(err) {

@@ -36,9 +36,9 @@ type delayedUndoBackend struct {
 	newStore *memory.Backend
 }
 
-// newDelayedUndoBackend makes the new store answer the nth call of op with refusal. The old store's
-// tokens are larger, so each grant of the new store is followed by an Acquire that raises its
-// token.
+// newDelayedUndoBackend returns a backend whose new store fails the nth call of op with the error
+// refusal. The old store issues larger tokens, so after each grant the new store gets a second
+// Acquire that raises the token.
 func newDelayedUndoBackend(t *testing.T, op backend.Op, nth int, refusal error) delayedUndoBackend {
 	old := &lateReleaseStore{Backend: memory.New(&memory.Options{After: 1000})}
 	old.firstReleaseErr = func() error { return backend.ErrUnavailable }

@@ -37,8 +37,8 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		if err != nil {
 			return backend.Lease{Key: got.Key, Ticket: backend.RankTicket(rank<<1 | int64(store))}, err
 		}
-		// Drop the rank ticket that a grant has copied from its request. The caller would pass it
-		// to Acquire, and only Wait may get a rank ticket.
+		// The store has merely echoed the request's rank ticket in its grant. Drop the ticket, or
+		// the caller would pass it to Acquire, and a rank ticket is valid only in Wait.
 		got.Ticket = ""
 	}
 	return backend.Lease{Key: got.Key, Ticket: s.encodeTicket(got), Shared: got.Shared && got.TTL == 0}, err

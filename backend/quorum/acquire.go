@@ -95,9 +95,9 @@ func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *
 		b.token = before.token
 		b.shared = before.shared
 	case want.Start.Before(before.parkEnds):
-		// Ask for the token of the parked lease, but accept another token if a majority can no
-		// longer agree on it. The nodes may have lost the lease, and nobody relies on a lease while
-		// it is parked.
+		// Ask for the parked lease's token. The nodes may have lost the lease, so accept another
+		// token if no majority agrees on the old one. That is safe, since nobody relies on a lease
+		// while it is parked.
 		b.choice = tokenChosen
 		b.token = max(before.token, want.Token)
 	}
@@ -198,7 +198,8 @@ func (nr nodeRequest) checkGrant(c *call, want, got backend.Lease, err error) er
 	if !isAnswer(err) {
 		return err
 	}
-	quarantine := nr.updateQuarantine(err) // a refusal updates the node's health too
+	// Do this before checking err, since a refusal also shows whether the node is quarantined.
+	quarantine := nr.updateQuarantine(err)
 	switch {
 	case err != nil:
 		return err

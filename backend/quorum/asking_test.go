@@ -79,7 +79,7 @@ func TestFarNodeDoesNotFallBehind(t *testing.T) {
 	})
 }
 
-// A repeated call that is refused releases the grants of the first one.
+// If a retried Acquire is refused, it releases what the nodes granted to the first try.
 func TestRefusedRetryReleasesEarlierGrants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)

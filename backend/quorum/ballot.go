@@ -125,7 +125,7 @@ func (b *ballot) fail(v verdict) error {
 	}
 	if failure.Verdict != nil {
 		spent := b.want
-		spent.Ticket = "" // the caller keeps its place in the queue
+		spent.Ticket = "" // release without the ticket, to keep the caller's place in the queue
 		mayHaveGranted := b.q.nodesWhere(func(n *node) bool { return !needsNoRelease(b.replies[n.index].err) })
 		b.q.releaseInBackground(b.ctx, b.call, spent, mayHaveGranted)
 	}

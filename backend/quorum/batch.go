@@ -16,14 +16,16 @@ func (q *Backend) Batches(self backend.Backend) bool {
 }
 
 // AcquireBatch acquires each lease as Acquire does, but sends each node one request for all of
-// them. Each lease needs a majority of its own. Raising a lease's token, and releasing its grants
-// after a refusal, take single calls. A node that declines the batch gets single calls too.
+// them. Each lease needs a majority of its own. Follow-up requests, which raise a token or undo the
+// grants of a refused lease, are not batched. A node that declines the batch gets a separate
+// Acquire for each lease.
 func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	if err := backend.ValidateBatch(wants); err != nil {
 		return nil, err
 	}
 
-	// From here on, an error becomes the result of each valid lease.
+	// From here on, an error is reported in the result of each valid lease, not as the error of
+	// AcquireBatch.
 	isValid := func(l backend.Lease) bool { return q.validate(l) == nil }
 	err := ErrClosed
 	if q.inFlight.Begin() {
@@ -67,7 +69,7 @@ type batch struct {
 	// ballots has one entry for each lease. An entry is nil once its lease has a result.
 	ballots []*ballot
 
-	parts [][]batchPart // the first requests of the ballots, by node
+	parts [][]batchPart // for each node, the ballots' initial requests to it
 
 	// round wakes the collecting goroutine whenever a vote arrives for any of the ballots.
 	round
@@ -153,8 +155,8 @@ func (s *batch) send(ctx context.Context, all []batchPart) {
 var errBatchDeclined error = &backend.Error{Op: "acquire", Err: errors.ErrUnsupported}
 
 // acquireBatch verifies which server the node reaches, and then asks it for several leases. It
-// returns an error only if nothing was sent, and the results are then empty. For the node's health
-// the batch is one request, which has failed if no lease got an answer.
+// returns an error only if nothing was sent, and the results are then empty. Health tracking counts
+// the batch as one request, and as a failure only if none of the leases got an answer.
 func (nr nodeRequest) acquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	results := make([]backend.Result, len(wants))
 	sent := false

@@ -114,8 +114,8 @@ func mustAcquireBatch(t *testing.T, q *quorum.Backend, wants []backend.Lease) (h
 	return held
 }
 
-// A batch takes one round trip and one request to each node, whatever a minority does, and however
-// few requests may be in flight.
+// A batch takes one round trip and one request to each node, even if a minority of the nodes is
+// down, frozen or slow, and even if MaxInFlight is small.
 func TestBatchIsOneRequestToEachNode(t *testing.T) {
 	for name, fault := range map[string]func(*remoteNode){
 		"healthy": func(*remoteNode) {},
@@ -272,7 +272,8 @@ func TestBatchKeepsTheOrderOfEachKey(t *testing.T) {
 	})
 }
 
-// A node's time-out is not the caller's deadline, and each error names its own key.
+// When nodes time out, each lease of the batch gets an error that names its own key. The error must
+// not match context.DeadlineExceeded, since the caller's deadline has not passed.
 func TestBatchErrorsNameTheirOwnKeyAndCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newBatchNodes(3)

@@ -128,7 +128,8 @@ func (l *modelOwner) renew() {
 	}
 }
 
-// endHold records the current hold. The hold ends now, unless its validity has ended earlier.
+// endHold ends the current hold and appends it to l.holds. The recorded end is now or validUntil,
+// whichever is earlier.
 func (l *modelOwner) endHold() {
 	if l.hold == nil {
 		return

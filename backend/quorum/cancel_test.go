@@ -37,14 +37,16 @@ func TestReleaseWithEndedContextReturnsContextError(t *testing.T) {
 		} else if time.Now().After(deadline) {
 			t.Fatalf("the release was not carried out: %v", err)
 		} else if !errors.Is(err, backend.ErrHeld) {
-			_ = q.Release(ctx, next) // on a busy machine nodes may be set aside
+			// On a busy machine, Acquire may fail because slow nodes are set aside. Release the
+			// attempt before trying again.
+			_ = q.Release(ctx, next)
 		}
 		next.Owner += "+"
 	}
 }
 
-// A caller that cancels an Acquire may have left. A later grant is not reported, and the following
-// Release undoes it.
+// Acquire does not report a grant that arrives after its context has ended, since the caller may
+// have left. The following Release undoes that grant.
 func TestAcquireIgnoresGrantsAfterContextEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

@@ -74,8 +74,8 @@ func newSilenceableNode(node *queueNode) *silenceableNode {
 	return n
 }
 
-// A waiter that gives up leaves the queue of a silent node as soon as that node answers, even if it
-// has answered nothing since the waiter joined.
+// A waiter gives up while a node is silent. The quorum must remove it from that node's queue as
+// soon as the node answers again, even if the node had been silent ever since the waiter joined.
 func TestWaiterLeavesQueueOfSilentNodeWhenItAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var nodes []backend.Backend
@@ -109,9 +109,9 @@ func TestWaiterLeavesQueueOfSilentNodeWhenItAnswers(t *testing.T) {
 	})
 }
 
-// A waiter gives up while the release of its earlier failed attempt is still being retried on a
-// silent node. That release keeps the waiter's place in the queue. It must not replace the final
-// release, which removes the waiter from the queue.
+// A waiter has two releases for a silent node. The first undoes a failed attempt, keeps the
+// waiter's place in the queue, and is still being retried. The second, made when the waiter gives
+// up, removes it from the queue. The first release must not replace the second.
 func TestWaiterLeavesQueueDespitePendingRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sick := newSilenceableNode(&queueNode{hintAfter: ms})

@@ -109,8 +109,8 @@ func TestCloseDoesNotWaitForAWait(t *testing.T) {
 	})
 }
 
-// A failed Lock releases in the background, at any moment of a Close. That release is either
-// carried out or refused, and returns.
+// A failed Lock releases in the background, so its Release may begin at any point during Close. The
+// Release may be carried out or refused, but it must not hang.
 func TestReleasesMayBeginAtAnyMomentOfAClose(t *testing.T) {
 	var nodes []backend.Backend
 	for range 3 {
@@ -143,7 +143,8 @@ func TestReleasesMayBeginAtAnyMomentOfAClose(t *testing.T) {
 	}
 }
 
-// While Close waits, late grants can be released. After it nothing is sent.
+// While Close is waiting, Release still works, so that late grants can be undone. After Close has
+// returned, the quorum sends nothing.
 func TestQuorumAcceptsOnlyReleasesWhileClosing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

@@ -83,7 +83,7 @@ func (s *modelServer) wipe() {
 	s.lock = redismodel.Lock[string]{}
 }
 
-// setHolder makes an owner the holder for a time, without a token.
+// setHolder makes owner the holder for the duration d, without issuing a token.
 func (s *modelServer) setHolder(owner string, d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -108,7 +108,7 @@ var errConnectionCut = errors.New("connection cut")
 // says. As on a real network, a request travels on after ctx has ended. The test's cleanup waits
 // for all messages to arrive, since those that Close sends may be late too.
 func newLink(t testing.TB, to backend.Backend, fateOf func(op string, l backend.Lease) messageFate) backend.Backend {
-	var underway sync.WaitGroup // messages whose callers may have gone
+	var underway sync.WaitGroup // messages in flight, which may outlive their calls
 	t.Cleanup(underway.Wait)
 	return backendtest.Through(to, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 		f := fateOf(c.Verb, c.Lease)

@@ -101,8 +101,8 @@ type linkedQuorum struct {
 
 func (s *linkedQuorum) Batches(self backend.Backend) bool { return self == s }
 
-// batchLink offers batches over a link. Each lease travels alone, so a fault hits a part of a
-// batch.
+// batchLink adds batch support to a link. It sends each lease as a separate request, so that a
+// fault can affect just part of a batch.
 type batchLink struct {
 	faultlink.Waiting
 	node faultlink.Waiting // the next link, which leads to a memory backend

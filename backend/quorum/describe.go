@@ -48,15 +48,15 @@ func (n *node) describe(ctx context.Context, c *call, d *description) error {
 	return err
 }
 
-// resendDescription sends the holder's description, in the background, to a node that has the lease
-// without it. The node may have granted another token, so without the description Inspect might
-// find neither the holder nor its token on a majority.
+// resendDescription sends the holder's description in the background, if the node has the lease but
+// not the description. The description includes the holder's token, which may differ from the token
+// that this node granted. Without it, Inspect might not find the holder or its token on a majority.
 func (n *node) resendDescription(ctx context.Context, c *call) {
 	if d := c.missingDescription(n.index); d != nil {
 		n.q.spawn(func() {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.q.opts.NodeTimeout)
 			defer cancel()
-			_ = n.describe(ctx, c, d) // the next renewal tries again
+			_ = n.describe(ctx, c, d) // if this fails, the next renewal resends the description
 		})
 	}
 }

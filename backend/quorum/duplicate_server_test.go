@@ -133,7 +133,8 @@ func TestOneServerHasOneVote(t *testing.T) {
 	}
 }
 
-// One server can't renew a lease that two servers granted, even if both addresses now lead to it.
+// Two servers grant a lease, and then both of their addresses lead to one server. That server has
+// only one vote, so Renew must fail.
 func TestDuplicateServerHasOneVoteInRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes := newRedirectableQuorum(t, false)
@@ -147,7 +148,7 @@ func TestDuplicateServerHasOneVoteInRenewal(t *testing.T) {
 	})
 }
 
-// A server that has moved to another node's address counts again at that address.
+// If a server moves to another node's address, its vote counts again, now as that node's vote.
 func TestServerThatMovedToAnotherAddressCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes := newRedirectableQuorum(t, false)

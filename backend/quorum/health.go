@@ -37,7 +37,7 @@ type health struct {
 	mu           sync.Mutex
 	inFlight     int
 	failures     int       // the number of failures since the last answer
-	failingSince time.Time // when the first of those failures came
+	failingSince time.Time // when the node first failed after its last answer
 
 	// silentSince is when the quorum began to wait for the node's next answer. It is zero if no
 	// request is waiting.
@@ -140,8 +140,9 @@ func (h *health) unlockAndReport(out bool) {
 	if h.onNode == nil {
 		return
 	}
-	// Report the node as back before reporting its new reason for being out of use. Observers count
-	// the transitions, so Aside has to alternate between true and false.
+	// If a node that is already out of use now has a different reason, first report it as back, and
+	// then as out of use again. Observers count the transitions, so Aside has to alternate between
+	// true and false.
 	if newReason {
 		h.onNode(backend.NodeState{Name: h.name, Err: state.Err})
 	}
@@ -172,9 +173,9 @@ func (h *health) startPing(now time.Time) bool {
 	return true
 }
 
-// untilPingLocked returns how long it is until the next ping is due. The pause is a quarter of the
-// time for which the node had been failing at the last ping. So a restart is noticed quickly, and a
-// long outage costs little.
+// untilPingLocked returns how long it is until the next ping is due. Pings back off: the interval
+// is a quarter of how long the node had been failing when it was last pinged. So a quick restart is
+// noticed soon, and a long outage causes few pings.
 func (h *health) untilPingLocked(now time.Time) time.Duration {
 	pause := h.minSilence
 	if h.failures > 0 {
@@ -301,8 +302,8 @@ func (h *health) startRecheck() bool {
 	return true
 }
 
-// noteIdentity records the outcome of Identity. Answers to other requests do not reset its
-// failures.
+// noteIdentity records the outcome of an Identity call. Only a successful Identity resets
+// identityFailures; answers to other requests don't.
 func (h *health) noteIdentity(err error) {
 	h.mu.Lock()
 	h.identityErr = err

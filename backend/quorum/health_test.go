@@ -90,8 +90,8 @@ func TestFrozenNodeGetsReleaseWhenItThaws(t *testing.T) {
 	})
 }
 
-// A frozen node gets its pending release even if other owners have tried meanwhile, and have
-// released attempts that the node never got.
+// A frozen node still gets its pending release if, during the freeze, other owners make and release
+// attempts that never reach that node.
 func TestPendingReleaseSurvivesOtherOwnersAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -99,7 +99,7 @@ func TestPendingReleaseSurvivesOtherOwnersAttempts(t *testing.T) {
 		got := mustAcquire(t, q, "a")
 		time.Sleep(10 * ms)
 		f.freeze(2)
-		for i := range 5 { // go on after the node is set aside
+		for i := range 5 { // enough attempts that some come after the node is set aside
 			other := leaseFor(fmt.Sprint(i))
 			if _, err := q.Acquire(t.Context(), other); !errors.Is(err, backend.ErrHeld) {
 				t.Fatalf("got %v, want ErrHeld", err)

@@ -98,7 +98,8 @@ func TestEachNodeIsAskedOnce(t *testing.T) {
 			nodes = append(nodes, newLink(t, memory.New(nil), func(op string, l backend.Lease) messageFate {
 				mu.Lock()
 				defer mu.Unlock()
-				if op == "acquire" && l.Token == 0 { // an Acquire with a token only raises it
+				// Count new attempts, not Acquires that just raise the token.
+				if op == "acquire" && l.Token == 0 {
 					asked[fmt.Sprint(l.Owner, " of node ", i)]++
 				}
 				return messageFate{requestDelay: time.Duration(rand.N(5)) * ms}
@@ -168,8 +169,8 @@ func TestQuorumForgetsKeysThatNobodyHolds(t *testing.T) {
 	})
 }
 
-// A node that died unnoticed and missed a release gets it when it is back, and does not keep the
-// key for a whole term.
+// A node misses a release because it died before the quorum noticed. The quorum resends the release
+// when the node is back, so the node does not keep the key for a whole term.
 func TestMissedReleaseIsResent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -201,7 +202,8 @@ func TestMissedReleaseIsResent(t *testing.T) {
 func TestTwoRenewalsDoNotWaitForEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		for i, owner := range []string{"y", "x"} { // the third node is dead
+		// Give each owner the key on one of the first two nodes. The third node is dead.
+		for i, owner := range []string{"y", "x"} {
 			c[i].setHolder(owner, time.Hour)
 		}
 		var q *quorum.Backend

@@ -95,8 +95,8 @@ func TestGrantedTokenNeverChanges(t *testing.T) {
 	})
 }
 
-// An owner that was refused is refused again while the quorum is still releasing its grant on a
-// node.
+// After Acquire has refused an owner, it keeps refusing that owner while the quorum is still
+// releasing what a node granted in the first attempt.
 func TestRefusedOwnerStaysRefusedDuringRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

@@ -10,7 +10,7 @@ import (
 
 // serverIdentity records which server a node reaches.
 type serverIdentity struct {
-	identifier Identifier // nil if the node can't say
+	identifier Identifier // nil if the node can't identify its server
 
 	mu     sync.Mutex
 	server string
@@ -47,7 +47,8 @@ func (i *serverIdentity) reaches(server string) bool {
 	return verified && server != "" && last == server
 }
 
-// verifyIdentity asks the node for its server's identity, at first and after every failure.
+// verifyIdentity asks the node for its server's identity, unless that is verified already. So it
+// asks on first use, and again after every failure.
 func (nr nodeRequest) verifyIdentity(ctx context.Context) error {
 	if _, verified := nr.server.last(); verified || nr.server.identifier == nil {
 		return nil
@@ -70,7 +71,9 @@ func (nr nodeRequest) verifyIdentity(ctx context.Context) error {
 func (q *Backend) identify(n *node, server string) error {
 	q.identityMu.Lock()
 	defer q.identityMu.Unlock()
-	n.server.set(server, false) // a duplicate stays unverified, and so is asked again
+	// Mark the server as unverified for now. If it is a duplicate, it stays unverified, so the node
+	// is asked for its identity again.
+	n.server.set(server, false)
 	if err := q.checkDuplicate(n); err != nil {
 		return err
 	}

@@ -30,8 +30,8 @@ func (q *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 		return seen, nil
 	}
 
-	// Report each node that has the key parked with a LeftoverError, which says how to remove the
-	// park. A stale park on a minority may be why the state is unknown.
+	// The state is unknown, perhaps because a minority of the nodes has a stale park. So for each
+	// node that has the key parked, report a LeftoverError, which says how to remove the park.
 	failure := s.failure()
 	for i, r := range s.replies {
 		if r.has(isOK) && r.value.Parked {
@@ -202,7 +202,8 @@ func (v keyView) describeHold(token backend.Token, nodes []backend.Inspection) b
 		seen.Endless = true
 	}
 	seen.Parked = parked >= v.need
-	seen.Revoked = len(nodes)-revoked < v.need // too few nodes are left for a renewal
+	// The hold counts as revoked if the nodes that have not revoked it are too few to renew it.
+	seen.Revoked = len(nodes)-revoked < v.need
 	if seen.Revoked {
 		seen.Holder = nil
 	}

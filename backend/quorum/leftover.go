@@ -23,17 +23,18 @@ func (e *LeftoverError) Error() string {
 		e.Left.Round(time.Second), e.Token)
 }
 
-// Is reports that the error is backend.ErrUnavailable, since a park ends by itself.
+// Is reports whether target is backend.ErrUnavailable. A LeftoverError counts as temporary, since
+// the leftover park expires by itself.
 func (e *LeftoverError) Is(target error) bool { return target == backend.ErrUnavailable }
 
-// explainSplit sets failure.Verdict after a split vote, normally to ErrSplit. A node that refused
-// because of a leftover (a stale park on a minority) is not counted as an answer. If that leaves
-// fewer than a majority of answers, explainSplit reports such nodes as unavailable and sets no
-// verdict. A split vote resolves itself, but a leftover can last for days, and a job would be
-// skipped without an error.
+// explainSplit sets failure.Verdict after a split vote, normally to ErrSplit. It does not count
+// refusals that are caused by a leftover (a stale park on a minority). If the remaining answers are
+// not a majority, it sets no verdict, and reports the nodes with leftovers as unavailable. ErrSplit
+// would mislead there: a split vote resolves itself, but a leftover can last for days, during which
+// jobs would be skipped without an error.
 //
-// It sends requests only if a node's refusal says that the key stays locked for longer than the
-// caller's term, which is rare in ordinary contention.
+// explainSplit inspects the nodes only if a refusal says that the key stays locked for longer than
+// the caller's term, which is rare in ordinary contention.
 func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	failure.Verdict = backend.ErrSplit
 	// Count the answers of the nodes that have no leftover.
@@ -45,7 +46,8 @@ func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	s := b.inspectForLeftovers()
 	hasNoPark := func(r *reply[backend.Inspection]) bool { return r.has(isOK) && !r.value.Parked }
 	isSplit := func() bool { return answers+s.countFunc(hasNoPark) >= b.need }
-	// A holder can exist although the refusals had different tokens.
+	// The inspections may show a single holder, even though the nodes' refusals reported different
+	// tokens.
 	hasHolder := func() bool { return keyViewOf(s).isUnanimous() }
 	err := s.collect(b.ctx, func() bool { return hasHolder() || isSplit() })
 	switch {
@@ -77,7 +79,9 @@ func (b *ballot) inspectForLeftovers() *votes[backend.Inspection] {
 	for i, n := range b.q.nodes {
 		switch r := &b.replies[i]; {
 		case !b.mayHaveLeftover(r):
-			s.skip(n, backend.ErrHeld) // any error keeps the node out of the counts
+			// Skip this node. The particular error does not matter, since only successful
+			// inspections are counted.
+			s.skip(n, backend.ErrHeld)
 		case r.has(isReplyPending) && n.health.stateAt(time.Now()).aside:
 			s.skip(n, &nodeSetAsideError{})
 		default:

@@ -14,17 +14,17 @@ import (
 )
 
 const (
-	// listTimeoutFactor times NodeTimeout limits a List on one node, which may have to scan all of
-	// its keys.
+	// listTimeoutFactor is the timeout of a List on one node, as a multiple of NodeTimeout. It is
+	// large because the node may have to scan all of its keys.
 	listTimeoutFactor = 60
 
 	maxInspections = 32 // the most keys that one List inspects at the same time
 )
 
-// List merges the lists of the nodes, of which a majority has to answer without being quarantined.
-// It includes free keys that have leftovers (see Inspect). If some nodes have a key, and its state
-// depends on nodes that don't answer, List reports the key as the node with the most time left
-// describes it.
+// List merges the lists of the nodes. It needs answers from a majority, not counting quarantined
+// nodes. It includes free keys that have leftovers (see Inspect). If some nodes have a key, but too
+// few answer to decide its state, List reports the state from the node on which the key has the
+// most time left.
 func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	prefix = strings.Clone(prefix)
 	views, err := q.listNodes(ctx, prefix)
@@ -41,8 +41,8 @@ func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 			all[i].Inspection, _ = v.decide()
 			continue
 		}
-		// Inspect a key on which no majority agrees. A node may have left a hold out of its list
-		// because the hold was not described there.
+		// No majority agrees on this key, so ask again with Inspect. A node's list may omit a hold
+		// for which that node has no description.
 		group.Go(func() (err error) {
 			all[i].Inspection, err = q.inspectListed(ctx, key)
 			return err
@@ -62,7 +62,8 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyV
 	}
 	defer q.inFlight.End()
 
-	// Cancel the scans when the call returns. Unlike other requests, a scan is too costly to go on.
+	// Cancel unfinished scans when the call returns. Other requests finish in the background, but a
+	// scan is too costly for that.
 	scans, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	begun := time.Now()
@@ -72,7 +73,8 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyV
 		if err != nil {
 			return nil, err
 		}
-		// A quarantined node may have lost keys that belong in the list.
+		// Don't count the answer of a quarantined node, which may have lost keys that belong in the
+		// list.
 		return all, n.checkNoLeaseLost(ctx)
 	})
 	if err := s.collect(ctx, s.agreed); err != nil {
@@ -81,7 +83,8 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyV
 	if !s.agreed() {
 		return nil, s.failure()
 	}
-	// Wait for the remaining nodes, which may have leftovers.
+	// Wait for the remaining nodes too, since they may have stale parks (leftovers) that the
+	// majority lacks.
 	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), waitForAllVotes)
 	views := make(map[string]keyView)
 	for _, r := range s.replies {

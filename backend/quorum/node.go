@@ -20,8 +20,8 @@ type node struct {
 	name    string
 	backend backend.Backend
 
-	// stack calls the backend's optional methods, such as Inspect and Park. It also checks the
-	// calls that may bypass a middleware layer.
+	// stack calls the backend's optional methods, such as Inspect and Park. If such a call may have
+	// bypassed a middleware layer, stack verifies its answer: see backend.Resolve.
 	stack *backend.Stack
 
 	waiter backend.Waiter // nil if the node has no Wait
@@ -74,8 +74,8 @@ func newNode(q *Backend, index int, b backend.Backend) *node {
 // share a key, so for a reader the node itself has to refuse the second owner: see Twins.
 func (n *node) withOwnerSuffix(l backend.Lease) backend.Lease { return n.withOwnerSuffixAt(l, n.index) }
 
-// withOwnerSuffixAt is like withOwnerSuffix, but appends the given index, at which another quorum
-// may list the node.
+// withOwnerSuffixAt is like withOwnerSuffix, but appends the given index instead of the node's own.
+// Another quorum may list the same node at a different index.
 func (n *node) withOwnerSuffixAt(l backend.Lease, index int) backend.Lease {
 	switch {
 	case n.server.identifier == nil:
@@ -124,8 +124,8 @@ func (n *node) forceAdmit(op, key string) nodeRequest {
 	return nodeRequest{node: n, op: op, key: key, forced: true}
 }
 
-// done ends the request. If the request was a ping, the node may then get the next ping. Call done
-// before the vote is cast, since the caller may react to the vote by asking the node again.
+// done ends the request. If the request was a ping, done allows the node to be pinged again. Call
+// done before casting the node's vote, since the vote may trigger another request to the node.
 func (nr nodeRequest) done() {
 	if nr.ping {
 		nr.health.endPing()
@@ -133,8 +133,8 @@ func (nr nodeRequest) done() {
 }
 
 // run calls verb, which is one operation on the node, and records the outcome in the node's health.
-// Only NodeTimeout cancels the operation, not the caller's context, so that a later release knows
-// what it has to undo.
+// The operation is limited by NodeTimeout, and continues if the caller's context ends. That way the
+// quorum learns the outcome, and knows what a later release has to undo.
 func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) error) error {
 	if !nr.takeInFlightSlot() {
 		return nr.wrap(errBusy)
@@ -177,9 +177,9 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 	return err
 }
 
-// takeInFlightSlot waits until fewer than MaxInFlight requests are in flight. It gives up after
-// NodeTimeout, unless a caller needs the answer and the node keeps answering. So a burst of calls
-// succeeds, while requests that nobody waits for do not pile up behind a slow node for long.
+// takeInFlightSlot waits until fewer than MaxInFlight requests are in flight. It keeps waiting
+// while a caller needs the answer and the node keeps answering, so that a burst of calls succeeds.
+// Otherwise it gives up after NodeTimeout, so that requests do not pile up behind a slow node.
 func (nr nodeRequest) takeInFlightSlot() bool {
 	select {
 	case nr.slots <- struct{}{}:
@@ -208,7 +208,8 @@ func (nr nodeRequest) runAndNoteOutcome(ctx context.Context, c *call, verb func(
 	sent := false
 	err := nr.run(ctx, func(ctx context.Context) error {
 		err := verb(ctx)
-		// Examine err inside the callback, since after a time-out run returns a different error.
+		// Decide inside the callback whether the request was sent. After a timeout, nr.run replaces
+		// err with an error of its own.
 		sent = isAnswer(err) || !backend.Unsent(err)
 		return err
 	})
@@ -236,8 +237,8 @@ func (nr nodeRequest) setAsideError() error {
 
 func (nr nodeRequest) wrap(err error) error { return nr.node.wrap(nr.op, nr.key, err) }
 
-// wrap adds the node's name to an error that lacks it. To the error of a quarantine it also adds
-// the time that is left.
+// wrap adds the node's name to an error that lacks it. If the error reports a quarantine, wrap also
+// adds how much longer the quarantine lasts.
 func (n *node) wrap(op, key string, err error) error {
 	if err == nil {
 		return nil
@@ -270,14 +271,15 @@ func (e *nodeSetAsideError) Error() string {
 	}
 	cause := e.last
 	if call, ok := errors.AsType[*backend.Error](cause); ok {
-		cause = call.Err // leave out the earlier call, which may have had another key
+		cause = call.Err // omit the earlier call's operation and key, which may differ from ours
 	}
 	return fmt.Sprintf("set aside: %v", cause)
 }
 
 func (e *nodeSetAsideError) Unwrap() error { return e.last }
 
-// Is reports a silent node as ErrUnavailable. For a node that failed, its last error decides.
+// Is matches ErrUnavailable if the node was set aside for being silent. If the node failed with an
+// error, errors.Is goes by that error instead.
 func (e *nodeSetAsideError) Is(target error) bool {
 	return e.last == nil && target == backend.ErrUnavailable
 }

@@ -13,7 +13,7 @@ type requestOrder struct {
 	nodes   int
 	mu      sync.Mutex
 	keys    map[string]*keyOrder   // the keys for which calls are running
-	owners  map[string]*ownerState // the owners for which a node may store anything
+	owners  map[string]*ownerState // the owners that may still have state on some node
 	sweepAt int                    // the number of owners at which the expired ones are dropped
 }
 
@@ -28,8 +28,9 @@ type keyOrder struct {
 	last []lastRequestsDone
 }
 
-// lastRequestsDone has the channels that are closed when the last requests to a node are done: one
-// for holders, and one for all other owners. A channel is nil if its request is done.
+// lastRequestsDone has two channels for one node. The holder channel is closed when the last
+// request of a holder finishes, and the other channel when the last request of any other owner
+// does. A channel is nil if its request has finished already.
 type lastRequestsDone struct{ other, holder chan struct{} }
 
 // call is one operation in progress, such as an Acquire, for one key and one owner. Its methods
@@ -60,7 +61,8 @@ func (c *call) end() {
 	c.unref()
 }
 
-// ref keeps the state of the key and the owner until unref. The order's mutex must be held.
+// ref adds a reference to the key's and the owner's state, so that neither is dropped before unref.
+// The caller must hold c.order.mu.
 func (c *call) ref() {
 	c.key.refs++
 	c.owner.refs++
@@ -83,8 +85,8 @@ type queuedRequest struct {
 }
 
 // enqueueRequest puts a request behind all earlier requests to the node. If isHolder is set, the
-// owner has the lock and keeps it, and the request waits only for that owner's earlier requests.
-// The caller must call done on the result.
+// request waits only for the same owner's earlier requests; set it if the owner holds the lock and
+// is not releasing it. The caller must call done on the result.
 func (c *call) enqueueRequest(node int, isHolder bool) *queuedRequest {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()

@@ -25,9 +25,9 @@ const (
 	attemptTimeLimit = time.Second + 4*ms // NodeTimeout plus the travel time
 )
 
-// This tries each combination of outcomes on three and on five nodes. The attempt returns what the
-// nodes' answers allow, as soon as they do. Afterwards no node keeps the key: the quorum releases
-// it after ErrHeld, and Release does otherwise.
+// The test tries every combination of node outcomes, on three and on five nodes. Acquire must
+// return as soon as the nodes' answers determine its result. Afterwards no node may keep the key:
+// after ErrHeld the quorum frees it, and in all other cases the caller's Release does.
 func TestAcquireLeavesNoKeyForAnyNodeOutcomes(t *testing.T) {
 	t.Run("three", func(t *testing.T) { checkAllOutcomes(t, 3) })
 	t.Run("five", func(t *testing.T) {
@@ -82,7 +82,7 @@ func checkAttempt(t *testing.T, outcomes []int) {
 	if !errors.Is(err, backend.ErrHeld) {
 		_ = q.Release(t.Context(), want)
 	}
-	time.Sleep(time.Until(begun.Add(3 * time.Second))) // the term is 8 s
+	time.Sleep(time.Until(begun.Add(3 * time.Second))) // well before the 8 s term expires
 	if owners := strings.Join(c.owners(), ","); strings.Contains(owners, "a") {
 		t.Errorf("fates %v: after %v, %q hold the key", outcomes, err, owners)
 	}
@@ -109,8 +109,8 @@ func TestRefusalsThatRuleOutAMajorityAreEnough(t *testing.T) {
 	}
 }
 
-// A silent node delays a call by at most NodeTimeout, which is not reported as the caller's
-// deadline. The error names the node. A call waits for no more nodes than it needs.
+// A silent node delays a call by at most NodeTimeout. The resulting error names the node, and does
+// not look as if the caller's deadline had passed. A call waits only for as many nodes as it needs.
 func TestSilentNodesTimeOutAndAreNamedInError(t *testing.T) {
 	for silent := 1; silent <= 2; silent++ {
 		synctest.Test(t, func(t *testing.T) {

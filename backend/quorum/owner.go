@@ -8,9 +8,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// maxRequestDelay is the longest time after which an unanswered request is still expected to run. A
-// frozen server runs the request when it wakes, and starts the TTL only then, so it may hold the
-// key long after the caller's lease has expired.
+// maxRequestDelay is how long after sending an unanswered request the quorum assumes that the node
+// may still run it. A frozen server runs the request when it wakes, and starts the TTL only then,
+// so it may hold the key long after the caller's lease has expired.
 const maxRequestDelay = 24 * time.Hour
 
 // ownerState is everything that is known about one owner. It exists while a call for the owner is
@@ -26,15 +26,15 @@ type ownerState struct {
 	token   backend.Token // the token that the caller was granted
 	shared  bool          // whether that grant was shared
 
-	// leaseEnds is when the caller's lease expires. It also covers a lease that may have been
-	// granted although the reply was lost.
+	// leaseEnds is when the caller's lease expires. If a reply was lost, leaseEnds assumes that the
+	// lease was granted.
 	leaseEnds time.Time
 
 	requestedExpiry time.Time // the latest end of any term that an Acquire or a Renew has asked for
 
 	description *description // the last description that a majority has stored
 
-	parkEnds time.Time // when the last park that a node may have is over; zero if there was no Park
+	parkEnds time.Time // the latest time that a node may keep the park; zero if never parked
 
 	// parkedLeaseLost is set when Park finds that too few nodes still have the lease. The owner's
 	// next Acquire clears it.
@@ -58,7 +58,7 @@ type ownerState struct {
 // node may have granted the lease in an earlier call that these fields don't cover.
 type ownerOnNode struct {
 	requests   int  // how many requests, other than releases, may have reached the node
-	unanswered int  // how many of those were sent since the node's last answer
+	unanswered int  // the number of requests sent since the node's last answer
 	holds      bool // the node's last answer was that the owner has the lease
 
 	// refusedCall is the call whose Acquire the node refused, if that Acquire was the last request
@@ -70,7 +70,7 @@ type ownerOnNode struct {
 	// promise is the latest-ending term that the node has granted and the quorum has counted.
 	promise promise
 
-	described *description // what the node last stored; nil after it lost the lease
+	described *description // the description that the node has; nil after it lost the lease
 
 	// repairTries counts the attempts to repair this node. It is reset whenever the promise field
 	// is extended.
@@ -87,7 +87,7 @@ func (o *requestOrder) owner(owner string) *ownerState {
 	}
 	if len(o.owners) >= o.sweepAt {
 		o.dropExpired(time.Now())
-		o.sweepAt = 2*len(o.owners) + 64 // doubling keeps the cost for each owner constant
+		o.sweepAt = 2*len(o.owners) + 64 // doubling keeps the amortized cost per owner constant
 	}
 	s = &ownerState{owner: owner, nodes: make([]ownerOnNode, o.nodes)}
 	o.owners[owner] = s
@@ -99,8 +99,8 @@ func (o *requestOrder) dropExpired(now time.Time) {
 	for owner, s := range o.owners {
 		forgetAt := s.forgetAt
 		unanswered := slices.ContainsFunc(s.nodes, func(n ownerOnNode) bool { return n.unanswered > 0 })
-		// Keep the owner longer if an Acquire may be unanswered, since a node may grant it much
-		// later.
+		// Remember the owner for longer if a node has not answered a request. That request may be
+		// an Acquire, which the node could still grant much later.
 		if unanswered && !s.askedAt.IsZero() {
 			forgetAt = forgetAt.Add(maxRequestDelay)
 		}
@@ -136,20 +136,21 @@ func (s *ownerState) keepParked(until time.Time) {
 	s.keepUntil(until)
 }
 
-// extend moves the end of the lease, but never back: a call that is repeated after a renewal has an
-// earlier Start.
+// extend moves the lease's expiry to ends, unless the expiry is later already. That happens when a
+// call with an old Start is repeated after a renewal.
 func (s *ownerState) extend(ends time.Time) {
 	s.leaseEnds = latest(ends, s.leaseEnds)
 	s.keepUntil(ends)
 }
 
-// isReleased reports whether nothing but a release is to be sent to the node.
+// isReleased reports whether the owner was released, on all nodes or on this node. After that, only
+// releases may be sent to the node.
 func (s *ownerState) isReleased(node int) bool { return s.released || s.nodes[node].released }
 
 func (n *ownerOnNode) countRequest() {
 	n.requests++
 	n.unanswered++
-	n.refusedCall = nil // this request may be granted
+	n.refusedCall = nil // forget the earlier refusal, since the node may grant this request
 }
 
 // isUntouched reports whether the node is known to have nothing for this owner.
@@ -187,21 +188,22 @@ func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, a
 	return before, again
 }
 
-// noteRenewal records that a renewal is requested. It must come before its requests are queued.
+// noteRenewal records the expiry that a renewal asks for. Call it before queueing the renewal's
+// requests.
 func (c *call) noteRenewal(held backend.Lease) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.requestedExpiry = latest(c.owner.requestedExpiry, time.Now().Add(held.TTL))
 }
 
-// noteGrant records that the caller is told of its lease. It keeps the largest token so far, since
-// a renewal may carry a smaller token than the caller was granted, or no token.
+// noteGrant records that the lease was reported to the caller as granted. It keeps the largest
+// token so far, since a renewal may carry a smaller token than the caller was granted, or no token.
 func (c *call) noteGrant(l backend.Lease) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
 	if !s.granted {
-		s.leaseEnds = time.Time{} // a grant may be shorter than what was asked for
+		s.leaseEnds = time.Time{} // forget the requested expiry, since the grant may be shorter
 	}
 	s.granted = true
 	s.token = max(s.token, l.Token)
@@ -220,7 +222,7 @@ func (c *call) notePromise(node int, p promise) {
 	}
 }
 
-// dropPromise records that the node's grant should not have counted.
+// dropPromise forgets the node's promise, when its grant turns out not to count after all.
 func (c *call) dropPromise(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -265,7 +267,8 @@ func (c *call) missingDescription(node int) *description {
 	return nil
 }
 
-// notePark records that the lease is being parked. It reports whether that happened before.
+// notePark records that the lease is being parked. It reports whether an earlier Park of this lease
+// was recorded.
 func (c *call) notePark(held backend.Lease, d time.Duration) (repeated bool) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -389,8 +392,8 @@ func (c *call) setRepairTimer(r *repair, d time.Duration, f func()) {
 	}
 }
 
-// noteRepairTry counts an early renewal for each of the nodes. It returns the smallest of their
-// counts.
+// noteRepairTry increments each given node's count of repair attempts (early renewals), and returns
+// the smallest of those counts.
 func (c *call) noteRepairTry(nodes []int) (least int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -412,8 +415,8 @@ func (c *call) endRepair(r *repair) {
 	}
 }
 
-// cancelRepairs stops the owner's repair, and prevents further ones. The caller's renewals still
-// repair.
+// cancelRepairs stops the owner's background repair, and prevents new ones. The caller's own
+// renewals still restore the lease on nodes that lack it.
 func (o *requestOrder) cancelRepairs(owner string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -444,9 +447,9 @@ func (c *call) undoSend(node int) {
 	n.unanswered = max(n.unanswered-1, 0) // noteAnswer may have reset the count
 }
 
-// noteRequestSent counts the request of a Wait or a Transfer, which is sent even if the owner is
-// released. The node may give the owner an entry in its queue, or the lease, which a Release has to
-// undo.
+// noteRequestSent counts a Wait or Transfer request to the node. Unlike trySend, it does not check
+// whether the owner was released. The request may queue the owner or grant it the lease, so a
+// Release has to go to that node too.
 func (c *call) noteRequestSent(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -476,7 +479,7 @@ func (c *call) noteReleaseOn(node int) {
 }
 
 // noteRelease records that Release was called, so that the owner's queued requests are not sent. It
-// returns the nodes that have nothing to release and never will.
+// returns the nodes that need no release, because they were never sent a request for this owner.
 func (c *call) noteRelease(l backend.Lease) (untouched []int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -498,7 +501,8 @@ func (c *call) noteTicket(ticket string) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.ticket = ticket
-	// A caller that makes no call for a minute is taken to be gone.
+	// Remember the owner for at least a minute. A waiter that makes no call for that long is
+	// assumed to be gone.
 	c.owner.keepUntil(time.Now().Add(time.Minute))
 }
 

@@ -76,9 +76,9 @@ func (q *Backend) releaseLater(ctx context.Context, held backend.Lease) {
 	})
 }
 
-// parkRepeatInterval returns how often a session should repeat a Park. A restarted node is
-// quarantined for longer than the largest TTL, so it gets several chances to receive the park
-// before its votes count again.
+// parkRepeatInterval returns how often a session should repeat a Park: about three times per
+// MaxTTL. A restarted node is quarantined for longer than MaxTTL, so it gets several chances to
+// receive the park before its votes count again.
 func (q *Backend) parkRepeatInterval() time.Duration {
 	longest := q.MaxTTL()
 	return (longest - backend.Drift(longest)) / 3
@@ -95,7 +95,7 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 		err := nr.stack.Park(ctx, nr.withOwnerSuffix(held), d, by)
 		if errors.Is(err, errors.ErrUnsupported) {
 			unsupported = err
-			return nil // the node is healthy
+			return nil // don't count ErrUnsupported against the node's health
 		}
 		return err
 	})
@@ -120,8 +120,8 @@ func (q *Backend) awaitRequests(ctx context.Context, c *call) {
 			select {
 			case <-last:
 				last = nil
-			// When the time is up, look again: an answer to another request gives the node more
-			// time.
+			// When this timer fires, check the node's health again instead of giving up. If the
+			// node has answered another request meanwhile, it is allowed more time.
 			case <-time.After(state.silenceLeft):
 			case <-ctx.Done():
 				return

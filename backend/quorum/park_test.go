@@ -339,8 +339,8 @@ func TestLeftoverParkPlusFailedNodeReturnsErrUnavailable(t *testing.T) {
 }
 
 // A key is blocked by a stale park on one node while another node is down. Revoke must remove the
-// stale park but not report success: the hold may still exist on the node that is down, and be on
-// its way to the third node.
+// stale park but not report success. For all it knows, the node that is down has the hold too, and
+// a request in flight is about to give the hold to the third node.
 func TestLeftoverIsRevokedWhileANodeIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemoteNodes(3)
@@ -435,8 +435,8 @@ func TestParkNeedsNodeSupport(t *testing.T) {
 	})
 }
 
-// quarantinedNode is a quarantined node that, like a Redis server, grants a key although that does
-// not count.
+// quarantinedNode is a node whose Acquire stores the lease, as a Redis server does, but returns a
+// quarantine error, so that the grant does not count.
 type quarantinedNode struct{ *memory.Backend }
 
 func (r *quarantinedNode) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {

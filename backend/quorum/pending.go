@@ -48,19 +48,18 @@ type pendingRelease struct {
 	lease backend.Lease
 	call  *call
 
-	// ends is the latest end of a term that the node granted before the release.
+	// ends is the time by which all terms that the node granted before the release have expired.
 	ends time.Time
 
-	since time.Time // when the lease was first requested, or this release was last sent in vain
+	since time.Time // when the lease was first requested, or when this release last failed
 	index int       // the position in the releaseQueue
 
 	// budget limits the tracing spans of the call that asked for the release.
 	budget *spanbudget.Budget
 }
 
-// releaseQueue is a heap with the oldest release first. The order of arrival would not do: a
-// release that waits behind an unanswered request may be added to the queue after releases that
-// were made later.
+// releaseQueue is a heap with the oldest release first. A FIFO queue would not keep that order: a
+// release that waits behind an unanswered request may be added after newer releases.
 type releaseQueue []*pendingRelease
 
 func (q releaseQueue) Len() int { return len(q) }
@@ -91,10 +90,9 @@ func (q *releaseQueue) Pop() any {
 
 // add remembers a release that did not reach the node.
 //
-// It skips the release if the node can't have the lease. The node can have the lease only if a
-// request of this owner is unanswered, or if the node has answered anything since the lease was
-// first requested. So the list does not grow with the number of holds that come and go while the
-// node is set aside.
+// It skips the release if the node can't have the lease: no request of this owner is unanswered,
+// and the node's last answer came before the lease was first requested. So holds that begin and end
+// while the node is set aside add nothing to the queue.
 func (p *pendingReleases) add(ctx context.Context, l backend.Lease, c *call) {
 	// Read the owner's state before the node's health, so that an answer that arrives between the
 	// two reads is not missed.
@@ -108,7 +106,7 @@ func (p *pendingReleases) add(ctx context.Context, l backend.Lease, c *call) {
 	old := p.byOwner[l.Owner]
 	noRoom := old == nil && p.queue.Len() >= maxPending
 	if p.closed || noRoom {
-		return // the lease ends with its term
+		return // drop the release; the lease will expire by itself
 	}
 	_, budget := spanbudget.Of(ctx)
 	r := &pendingRelease{
@@ -152,8 +150,8 @@ func (p *pendingReleases) armTimerLocked(after time.Duration) {
 	}
 }
 
-// sendSoon brings the next attempt forward, after the node has answered. The short delay lets the
-// requests that follow from that answer go first.
+// sendSoon moves the next attempt to resendDelay from now. It is called when the node has answered.
+// The short delay lets any requests that the answer triggers go first.
 func (p *pendingReleases) sendSoon() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -212,8 +210,8 @@ func (p *pendingReleases) send() {
 	}
 }
 
-// take removes and returns up to n releases, and drops those whose lease the node can no longer
-// have. If it returns none, it marks sending as ended.
+// take removes and returns up to n releases. It discards a release if its lease has certainly ended
+// on the node. If the result is empty, take clears p.sending.
 func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -232,7 +230,8 @@ func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 	return batch
 }
 
-// deliver sends one release, and puts it back if that fails. It reports whether sending goes on.
+// deliver sends one release, and queues it again if that fails. It reports whether the caller
+// should continue with the remaining releases.
 func (p *pendingReleases) deliver(r *pendingRelease) bool {
 	ctx := spanbudget.With(context.Background(), r.budget)
 	l := p.node.withOwnerSuffix(r.lease)
@@ -245,8 +244,8 @@ func (p *pendingReleases) deliver(r *pendingRelease) bool {
 	alive := p.node.health.stateAt(time.Now()).answeredAt.After(l.Start)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// Don't put this release back if a later release of the same owner is pending, since the later
-	// release may also carry a ticket.
+	// Don't requeue this release if a newer release of the same owner is pending. The newer release
+	// must be kept, since it may also give up the owner's place in the waiters' queue.
 	replaced := p.byOwner[r.lease.Owner] != nil
 	if isAnswer(err) || p.closed || replaced {
 		r.call.end()
@@ -254,13 +253,13 @@ func (p *pendingReleases) deliver(r *pendingRelease) bool {
 		r.since = time.Now() // move to the back, so that the other releases get their turn
 		p.pushLocked(r)
 	}
-	// After close there is no later retry, so keep sending despite this failure if the node has
-	// answered another request meanwhile.
+	// A failure normally stops the sending until the next retry. After close there is no retry, so
+	// continue if the node has answered some other request meanwhile.
 	return isAnswer(err) || p.closed && alive
 }
 
-// pause stops sending after a batch has failed, and plans the next attempt. Attempts are rare once
-// the terms are over, since the node may be gone for good.
+// pause stops sending after a batch has failed, and schedules the next attempt. It waits longer if
+// all leases in the batch have expired, since the node may be gone for good.
 func (p *pendingReleases) pause(batch []*pendingRelease) {
 	after := p.node.q.opts.NodeTimeout
 	if slices.ContainsFunc(batch, func(r *pendingRelease) bool { return time.Now().Before(r.ends) }) {

@@ -14,8 +14,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// A frozen server grants an old Acquire when it wakes, for a whole term. It can't be reached
-// meanwhile, so the release has to be remembered for longer than the caller's term.
+// When a frozen server thaws, it runs an old Acquire and grants a full term. No release can reach
+// the server before then, so the quorum has to keep the pending release even after the caller's
+// term has ended.
 func TestLateGrantByThawedNodeIsReleased(t *testing.T) {
 	for name, releaseAfter := range map[string]time.Duration{"released within the term": 2 * time.Second, "released after it": time.Minute} {
 		t.Run(name, func(t *testing.T) {
@@ -24,7 +25,8 @@ func TestLateGrantByThawedNodeIsReleased(t *testing.T) {
 				q := quorumOf(t, nodes...)
 				nodes[2].freeze()
 				held := mustAcquireOnAllNodes(t, q, leaseFor("a"))
-				nodes[2].setDown(true) // no release gets into its backlog
+				// Take the node down too, so that releases fail instead of waiting in its backlog.
+				nodes[2].setDown(true)
 				time.Sleep(releaseAfter)
 				q.Remembered()                   // called to drop expired state
 				_ = q.Release(t.Context(), held) // returns ErrLost if the term is over

@@ -89,8 +89,8 @@ func stampOf(s *tally[[]backend.Stamp], key int) (stamp backend.Stamp, decided b
 	nodesWith := func(stamp backend.Stamp) int {
 		return s.countFunc(func(r *reply[[]backend.Stamp]) bool {
 			reportsIt := r.value != nil && r.value[key] == stamp
-			// Believe that a key is free only if the node returned no error, since the node may
-			// otherwise have lost the lease. See node.probe.
+			// Count a report that the key is free only if it came without an error. A node that
+			// also returned an error may have lost the lease. See node.probe.
 			credible := stamp != 0 || r.has(isOK)
 			return reportsIt && credible
 		})

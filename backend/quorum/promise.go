@@ -8,12 +8,12 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// promise is the period during which a node can't give a rival a vote that counts. It is the term
-// of a grant or renewal that the quorum has counted. During that term the node either has the
-// lease, or has lost it and is quarantined.
+// promise is the term of a node's grant or renewal that the quorum has counted toward a majority.
+// During that term the node can't help a rival to a majority: either it still has the lease, or it
+// has lost the lease and is quarantined.
 //
-// A node that merely has the lease has made no promise. The node may have forgotten a grant on
-// which a rival still relies, and then received this lease through a repair.
+// Merely having the lease is not a promise. The node may have forgotten a grant on which a rival
+// still relies, and then received this lease through a repair.
 type promise struct {
 	start, until time.Time
 }
@@ -27,8 +27,8 @@ func promiseOf(want, got backend.Lease) promise {
 	return promise{got.Start, got.Until()}
 }
 
-// isValidAt reports whether the promise still holds. It includes the time for which this machine
-// was suspended, since the node's clock runs on meanwhile.
+// isValidAt reports whether the promise has not yet expired. Time during which this machine was
+// suspended counts as elapsed, since the node's clock kept running.
 func (p promise) isValidAt(now time.Time) bool {
 	return now.Before(p.until) && clock.SuspendedBetween(p.start, now) < p.until.Sub(now)
 }
@@ -46,8 +46,9 @@ func (nr nodeRequest) checkRenewal(ctx context.Context, c *call, held backend.Le
 	return nil
 }
 
-// checkQuarantine returns nil if the node is not quarantined. It does not ask during a quarantine
-// whose end is known, since all locks of the process would ask with each renewal.
+// checkQuarantine returns nil if the node is not quarantined. Until the recorded end of a
+// quarantine, it returns the recorded error without asking the node. Otherwise every renewal of
+// every lock would send an extra request.
 func (nr nodeRequest) checkQuarantine(ctx context.Context) error {
 	ends, why := nr.health.lastQuarantine()
 	if why != nil && (nr.guard == nil || time.Now().Before(ends)) {

@@ -92,8 +92,9 @@ func mustRenewAfter(t *testing.T, d time.Duration, q *quorum.Backend, held *back
 	}
 }
 
-// Node 1 grants the key to B, and then restarts and forgets the grant. A repairs node 1, and is cut
-// off from node 0, where B's slow request then arrives. A and B must not both hold the lock.
+// Node 1 grants the key to client B, and then restarts and forgets the grant. Client A restores its
+// own lease on node 1, and loses its connection to node 0. Then B's delayed request reaches node 0.
+// A and B must not both hold the lock.
 func TestRepairOfRestartedNodeCannotCreateTwoHolders(t *testing.T) {
 	for name, tc := range map[string]struct{ reader, hadNode bool }{
 		"a writer":                          {},
@@ -114,7 +115,8 @@ func TestRepairOfRestartedNodeCannotCreateTwoHolders(t *testing.T) {
 
 				rival := make(chan error, 1)
 				go func() {
-					// With a floor all nodes grant the same token, so B does not ask node 1 again.
+					// Pass a token floor, so that all nodes grant the same token. B then sends node
+					// 1 no second Acquire to raise the token.
 					_, err := b.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "b", TTL: 8 * time.Second, Token: backend.MaxToken / 2})
 					rival <- err
 				}()

@@ -19,10 +19,10 @@ const (
 )
 
 // UncountedError is returned by the Acquire of a quarantined node. Such a node answers, but may
-// have lost leases or ended them early. Its grants and refusals do not count until those leases
-// would have ended. Its releases count, and its renewal counts if it comes within the term of the
-// node's last grant or renewal that counted. errors.As finds this error in the errors of the
-// quorum's Acquire and Renew.
+// have lost leases or ended them early. Until those leases would have ended, the node's grants and
+// refusals do not count toward a majority. Its releases still count. A renewal counts if the last
+// term that the quorum counted from that node has not yet expired. errors.As finds this error in
+// the errors of the quorum's Acquire and Renew.
 type UncountedError struct {
 	Reason string        // Recovering or ClockAhead
 	Left   time.Duration // the rest of the quarantine; zero if it is unknown
@@ -39,7 +39,8 @@ func (e *UncountedError) Error() string {
 	return fmt.Sprintf("quarantined for another %v: %s", errtext.Round(e.Left), why)
 }
 
-// Is reports that the error is backend.ErrUnavailable, since a quarantine ends by itself.
+// Is reports whether target is backend.ErrUnavailable. An UncountedError counts as temporary, since
+// a quarantine ends by itself.
 func (e *UncountedError) Is(target error) bool { return target == backend.ErrUnavailable }
 
 // ErrorType returns the reason, for metrics and spans.
@@ -50,10 +51,10 @@ func isQuarantined(err error) bool {
 	return ok
 }
 
-// Guard is an optional interface of a node whose Acquire may return an UncountedError. With it, the
-// quorum learns of a quarantine without asking for a lease. Every such node should offer it:
-// otherwise the quorum goes by the last Acquire that was answered, and may count a renewal that it
-// should not.
+// Guard is an optional interface of a node. It lets the quorum learn of a quarantine without asking
+// for a lease. Every node whose Acquire may return an UncountedError should implement it. Otherwise
+// the quorum relies on the node's last answer to an Acquire, and may wrongly count a renewal from a
+// quarantined node.
 type Guard interface {
 	// Quarantined returns an *UncountedError if the node may have lost a lease that is still valid.
 	// It writes nothing.
@@ -64,13 +65,13 @@ type Guard interface {
 type repairKey struct{}
 
 // IsRepair reports whether ctx belongs to a repair: an Acquire by which a quorum gives a node a
-// lease that a majority has just confirmed. A quarantined node should grant no other Acquire. Its
-// new tokens may still be smaller than the tokens that it has lost, and a call that is repeated
-// after the quarantine would win with such a token.
+// lease that a majority has just confirmed. A quarantined node should grant only repairs. Any other
+// grant might get a smaller token than the node issued before it lost its data. If the caller
+// retried that Acquire after the quarantine, it would get the lock with this stale token.
 func IsRepair(ctx context.Context) bool { return ctx.Value(repairKey{}) != nil }
 
-// checkNoLeaseLost returns nil if the node can't have lost a lease that is still valid. Call it
-// after an answer that such a loss would make wrong, such as that a key is free.
+// checkNoLeaseLost returns an error if the node may have lost a lease that is still valid. Call it
+// before trusting an answer that such a loss would falsify, for example "the key is free".
 func (n *node) checkNoLeaseLost(ctx context.Context) error {
 	if n.guard != nil {
 		if err := n.guard.Quarantined(ctx); err != nil {
@@ -83,8 +84,9 @@ func (n *node) checkNoLeaseLost(ctx context.Context) error {
 	return nil
 }
 
-// recheckQuarantine finds out whether the votes of a node that was out of use count again.
-// Otherwise only an Acquire would show that, and a process that only renews sends no Acquire.
+// recheckQuarantine asks a node that was out of use whether it is quarantined, to learn whether its
+// votes count again. An Acquire would show that too, but a process that only renews sends no
+// Acquire.
 func (n *node) recheckQuarantine() {
 	if n.q.beforeRequest != nil {
 		n.q.beforeRequest("")
@@ -103,16 +105,16 @@ func (n *node) recheckQuarantine() {
 // ahead of most others, since it may have ended leases early. A clock that is behind only ends them
 // late.
 type Clock interface {
-	// Clock returns how far the server's clock is ahead of this process's monotonic clock, counted
-	// from an instant that all nodes have in common. within is the possible error of that reading
-	// on a healthy server. ok is false if the clock is unknown.
+	// Clock returns how far the server's clock is ahead of this process's monotonic clock. All
+	// nodes must measure from the same reference instant. The result within is the uncertainty of
+	// that reading on a healthy server, and ok is false if the clock is unknown.
 	Clock() (ahead, within time.Duration, ok bool)
 }
 
 // checkSkew returns an error if the node's clock is ahead of the median of all known clocks by more
-// than the possible errors of both. If the number of clocks is even, the client's own clock is
-// added. Otherwise one clock that is behind, which is harmless, could make a correct one look
-// ahead.
+// than the combined uncertainty of the two readings. If the number of clocks is even, the client's
+// clock is added to break the tie. Otherwise a clock that is behind, which is harmless, could make
+// a correct clock appear to be ahead.
 func (q *Backend) checkSkew(n *node) error {
 	type reading struct{ ahead, within time.Duration }
 	var own reading

@@ -169,7 +169,8 @@ func TestQuarantinedMajorityIsUnavailable(t *testing.T) {
 			t.Error(err)
 		}
 		synctest.Wait()
-		// The outcome stays unknown if another owner holds the key on the third node.
+		// Acquire must report an unknown outcome, not ErrHeld, even if another owner holds the key
+		// on the only node that counts.
 		if _, err := nodes[2].Inner.Acquire(t.Context(), leaseFor("other")); err != nil {
 			t.Fatal(err)
 		}
@@ -193,7 +194,9 @@ func TestHoldSurvivesRollingDataLoss(t *testing.T) {
 			}
 			n.setErrAndClock(errRecovering, 0)
 			for range 2 {
-				time.Sleep(ms) // the node refuses a lease that began before its release
+				// Let time pass, since the node refuses a lease unless its Start is later than the
+				// Release above.
+				time.Sleep(ms)
 				held.Start = time.Now()
 				if err := q.Renew(t.Context(), held); err != nil {
 					t.Fatal(err)

@@ -41,13 +41,12 @@ import (
 
 // Options configures a quorum. A nil pointer and zero fields select the defaults.
 type Options struct {
-	// NodeTimeout limits one request to one node. It does not delay the caller while a majority
-	// answers. The default is 1 s.
+	// NodeTimeout is the timeout of one request to one node. While a majority answers, the caller
+	// does not wait for the other nodes to time out. The default is 1 s.
 	//
-	// A node is set aside once its silence exceeds both an eighth of NodeTimeout and four times the
-	// time that its answers take. Most requests then skip the node. At first the quorum tries it
-	// again after each eighth of NodeTimeout, and after four seconds of failures about once a
-	// second.
+	// A node is set aside once it has been silent for longer than both NodeTimeout/8 and four times
+	// its recent latency. Most requests then skip the node. At first the quorum retries the node
+	// every NodeTimeout/8. After four seconds of failures, it retries about once a second.
 	NodeTimeout time.Duration
 
 	// MaxInFlight limits the requests in flight to one node. A further request waits for
@@ -66,7 +65,7 @@ type Options struct {
 }
 
 // Identifier is an optional interface of a node. It keeps the quorum from counting one server
-// twice. If such a node shares leases, it has to use [Twins].
+// twice. A node that implements it and grants shared leases to readers must also use [Twins].
 type Identifier interface {
 	// Identity names the server behind the node. Two nodes return the same name only if they reach
 	// the same server. The name is empty if it is unknown.
@@ -212,8 +211,9 @@ func (q *Backend) majorityMaxTTL() time.Duration {
 	return reachedByMajority(all, q.majority)
 }
 
-// validate refuses a lease that no majority would grant. If the nodes refused the lease instead,
-// their errors would look like an outage, and the caller would try again.
+// validate refuses a lease that is invalid, or whose TTL is too long for a majority of the nodes.
+// If the nodes refused the lease instead, their errors would look like an outage, and the caller
+// would try again.
 func (q *Backend) validate(l backend.Lease) error {
 	if err := l.Validate(); err != nil {
 		return err
@@ -238,8 +238,8 @@ func (q *Backend) tooFewUsable() bool {
 }
 
 // silenceLimit returns how long a node that usually answers quickly may be silent before it is set
-// aside. A call that should reach all nodes also waits this long for the nodes that its decision
-// did not need.
+// aside. It is also how long a call that should reach all nodes waits for the remaining nodes, once
+// its result is decided.
 func (q *Backend) silenceLimit() time.Duration { return q.opts.NodeTimeout / 8 }
 
 // nodesWhere returns the indexes of the nodes that satisfy the predicate.

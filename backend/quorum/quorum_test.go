@@ -140,7 +140,7 @@ func TestDeadMinorityFailsNoCall(t *testing.T) {
 	})
 }
 
-// A lease is lost if so many nodes lost it that no majority can hold it.
+// Renew returns ErrLost once so many nodes have lost the lease that the rest are not a majority.
 func TestRenewReturnsErrLostWhenNoMajorityIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -239,7 +239,7 @@ func withTermLimit(b backend.Backend, ttl time.Duration) backend.Backend {
 	return d
 }
 
-// An owner whose release is in flight is refused.
+// Acquire fails for an owner whose Release is still in flight.
 func TestReleasedOwnerAcquiresNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

@@ -53,7 +53,9 @@ func TestWriterTokenExceedsReaderTokenWhenNodesDisagree(t *testing.T) {
 			if _, err := q.Acquire(t.Context(), leaseFor("early")); !errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrSplit) {
 				t.Errorf("a writer beside the reader: got %v, want ErrHeld and no split vote", err)
 			}
-			time.Sleep(held.TTL + time.Second) // no release or renewal tells the nodes the token
+			// Let the reader's lease expire, so that the nodes don't learn its token from a release
+			// or a renewal.
+			time.Sleep(held.TTL + time.Second)
 			nodes[down].setDown(true)
 			if got, err := q.Acquire(t.Context(), leaseFor("w")); err != nil || got.Token <= held.Token {
 				t.Errorf("without node %d: the writer has %d, %v, after the reader's %d", down, got.Token-base, err, held.Token-base)
@@ -91,8 +93,8 @@ func TestRevokeEndsReadersWhoseNodesDisagree(t *testing.T) {
 	})
 }
 
-// nodesAfterMissedWriter returns three nodes, and the token of a hold that the first node has
-// missed. That node grants the same token next.
+// nodesAfterMissedWriter returns three nodes, and the token of a writer that held the key while the
+// first node was down. That node's next grant will have the same token.
 func nodesAfterMissedWriter(t *testing.T) (nodes []*remoteNode, last backend.Token) {
 	nodes = newRemoteNodes(3)
 	nodes[0].setDown(true)
@@ -169,7 +171,9 @@ func TestFailedReaderReleasesOnlyItsOwnShare(t *testing.T) {
 			if _, err := nodes[i].Acquire(t.Context(), l); err != nil {
 				t.Fatal(err)
 			}
-			nodes[i].setDelay(time.Duration(2-i) * 5 * ms) // the last node grants it first
+			// Delay the first two nodes, so that the last node's grant arrives before their
+			// refusals.
+			nodes[i].setDelay(time.Duration(2-i) * 5 * ms)
 		}
 		if _, err := quorumOf(t, nodes...).Acquire(t.Context(), readerLease("a")); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("got %v, want ErrHeld", err)

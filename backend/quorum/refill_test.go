@@ -31,7 +31,7 @@ func TestNodeIsNotRepairedAfterItsRelease(t *testing.T) {
 			}
 			sent = append(sent, op)
 			if op == "acquire" && len(sent) > 1 {
-				// The repair arrives after the term of the renewal that caused it.
+				// Delay the repair until the term of the renewal that triggered it has expired.
 				return messageFate{requestDelay: 9 * time.Second}
 			}
 			return messageFate{requestDelay: ms}
@@ -64,7 +64,8 @@ func TestNodeIsNotRepairedAfterItsRelease(t *testing.T) {
 // arrives.
 func TestNodeDoesNotCountWhileItsReleaseMayComeLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const slow, often = 240 * ms, 120 * ms // the calls to node 2 fall ever further behind
+		// Calls are made more often than node 2 can answer them, so its backlog keeps growing.
+		const slow, often = 240 * ms, 120 * ms
 		var mu sync.Mutex
 		sent := make(map[string]int)
 		c := newCluster(0, 0, 0)
@@ -111,8 +112,8 @@ func TestNodeDoesNotCountWhileItsReleaseMayComeLate(t *testing.T) {
 	})
 }
 
-// If one node is quarantined, a node that was set aside is asked before its ping is due. Otherwise
-// fewer than a majority would be asked.
+// If one node is quarantined, the quorum also asks a node that is set aside, without waiting for
+// its next ping. Otherwise too few votes would count to form a majority.
 func TestNodeSetAsideIsAskedIfAnotherIsQuarantined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes, _ := newQuarantineQuorum(t, 3)

@@ -44,9 +44,9 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 		q.awaitRequests(ctx, c)
 	}
 	if errors.Is(err, backend.ErrLost) {
-		// Mark the error as the answer to a repeated request, unless enough nodes have surely lost
-		// the lease. A node that got the request twice may report ErrLost because the first copy
-		// freed the key.
+		// A node that got the request twice may report ErrLost only because the first copy freed
+		// the key. So mark the error as Repeated, unless the other nodes' ErrLost answers alone
+		// rule out a majority.
 		surelyLost := v.count(isLost) - v.countFunc(wasRepeated)
 		if surelyLost <= len(q.nodes)-q.majority {
 			return backend.Repeated(err)
@@ -61,7 +61,8 @@ type releaseResult struct {
 }
 
 // leaseWasGone reports whether so many nodes had lost the lease that the others are not a majority.
-// It waits only while the missing votes can make that true, so a failing minority never delays it.
+// It waits for outstanding votes only while they could still change the result, so a failing
+// minority never delays it.
 func leaseWasGone(ctx context.Context, v *votes[releaseResult]) bool {
 	spare := len(v.replies) - v.need
 	gone := func() int { return v.countFunc(func(r *reply[releaseResult]) bool { return r.value.gone }) }
@@ -69,7 +70,7 @@ func leaseWasGone(ctx context.Context, v *votes[releaseResult]) bool {
 		return r.value.gone || r.has(isReplyPending) && !slices.Contains(v.untouched, r.node)
 	}
 	decided := func() bool { return gone() > spare || v.countFunc(mayBeGone) <= spare }
-	_ = v.collect(ctx, decided) // the key is released in any case
+	_ = v.collect(ctx, decided) // ignore the error, since the key is released either way
 	return gone() > spare
 }
 
@@ -93,8 +94,9 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 		switch {
 		case err == nil:
 		case c.isParked():
-			// Release a park even on a node that is set aside. The node may be back, and would keep
-			// the park if this process exited before a later attempt.
+			// Send the release of a parked lease even though the node is set aside, since the node
+			// may be back. If the release were put off and this process exited first, the node
+			// would keep the park.
 			nr.forced = true
 		default:
 			v.cast(i, releaseResult{}, nr.handleMissedRelease(ctx, l, c, err))
@@ -106,14 +108,14 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			switch before := c.ownerStateOn(i); {
 			case before.refusedCall == c:
 				// Send nothing to a node that has refused this attempt, even if the refusal came
-				// after the verdict. The attempt left nothing there, and the node would take a
-				// release for the end of the caller's wait, and wake the other waiters.
+				// after the verdict. There is nothing to release. The node would also treat a
+				// release as the caller leaving the queue, and wake the other waiters.
 			case before.isUntouched && v.isClosed():
 				// This node never had the lease, and the vote is over, so send nothing. A far node
 				// would otherwise fall further behind with each short hold.
 			case before.isUntouched && !before.granted && l.Token == 0 && l.Ticket == "":
-				// No request of this failed attempt has reached the node, so there is nothing to
-				// release. Close would otherwise wait for a node that may be silent.
+				// No request of this failed attempt has reached the node, so send no release. The
+				// node may be silent, and Close would have to wait for the needless request.
 			default:
 				ctx, onNode := backend.WithReceipt(ctx)
 				err = nr.release(ctx, l, c)
@@ -136,15 +138,15 @@ func (nr nodeRequest) release(ctx context.Context, l backend.Lease, c *call) err
 	return err
 }
 
-// handleMissedRelease returns the vote of a node that a release did not reach, and remembers the
-// release if the node needs it.
+// handleMissedRelease handles a release that did not reach the node. If the node may have the
+// owner's lease or queue entry, it saves the release to be resent. It returns the node's vote.
 func (n *node) handleMissedRelease(ctx context.Context, l backend.Lease, c *call, err error) error {
 	state := c.ownerStateOn(n.index)
 	switch {
 	case l.Ticket != "" || !state.isUntouched:
 		n.pending.add(ctx, l, c)
 	case !state.granted:
-		return nil // the attempt has failed, and has left nothing there
+		return nil // the attempt failed without reaching this node, so nothing needs releasing
 	}
 	return err
 }

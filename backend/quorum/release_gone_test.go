@@ -14,9 +14,10 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// Release must report the lease as gone only if so many nodes lost it that the rest are no
-// majority. Each letter is a node, in the order of their answers: it kept the lease (k), was wiped
-// (w), gave the key to another owner (t), had refused the lease (r), or is frozen (f).
+// Release must report the lease as gone only if so many nodes lost it that the rest are not a
+// majority. In the table, each letter stands for one node, in the order in which the nodes answer.
+// The node kept the lease (k), was wiped (w), gave the key to another owner (t), had refused the
+// lease (r), or is frozen (f).
 func TestReleaseReportsGoneOnlyIfMajorityIsLost(t *testing.T) {
 	for fates, want := range map[string]bool{
 		"kkkkk": false, "wwkkk": false, "wkkkf": false, "rrwkk": false, "rrwwk": false, "wtkkk": false, "wkkk": false,

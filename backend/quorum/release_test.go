@@ -8,8 +8,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A node that was never asked for the lease may still have another owner's key, so it does not
-// count as free before it answers. Its answer decides the release if another node is silent.
+// Release must not assume that the key is free on a node that was never asked for the lease, since
+// another owner may hold it there. If a second node is silent, Release has to wait for the unasked
+// node's answer.
 func TestReleaseCountsUnaskedNodeOnlyAfterItAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// remoteNode is a memory backend behind a connection that carries every verb. A test can make it
-// slow, freeze it, take it down and restart it.
+// remoteNode is a memory backend behind a simulated connection, which all its methods use. A test
+// can make the node slow, freeze it, take it down and restart it.
 type remoteNode struct {
 	id string
 

@@ -8,9 +8,10 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Renew succeeds when a majority has renewed the lease. A node that lost the key or never had it is
-// then given the key and its description, while the hold is valid. A quarantined node counts only
-// if it has backed the lease without a gap: see [UncountedError].
+// Renew succeeds when a majority has renewed the lease. While the hold is valid, the quorum then
+// restores the key and its description on each node that lost the key or never had it. A
+// quarantined node counts toward the majority only if the terms that it granted for this lease have
+// no gap between them: see [UncountedError].
 func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	held = held.Clone()
 	if err := q.begin(ctx, "renew", held.Key, q.validate(held)); err != nil {
@@ -59,7 +60,7 @@ func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) 
 	// next renewal may come too late.
 	_, quarantine := nr.health.lastQuarantine()
 	if quarantine != nil && c.ownerStateOn(nr.index).promise.isValidAt(time.Now()) {
-		_ = nr.renew(ctx, c, held) // the next renewal tries again
+		_ = nr.renew(ctx, c, held) // if this fails, the caller's next renewal tries again
 		return
 	}
 	nr.resendDescription(ctx, c)
@@ -91,9 +92,10 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 }
 
 // admitHolder returns a request that extends a lease on the node, or an error if the node is to be
-// skipped. Unlike admit, it keeps asking a node that may be restarting until the node's last
-// counted term (its promise) expires. After that, the node's renewals would not count for the whole
-// quarantine. A silent node is still skipped, since requests would pile up.
+// skipped. Unlike admit, it accepts a node that may be restarting, as long as the node's promise
+// (its last term that counted toward a majority) is valid. If the promise expired, the node's
+// renewals would not count until its quarantine ended. A silent node is still skipped, since
+// requests would pile up.
 func (n *node) admitHolder(op string, c *call, r *round) (nodeRequest, error) {
 	nr, err := n.admit(op, c.key.key, r)
 	if err == nil || n.guard == nil {
@@ -116,7 +118,8 @@ func (n *node) reacquire(ctx context.Context, held backend.Lease, until time.Tim
 	select {
 	case <-r.closed:
 	case <-time.After(n.q.opts.NodeTimeout):
-		// Give up, since the majority may depend on a request that is queued behind this one.
+		// Stop waiting for the vote. It may need a request that is queued behind this one, so
+		// waiting longer could deadlock.
 		return false
 	}
 	nr, err := n.admit("acquire", held.Key, nil)
@@ -133,7 +136,8 @@ func (n *node) reacquire(ctx context.Context, held backend.Lease, until time.Tim
 	held.Shared = false
 	_, err = nr.acquire(context.WithValue(ctx, repairKey{}, true), held, c)
 	if errors.Is(err, backend.ErrHeld) || time.Now().Before(until) {
-		// A quarantined node may have granted the lease, although its grant does not count.
+		// Return true for a quarantined node too: it may have stored the lease, although its grant
+		// does not count.
 		return err == nil || isQuarantined(err)
 	}
 

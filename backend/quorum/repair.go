@@ -27,9 +27,10 @@ const (
 	// that lost the race time to release, and lets short holds end without a repair.
 	repairDelay = 100 * time.Millisecond
 
-	// maxRepairTries limits the early renewals of one lease for one node. Several tries allow for a
-	// rival that releases slowly, or has tried again. After the last try, only the caller's
-	// renewals repair, so a node that keeps failing does not multiply the load on the others.
+	// maxRepairTries limits the early renewals that try to restore one lease on one node. One try
+	// may not be enough, since a rival may be slow to release the key there, or may take it again.
+	// After the last try, only the caller's own renewals restore the lease, so a node that keeps
+	// failing does not multiply the load on the others.
 	maxRepairTries = 3
 
 	// maxRepairWorkers limits the early renewals in flight, so that other calls don't queue behind
@@ -58,9 +59,9 @@ type repairScheduler struct {
 	mu      sync.Mutex
 	ready   []*repair // oldest first
 	workers int
-	waiting []*repair   // repairs whose node does not answer, or still has a request of the owner
+	waiting []*repair   // repairs whose node is silent, or busy with another request of the owner
 	timer   *time.Timer // starts the next check; nil while no repair waits
-	checks  int         // the number of checks so far
+	checks  int         // how many times checkWaiting has run
 }
 
 // noteMissedGrant records that a node has not granted the lease. If the ballot was won already, it
@@ -88,19 +89,20 @@ func (rs *repairScheduler) plan(ctx context.Context, c *call, held backend.Lease
 	}
 }
 
-// needsRepair reports whether the node lacks the lease and an early renewal could restore it. The
-// node counts as lacking the lease only if its last counted term (its promise) ends more than half
-// a TTL before the lease does. That excludes a node that has merely missed one renewal, and so
-// keeps the lease until the next renewal. A quarantined node gets no repair, since its grant would
-// not count.
+// needsRepair reports whether the node lacks the lease and an early renewal could restore it. A
+// node lacks the lease if its promise (its last term that counted toward a majority) ends more than
+// half a TTL before the lease does. So a node that has missed just one renewal needs no repair: its
+// term lasts until the next renewal. A quarantined node gets no repair, since its grant would not
+// count.
 func (n *node) needsRepair(c *call, held backend.Lease) bool {
 	owner := c.ownerStateOn(n.index)
 	halfway := owner.leaseEnds.Add(-held.TTL / 2)
 	if !owner.promise.until.Before(halfway) || owner.isReleased || owner.repairTries >= maxRepairTries {
 		return false
 	}
-	// Don't repair in the second half of the term. If the node's grant came after the end of the
-	// term, reacquire would have to give up the node for the rest of the hold.
+	// Don't repair in the second half of the term, when the node's grant might arrive after the
+	// term has ended. After such a late grant, reacquire can't use the node for the rest of the
+	// hold.
 	isLate := time.Now().After(halfway)
 	_, quarantine := n.health.lastQuarantine()
 	return !isLate && quarantine == nil
@@ -151,16 +153,18 @@ func (rs *repairScheduler) dispatch(r *repair) {
 	}
 }
 
-// checkWaiting pings each node that does not answer and that a repair waits for, and then
-// dispatches the waiting repairs again. A process that only holds its locks may send nothing else
-// that would show that the node is back.
+// checkWaiting pings the unresponsive nodes that repairs are waiting for, and then dispatches those
+// repairs again. Without the pings, a process that only holds its locks might not notice that a
+// node is back.
 func (rs *repairScheduler) checkWaiting() {
 	rs.mu.Lock()
 	waiting := rs.waiting
 	rs.waiting = nil
 	rs.timer = nil
 	rs.checks++
-	first := rs.checks // ping with another lease each time, since a node may fail for one key only
+	// Rotate through the waiting repairs, so that each check pings with a different lease. A node
+	// may fail for one key only.
+	first := rs.checks
 	rs.mu.Unlock()
 
 	for _, n := range rs.q.nodes {
@@ -203,9 +207,9 @@ func (n *node) pingFor(r *repair) {
 	})
 }
 
-// checkSoon brings the next check forward, after a node has answered a ping. The short delay lets
-// the ping's request end first, and the node's pending releases go ahead, which may free the key
-// for the repair.
+// checkSoon makes checkWaiting run soon, after a node has answered a ping. The short delay lets the
+// ping finish. It also lets the node's pending releases go first, which may free the key for the
+// repair.
 func (rs *repairScheduler) checkSoon() {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -230,8 +234,8 @@ func (rs *repairScheduler) work() {
 	}
 }
 
-// takeReady returns the next repair. If there is none, it returns nil and stops counting the
-// worker, which then has to end.
+// takeReady removes and returns the next ready repair. If there is none, it decrements rs.workers
+// and returns nil, and the calling worker must exit.
 func (rs *repairScheduler) takeReady() *repair {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -245,12 +249,12 @@ func (rs *repairScheduler) takeReady() *repair {
 	return r
 }
 
-// renewEarly has a majority confirm the lease, and then gives it to the nodes that lack it. It
+// renewEarly renews the lease on a majority, and then gives it to the nodes that lack it. It
 // returns when the given nodes have answered.
 //
-// The original grant is not enough to justify a repair. The lease may have lost a node since, and a
-// rival may have come and gone. A repair would then restore the majority, and the holder would
-// never learn of its loss.
+// The renewal confirms that the lease is still held. Since the original grant, a node may have lost
+// the lease, and a rival may have taken and released the lock. Repairing without the renewal would
+// then restore the majority, and the holder would never learn of its loss.
 func (q *Backend) renewEarly(r *repair, nodes []int) {
 	c := q.order.begin(r.held.Key, r.held.Owner)
 	defer c.end()
@@ -258,7 +262,9 @@ func (q *Backend) renewEarly(r *repair, nodes []int) {
 	ask := func(nr nodeRequest) error { return nr.renewEarly(r, c) }
 	restore := func(nr nodeRequest) { nr.restore(r.ctx, c, rest) }
 	if err := q.extend(r.ctx, "renew", c, ask, restore); errors.Is(err, backend.ErrLost) {
-		q.order.cancelRepairs(r.held.Owner) // the caller's next renewal reports the loss
+		// The lease is lost, so stop repairing it. The caller learns of the loss at its next
+		// renewal.
+		q.order.cancelRepairs(r.held.Owner)
 	}
 	for _, i := range nodes {
 		if last := c.ownerStateOn(i).lastRequestDone; last != nil {

@@ -154,7 +154,7 @@ func TestNodeThatMissedRenewalsIsRepairedOnlyIfItsTermRunsOut(t *testing.T) {
 			time.Sleep(time.Second)
 			before := nodes[0].requests.Load()
 			nodes[2].setFault(noFault)
-			time.Sleep(1150 * ms) // until the next ping has found the node
+			time.Sleep(1150 * ms) // wait for a ping to show that the node is back
 
 			if left := nodes[2].stateOf(t, "k").Left; left < held.TTL/3 {
 				t.Errorf("%d missed renewals: the node has the lease for %v, which is not until the next one", missed, left)
@@ -166,8 +166,8 @@ func TestNodeThatMissedRenewalsIsRepairedOnlyIfItsTermRunsOut(t *testing.T) {
 	}
 }
 
-// The holder loses one of its two nodes, and a rival holds the lock for a moment. A repair must not
-// restore the holder's majority: its next Renew must return ErrLost.
+// The holder has the lease on two nodes. One of them loses it, and a rival briefly takes the lock.
+// A repair must not give the holder a majority again: the holder's next Renew must return ErrLost.
 func TestRepairDoesNotHideALoss(t *testing.T) {
 	for _, why := range []string{"the third node was away", "a loser had the third node"} {
 		t.Run(why, func(t *testing.T) {
@@ -217,7 +217,7 @@ func TestEarlyRenewalDoesNotCutTheCallersRenewalShort(t *testing.T) {
 	// Vary the timing relative to the pings.
 	for phase := time.Duration(0); phase < 125*ms; phase += 25 * ms {
 		synctest.Test(t, func(t *testing.T) {
-			var ends []time.Time // the term ends that the renewals on node 0 ask for
+			var ends []time.Time // the expiry that each renewal asked node 0 for
 			slow := newLink(t, memory.New(nil), func(op string, l backend.Lease) messageFate {
 				if op != "renew" {
 					return messageFate{}

@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// If a call is repeated after its term, the node grants a new term, which needs a release like any
-// other.
+// If an Acquire is repeated after its term has ended, the node grants a new term. The quorum must
+// release that grant too.
 func TestGrantAfterExpiryIsEventuallyReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -42,8 +42,8 @@ func TestGrantAfterExpiryIsEventuallyReleased(t *testing.T) {
 	})
 }
 
-// A lease that a node grants to a waiter is released in the end, even if the node answered nothing
-// else.
+// If a node grants a lease in Wait, the quorum eventually releases that lease, even if the node has
+// answered no other request.
 func TestLeaseGrantedByWaitIsEventuallyReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s modelServer
@@ -96,8 +96,8 @@ func TestRepeatedAcquireDoesNotShortenRenewedHold(t *testing.T) {
 	})
 }
 
-// An Acquire that raises the token times out. The caller never saw a new token, so its retry must
-// succeed even though the token is larger than it asked for.
+// An Acquire that raises the token times out. Its retry must succeed even if the resulting token is
+// larger than requested, since the first try never reported a token to the caller.
 func TestTokenRaiseCanBeRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 7, 7)
@@ -132,7 +132,7 @@ func TestLostHoldIsEventuallyReleased(t *testing.T) {
 		held := mustAcquire(t, q, "a")
 		time.Sleep(time.Second)
 		sick.Store(true)
-		for range 4 { // then the node is set aside
+		for range 4 { // renew until the node is set aside
 			time.Sleep(time.Second)
 			held.Start = time.Now()
 			if err := q.Renew(t.Context(), held); err != nil {

@@ -52,8 +52,8 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 			inspections.cast(n.index, before, err)
 			own := token
 			switch {
-			// Revoke even though the inspection has failed. Only readers need the inspection; a
-			// writer or a leftover does not.
+			// Revoke even though the inspection has failed. The inspection is needed only to revoke
+			// readers, not to revoke a writer or a stale park.
 			case err != nil:
 			case before.Readers > 0:
 				<-compared
@@ -62,9 +62,9 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 				}
 				own = before.Token
 			case !before.Held, 0 < before.Token && before.Token < token:
-				// Revoke with a token that nobody has, so that nothing is revoked here: a lagging
-				// node may be about to give the caller's token to later readers. The request only
-				// finds out whether the node supports Revoke.
+				// This node does not have the hold, so only find out whether it supports Revoke, by
+				// passing a token that nobody has. The caller's token would be unsafe: a lagging
+				// node may be about to grant it to later readers, who would then be revoked.
 				own = backend.MaxToken
 			}
 			left, err := n.stack.Revoke(ctx, key, own)
@@ -97,8 +97,8 @@ var errReadersTokenUnverified = errors.New("too few nodes answer to tell whether
 
 // checkReadersToken returns nil if token belongs to the key's current readers. That requires two
 // things: at least one node has readers with this token, and a majority of the nodes has readers
-// with a token other than token+1. It returns ErrLost if the nodes that have not answered are too
-// few to meet these conditions.
+// with a token other than token+1. It returns ErrLost if these conditions can't be met, whatever
+// the remaining nodes might answer.
 //
 // The second condition rules out the token of the previous writer. A node that missed that writer
 // may reuse the writer's token for later readers, while the majority that saw the writer gives

@@ -149,7 +149,7 @@ func TestTokensIncreaseOverAClockJump(t *testing.T) {
 	})
 }
 
-// The slow releases of an attempt that failed do not touch the next one.
+// The slow releases of a failed attempt must not free the lease of the next attempt.
 func TestSlowReleaseDoesNotFreeTheNextAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -233,7 +233,8 @@ func TestRaisingTheTokenDoesNotExtendTheLease(t *testing.T) {
 	})
 }
 
-// A repeated call has the answer of the first, even if a late node has granted a larger token.
+// A repeated Acquire returns the same token as the first, even if a slow node has since granted a
+// larger token.
 func TestRetriedAcquireReturnsSameToken(t *testing.T) {
 	for late := range 5 {
 		synctest.Test(t, func(t *testing.T) {

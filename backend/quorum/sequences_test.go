@@ -94,7 +94,8 @@ func (s *sequenceRun) randomFaults(healed *atomic.Bool) func(node int, op string
 	}
 }
 
-// runRound has two processes contend. Then all nodes are healthy, and nothing may be left behind.
+// runRound lets two processes contend for the lock under random faults. It then ends the faults,
+// and checks that no lease is left behind.
 func (s *sequenceRun) runRound(name string) {
 	var healed atomic.Bool
 	var all sync.WaitGroup

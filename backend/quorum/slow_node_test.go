@@ -17,9 +17,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// A node that answers more slowly than the key changes hands is not asked for leases that are
-// already released. So neither the number of goroutines nor the time of Close grows with the
-// cycles.
+// A slow node falls behind when the key changes hands quickly. The quorum must drop its queued
+// requests for leases that are already released, so that more cycles mean neither more goroutines
+// nor a slower Close.
 func TestSlowMinorityCostsNothing(t *testing.T) {
 	minorities := [][]int{{0, 1}, {1, 3}, {2, 4}, {0}, {1}, {2}, {3}, {4}}
 	for _, slow := range minorities[:effort.Rounds(len(minorities))] {
@@ -245,9 +245,9 @@ func TestSlowNodeIsReleasedAfterARepeat(t *testing.T) {
 	})
 }
 
-// In a release's majority, a node that was never asked for the lease does not stand in for a node
-// that still has the key. Otherwise the next client would be refused there, and would wait for the
-// slow node.
+// Release must not reach its majority early by counting a node that was never asked for the lease,
+// while another node still has the key. The node with the key would refuse the next client, which
+// would then have to wait for the slow node.
 func TestReleaseWaitsForNodesThatHoldTheKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// An owner with a bare majority holds the key. A TryLock is told so, and does not retry as it does
-// after a split vote.
+// If an owner holds the key on a bare majority, Acquire must return ErrHeld and not ErrSplit, which
+// would make TryLock retry.
 func TestLockHeldOnBareMajorityIsNotASplitVote(t *testing.T) {
 	for _, nodes := range []int{3, 5} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
@@ -32,9 +32,9 @@ func TestLockHeldOnBareMajorityIsNotASplitVote(t *testing.T) {
 	}
 }
 
-// A release can succeed before it has reached two nodes of five. A client that has set a third node
-// aside then finds no free majority, and gets ErrSplit. Asking again, as TryLock does, gets the
-// lock.
+// Release can return while two nodes of five still have the key. If the next client has set a third
+// node aside, only two nodes grant its Acquire, and it gets ErrSplit. Asking again, as TryLock
+// does, gets the lock.
 func TestJustReleasedLockIsASplitVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
@@ -88,8 +88,9 @@ func TestJustReleasedLockIsASplitVote(t *testing.T) {
 	})
 }
 
-// Clients that split the nodes get ErrSplit even if all nodes granted the same token, as nodes do
-// that count from one, or if the nodes don't report tokens.
+// Clients that split the vote must get ErrSplit even if the tokens don't tell them apart. That
+// happens if the nodes don't report tokens, or if all nodes grant the same token because they all
+// count from one.
 func TestRivalsWithEqualTokensGetErrSplit(t *testing.T) {
 	for _, tell := range []bool{true, false} {
 		t.Run(fmt.Sprint("nodes tell tokens: ", tell), func(t *testing.T) {

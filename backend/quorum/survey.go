@@ -7,16 +7,17 @@ import (
 )
 
 // newSurvey returns a vote collector that wakes its goroutine for every reply. It is for calls that
-// are too rare for wake-ups to matter: Inspect, Describe, Revoke, Transfer, List and Probe.
+// are so rare that the cost of the extra wake-ups does not matter: Inspect, Describe, Revoke,
+// Transfer, List and Probe.
 func newSurvey[T any](q *Backend, op, key string) *votes[T] {
 	v := newVotes[T](q, op, key)
 	v.votesBeforeWakeUp = 0 // any reply may decide
 	return v
 }
 
-// ask runs f in a goroutine, until ctx ends or the time-out is over, and casts the result as the
-// node's vote. The outcome does not affect the node's health: a user may lack the right to inspect,
-// and still lock.
+// ask runs f in a goroutine, with a context that ends with ctx or after timeout, and casts the
+// result as the node's vote. The outcome does not affect the node's health, since a user who lacks
+// permission to inspect may still be able to lock.
 func (v *votes[T]) ask(ctx context.Context, n *node, timeout time.Duration, f func(context.Context, *node) (T, error)) {
 	v.q.spawn(func() {
 		begun := time.Now()
@@ -61,8 +62,9 @@ func (v *votes[T]) collectFor(ctx context.Context, d time.Duration, enough func(
 	return err != nil && ctx.Err() == nil
 }
 
-// collectRest waits for at most d for the votes that a decision did not need. It does not wait for
-// a node that is set aside, or that was too slow the last time, so a silent node costs d only once.
+// collectRest waits for at most d for the votes that are still outstanding after a call is decided.
+// It does not wait for a node that is set aside, or that was too slow the last time, so a silent
+// node causes that delay only once.
 func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func() bool) {
 	isExpected := func(n *node) bool {
 		return v.replies[n.index].has(isReplyPending) && !n.isStraggler.Load() && !n.health.stateAt(time.Now()).aside

@@ -139,9 +139,9 @@ func TestTicketUsesMedianOfNodeClocks(t *testing.T) {
 	}
 }
 
-// A caller keeps one ticket through all of its attempts, and no two callers share one. A failed
-// attempt is released without the ticket, so the place remains. Release passes the ticket, whether
-// or not the caller got it.
+// A caller keeps one ticket through all of its attempts, and no two callers share a ticket. The
+// quorum undoes a failed attempt without the ticket, so the caller keeps its place in the queue.
+// The caller's own Release sends the nodes the ticket, even if the caller never received it.
 func TestTicketIsKeptAcrossAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []*queueNode{{hintAfter: ms}, {hintAfter: ms}, {hintAfter: ms}}
@@ -271,8 +271,8 @@ func TestWaitPrefersHintsFromAMajority(t *testing.T) {
 	}
 }
 
-// The key may be free on a minority while a holder has the other nodes. So a refused caller waits
-// longer for the majority each time, and does not spin.
+// A minority of the nodes may keep hinting that the key is free while it is held on the others. So
+// that the caller does not spin, each further Wait waits longer for hints from a majority.
 func TestWaitBacksOffAfterHintsFromAMinority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newQueueQuorum(t, &queueNode{hintAfter: ms}, &queueNode{}, &queueNode{}, &queueNode{}, &queueNode{})

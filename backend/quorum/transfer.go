@@ -10,14 +10,14 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// Transfer makes to.Owner the holder on a majority of the nodes, and then acquires the key for it,
-// so that a majority has the same token. It asks the other nodes too, even those that are set
-// aside, and does not wait for them.
+// Transfer makes to.Owner the holder on a majority of the nodes, and then acquires the key for that
+// owner, so that a majority has the same token. It asks the other nodes too, even those that are
+// set aside, but does not wait for them.
 //
-// Two calls for the same from.Owner could share out the nodes so that neither has a majority. So
-// each call first asks one node, which all calls choose in the same way. The call that this node
-// refuses lets the other call go ahead. A call that fails with ErrLost releases the nodes that it
-// took.
+// Two calls for the same from.Owner could split the nodes between them, so that neither has a
+// majority. So each call first asks a single node, which all calls choose in the same way. If that
+// node refuses a call, the call pauses to let its rival go ahead. A call that fails with ErrLost
+// releases the key on the nodes that it took.
 func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	from, to = from.Clone(), to.Clone()
 	for _, n := range q.nodes {
@@ -62,8 +62,8 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		}
 	}
 	to.Token = max(to.Token, slices.Min(tokens))
-	// A repeated call asks for the token that was granted before, although a late node may have a
-	// larger token by now.
+	// If this is a retry, ask for the token that the earlier call returned, even if a slow node has
+	// since granted a larger token.
 	if granted > 0 {
 		to.Token = granted
 	}
@@ -75,14 +75,15 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	return got, err
 }
 
-// transferOnNodes asks the arbiter (see chooseArbiter) and then the other nodes, until a majority
-// has agreed or can't. The replies have the nodes' tokens.
+// transferOnNodes sends the Transfer to the arbiter (see chooseArbiter), and then to the other
+// nodes. It returns once a majority has agreed, or a majority has become impossible. Each reply's
+// value is that node's token.
 func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend.Lease) (*votes[backend.Token], error) {
 	begun := time.Now()
 	s := newSurvey[backend.Token](q, "transfer", to.Key)
 	ask := func(n *node) {
-		// Queue the request as the new owner's, so that a Release by that owner runs after the
-		// transfer and frees the node.
+		// Queue the request under the new owner, so that a Release by that owner runs after the
+		// transfer, and frees the key on the node.
 		q.sendInOrder(c.enqueueRequest(n.index, true), func() {
 			token, err := n.forceAdmit("transfer", to.Key).transfer(ctx, c, from, to)
 			s.cast(n.index, token, err)
@@ -95,9 +96,9 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 		hasAnswered := func() bool { return !s.replies[arbiter.index].has(isReplyPending) }
 		s.collectFor(ctx, patience+time.Since(begun), hasAnswered)
 		if s.replies[arbiter.index].has(isLost) {
-			// The arbiter has refused, so pause to let a rival Transfer take the other nodes, which
-			// takes about as long as this call has taken so far. If there is no rival, the other
-			// nodes are still a majority.
+			// The arbiter has refused, perhaps because a rival Transfer came first. Pause so that
+			// the rival can take the other nodes; it needs about as long as this call has taken so
+			// far. If there is no rival, this call can still get a majority without the arbiter.
 			sleep.For(ctx, patience+time.Since(begun))
 		}
 	}
@@ -157,9 +158,9 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	return first
 }
 
-// transfer makes the new owner the holder on one node, and returns the node's token. The old owner
-// may come from a quorum that lists the nodes in another order, so each index is tried as its
-// suffix.
+// transfer makes the new owner the holder on one node, and returns the node's token. The stored
+// owner ends with the node's index, and the old owner's quorum may list the nodes in another order.
+// So transfer tries the old owner with every index.
 func (nr nodeRequest) transfer(ctx context.Context, c *call, from, to backend.Lease) (token backend.Token, err error) {
 	for i := range nr.q.nodes {
 		old := nr.withOwnerSuffixAt(from, (nr.index+i)%len(nr.q.nodes))

@@ -74,8 +74,8 @@ func TestTransferWorksWithNodesInAnotherOrder(t *testing.T) {
 	})
 }
 
-// The old holder's quorum is repairing a node that lacked the key. The answer comes late, so that
-// quorum releases the key there again. That release must not affect the new holder.
+// The old holder's quorum is repairing a node that lacked the key. The node's grant comes too late,
+// so that quorum undoes it with a release. That release must not affect the new holder.
 func TestLateRepairDoesNotFreeATransferredKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []*memory.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}
@@ -280,8 +280,9 @@ func (f distantNode) Transfer(ctx context.Context, from, to backend.Lease) (back
 	return f.identifiedRemote.Transfer(ctx, from, to)
 }
 
-// A bare majority is left, and two importers list the nodes in different orders and are at
-// different distances from them. Exactly one gets the key, and the other leaves nothing behind.
+// Only a bare majority of the nodes is left. Two importers race, each with its own order of the
+// nodes and its own latencies to them. Exactly one must get the key, and the loser must leave
+// nothing behind.
 func TestOneOfTwoTransfersGetsTheKeyFromABareMajority(t *testing.T) {
 	for seed := range uint64(60) {
 		synctest.Test(t, func(t *testing.T) {
@@ -342,8 +343,8 @@ func TestRetriedTransferReturnsSameToken(t *testing.T) {
 	})
 }
 
-// Transfer must not use the token of a node whose clock is ahead. Once the nodes' counters have
-// expired, later holders would get smaller tokens.
+// Transfer must not use the token of a node whose clock is ahead. If it did, later holders would
+// get smaller tokens once the nodes' counters had expired.
 func TestTransferTakesNoTokenFromAClockThatIsAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const early = 1000

@@ -28,8 +28,9 @@ func newFailingNode(err error) backend.Backend {
 	return d
 }
 
-// An error is ErrUnavailable while a majority may come back. Permanent errors on too many nodes end
-// an attempt at once, even if others are still silent.
+// Acquire's error matches ErrUnavailable as long as a majority of the nodes may still recover. If
+// permanent errors rule out a majority, the attempt fails at once, without waiting for silent
+// nodes.
 func TestErrUnavailableMeansAMajorityMayRecover(t *testing.T) {
 	permanent, refused := errors.New("wrong password"), fmt.Errorf("%w: connection refused", backend.ErrUnavailable)
 	for name, c := range map[string]struct {
@@ -53,7 +54,7 @@ func TestErrUnavailableMeansAMajorityMayRecover(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				for i := range 5 { // some nodes are set aside after the first attempt
+				for i := range 5 { // repeat, to also cover attempts after nodes are set aside
 					begun := time.Now()
 					_, err := q.Acquire(t.Context(), leaseFor(fmt.Sprint(i)))
 					if took := time.Since(begun); errors.Is(err, backend.ErrUnavailable) != c.transient || err == nil || took > c.within {
@@ -70,8 +71,8 @@ func TestErrUnavailableMeansAMajorityMayRecover(t *testing.T) {
 	}
 }
 
-// A program that shuts down while servers are dead does not wait for a release that none of them
-// needs.
+// Release skips dead nodes that were never sent the Acquire, so that they don't delay a program's
+// shutdown.
 func TestReleaseSkipsNodesThatNeverGotTheAcquire(t *testing.T) {
 	for _, unsent := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

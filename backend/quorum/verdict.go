@@ -47,8 +47,8 @@ func kindOf(err error) replyKind {
 	return isFailed
 }
 
-// discard turns a reply into a failure. It keeps the isRaising flag, so that if the node was asked
-// for a larger token, the answer to that request still replaces this reply.
+// discard turns a reply into a failure. It keeps the isRaising flag: if a request to raise the
+// node's token is in flight, its answer must still replace this reply.
 func (r *reply[T]) discard(why error) {
 	r.replyKind &= isRaising
 	r.replyKind |= isFailed
@@ -68,12 +68,12 @@ const (
 
 // tally has the replies that were counted so far.
 type tally[T any] struct {
-	need    int        // a majority of the configured nodes
+	need    int        // how many of the configured nodes make a majority
 	replies []reply[T] // indexed by node
 
-	// untouched lists, for a Release, the nodes that never received an Acquire of the lease. Such a
-	// node counts as free only once it has answered, since it may still hold the key for another
-	// owner. Its ErrLost does not mean that the lease was lost.
+	// untouched lists, for a Release, the nodes that never received an Acquire of the lease.
+	// Release can't assume that the key is free on such a node before it answers, since another
+	// owner may hold the key there. ErrLost from such a node does not mean that the lease was lost.
 	untouched []int
 }
 
@@ -107,7 +107,8 @@ func (t *tally[T]) verdict() verdict {
 		return agreed
 	case no > spare:
 		return refused
-	case yes+more < t.need && no+more <= spare: // the missing replies can't decide either way
+	// The outstanding replies are too few to bring about either success or a refusal.
+	case yes+more < t.need && no+more <= spare:
 		return outcomeUnknown
 	}
 	return undecided
@@ -116,8 +117,8 @@ func (t *tally[T]) verdict() verdict {
 func (t *tally[T]) agreed() bool   { return t.verdict() == agreed }
 func (t *tally[T]) definite() bool { return t.agreed() || t.verdict() == refused }
 
-// acquireReply is a node's reply to an Acquire. A refusal has the key's last token, and as its TTL
-// the time for which the key stays locked.
+// acquireReply is a node's reply to an Acquire. In a refusal, Token is the key's last token, and
+// TTL is how long the key stays locked.
 type acquireReply = reply[backend.Lease]
 
 // mayYetGrant reports whether the node has not granted the lease, but a reply is still to come.
@@ -126,9 +127,9 @@ func mayYetGrant(r *acquireReply) bool { return r.has(isReplyPending) && !r.has(
 func isSharedGrant(r *acquireReply) bool      { return r.has(isOK) && r.value.Shared }
 func isRefusalByReaders(r *acquireReply) bool { return r.has(isHeld) && r.value.Shared }
 
-// acquireTally is the tally of an Acquire. The attempt succeeds when a majority of all nodes is at
-// the same token. A node is at the token that it last granted or confirmed to this owner. For a
-// shared lease, any majority will do.
+// acquireTally is the tally of an Acquire. The attempt succeeds when a majority of all nodes have
+// the same token. A node's token is the last that it granted or confirmed to this owner. A shared
+// lease needs only a majority of grants, whose tokens may differ.
 type acquireTally struct {
 	*tally[backend.Lease]
 	aside []int // the nodes that are set aside
@@ -159,11 +160,12 @@ const (
 	tokenFixed // the caller was told the token before, so it can't change
 )
 
-// verdict decides an Acquire. It reports a failure only when it is clear whether a majority
-// answers, since that tells a held key from an outage.
+// verdict decides an Acquire. Before it reports a failure, it waits until either a majority has
+// answered or no majority can. The first means that the key is held, and the second means an
+// outage.
 //
-// A caller that was granted the lease before is refused only by a majority, since the nodes that
-// did not answer may still hold the key for it.
+// If the caller was granted the lease before, it is refused only if a majority of the nodes refuse,
+// since the nodes that did not answer may still hold the key for it.
 func (s *acquireTally) verdict() verdict {
 	if s.hasMajority() {
 		return agreed
@@ -197,15 +199,17 @@ func (s *acquireTally) grantedChosenToken(r *acquireReply) bool {
 	return r.has(isOK) && r.value.Token == s.token
 }
 
-// possibleVotes returns how many nodes have granted the chosen token or still may, once a majority
-// has answered. It leaves out unresponsive nodes that are set aside, even during a ping. Otherwise
-// clients that split the remaining nodes would all wait for the timeout.
+// possibleVotes returns how many nodes have granted the chosen token or may still do so. It is used
+// once a majority has answered. It does not count on a node that is set aside, even if a ping to
+// that node is in flight. Otherwise clients that have split the other nodes' votes would all wait
+// for the ping to time out.
 func (s *acquireTally) possibleVotes() (n int) {
 	for i, r := range s.replies {
 		var possible bool
 		switch {
 		case r.has(isOK):
-			// A node above a fixed token can't reach it, since a node's token can only be raised.
+			// If the token is fixed, a node that has granted a larger token can never agree, since
+			// a node's token can't be lowered.
 			tooHigh := !s.shared && s.choice == tokenFixed && r.value.Token > s.token
 			possible = r.has(isReplyPending) || !tooHigh
 		case r.has(isReplyPending):
@@ -218,11 +222,13 @@ func (s *acquireTally) possibleVotes() (n int) {
 	return n
 }
 
-// seesHolder reports whether another client was seen to have a majority. A holder has the same
-// token on a majority, so a majority that refuses with one token indicates a holder. There are two
-// exceptions. If another node grants that same token to this attempt, or may be about to, several
-// attempts merely have equal tokens. And refusals without a token prove nothing if another node
-// granted the key.
+// seesHolder reports whether the refusals show that another client holds the key. A holder has the
+// same token on a majority, so the evidence is a majority of refusals with one token. There are two
+// exceptions:
+//
+//   - Another node has granted that token to this attempt, or may be about to. Several competing
+//     attempts then merely have equal tokens.
+//   - The refusals have no token, and another node has granted the key.
 //
 // Readers have no common token, so a majority that has readers counts as a holder too.
 func (s *acquireTally) seesHolder() bool {
@@ -264,12 +270,13 @@ func (s *acquireTally) chooseToken() {
 	s.choice = tokenChosen
 }
 
-// nextToken returns the token that an exclusive lease aims at. It keeps the previous choice while a
-// majority can still reach that token. Otherwise, and the first time, it chooses the largest token
-// granted so far, or the floor if that is larger.
+// nextToken returns the token that the nodes should agree on for an exclusive lease. It keeps the
+// previous choice while a majority can still reach that token. Otherwise, and the first time, it
+// chooses the largest token granted so far, or the floor if that is larger.
 //
-// A node above the token never counts. It may have granted this very token to another holder, and
-// ended that lease early because its clock jumped. Two holds would then share a token.
+// A node that has granted more than the chosen token never counts. It may have given the chosen
+// token to another holder before, and ended that lease early because its clock jumped. Two holds
+// would then share a token.
 func (s *acquireTally) nextToken() (top backend.Token) {
 	mayAgree := s.countFunc(func(r *acquireReply) bool {
 		notAbove := r.has(isOK) && r.value.Token <= s.token
@@ -300,7 +307,8 @@ func (s *acquireTally) lease(want backend.Lease) backend.Lease {
 		}
 		got := r.value
 		if !got.Start.IsZero() && got.Start.Before(want.Start) {
-			got.TTL -= want.Start.Sub(got.Start) // that much was used up before this call
+			// Subtract the part of the node's term that had elapsed before want.Start.
+			got.TTL -= want.Start.Sub(got.Start)
 		}
 		terms = append(terms, got.TTL)
 		want.First = max(want.First, cmp.Or(got.First, got.Token))
@@ -314,8 +322,8 @@ func (s *acquireTally) lease(want backend.Lease) backend.Lease {
 	return want
 }
 
-// reachedByMajority returns the largest value that at least need of the values reach. It sorts
-// values in place.
+// reachedByMajority returns the largest v such that at least need of the values are v or more. It
+// sorts values in place.
 func reachedByMajority[T cmp.Ordered](values []T, need int) T {
 	slices.Sort(values)
 	return values[len(values)-need]

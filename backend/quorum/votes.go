@@ -9,8 +9,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// votes collects the nodes' replies to one call, whatever its verb. Any goroutine may cast a vote.
-// One goroutine collects them into the tally, and decides by the functions of verdict.go.
+// votes collects the nodes' replies to one call of any method. Any goroutine may cast a vote. A
+// single goroutine adds the votes to the tally, and uses the functions in verdict.go to decide the
+// result.
 type votes[T any] struct {
 	round
 	tally[T]
@@ -64,13 +65,13 @@ func (v *votes[T]) castWithoutWaking(node int, value T, err error) bool {
 	v.unread = append(v.unread, reply[T]{kindOf(err), node, value, err})
 	v.votesBeforeWakeUp--
 	if err != nil {
-		v.votesBeforeWakeUp = -1 // the nodes don't all agree, so any vote may decide
+		v.votesBeforeWakeUp = -1 // after a failure any vote may decide, so wake on every vote
 	}
 	return v.votesBeforeWakeUp < 0
 }
 
-// collect counts votes until enough reports true or no node is left to answer. It fails if ctx
-// ends.
+// collect counts votes until the function enough returns true, or all nodes have answered. It
+// returns an error if ctx ends first.
 func (v *votes[T]) collect(ctx context.Context, enough func() bool) error {
 	err := v.await(ctx, func() bool { return v.drain(enough) })
 	return v.q.wrap(v.op, v.key, err)
@@ -148,7 +149,8 @@ func (r *round) wake() {
 	}
 }
 
-// close ends the call. Its remaining requests go on, and can see whether it has succeeded.
+// close ends the vote, and records whether the call has succeeded. Requests that are still running
+// continue, and can read that result.
 func (r *round) close(won bool) {
 	r.won.Store(won)
 	close(r.closed)

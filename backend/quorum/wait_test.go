@@ -63,7 +63,8 @@ func runContendingWaiters(t *testing.T, seed int64) {
 	}
 }
 
-// waitAgain waits as a caller does whose attempt was refused, and returns how long that took.
+// waitAgain calls Wait and saves the returned ticket in want, as a caller does after a refused
+// attempt. It returns how long Wait took.
 func waitAgain(t *testing.T, q *quorum.Backend, want *backend.Lease) time.Duration {
 	t.Helper()
 	begun := time.Now()

@@ -19,7 +19,8 @@ import (
 type wakeAllNode struct{ *remoteNode }
 
 func (n wakeAllNode) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	// This interval puts the polls between the requests, so that the scheduler has no tie to break.
+	// With this odd interval, a poll never coincides with a request, so goroutine scheduling can't
+	// affect the result.
 	const look = 70 * time.Microsecond
 	for sleep.For(ctx, look) {
 		if !n.stateOf(want.Key).Held {

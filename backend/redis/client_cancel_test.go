@@ -395,8 +395,8 @@ func TestCancellationDoesNotFailOtherCallers(t *testing.T) {
 	})
 }
 
-// A caller that has cancelled may be gone, so a lock granted after the cancellation would have no
-// holder.
+// Acquire must fail if its reply arrives after the cancellation. The caller may be gone by then,
+// and nobody would release the lock.
 func TestAcquireFailsIfReplyArrivesAfterCancellation(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)

@@ -207,7 +207,7 @@ func killOtherConns(t *testing.T, c goredis.UniversalClient) {
 	if err := c.Do(t.Context(), "client", "kill", "type", "normal").Err(); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(20 * time.Millisecond) // let the clients see that they are closed
+	time.Sleep(20 * time.Millisecond) // let the clients notice that their connections are closed
 }
 
 // A busy client's connections may be closed between calls: by the server, by a sentinel that ends a

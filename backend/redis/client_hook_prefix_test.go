@@ -13,8 +13,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// These replies make a client repeat its request. If the repeated request got a hook's prefix
-// twice, or not at all, it would find a free key while another owner holds the lock.
+// These replies make a client repeat its request. If a hook prefixed the repeated request's key
+// twice, or not at all, the request would use the wrong key, and succeed while another owner holds
+// the lock.
 
 const (
 	readOnlyReply = "READONLY You can't write against a read only replica."
@@ -142,7 +143,8 @@ func checkPrefixOnceOnCluster(t *testing.T, c *redistest.Cluster) {
 
 	var stale []*redis.Backend
 	for i, hook := range []goredis.Hook{prefixHook("app:"), restoringHook{"app:"}} {
-		// A wrapper sends its requests singly, and a bare client sends them in pipelines.
+		// Try both paths: the backend sends requests one by one through a wrapped client, and in
+		// pipelines through a bare client.
 		for j, wrap := range []bool{false, true} {
 			byNode := goredis.NewClusterClient(longTimeoutClusterOptions(c.Masters[0].Addr))
 			byNode.OnNewNode(func(node *goredis.Client) { node.AddHook(hook) })
@@ -151,14 +153,15 @@ func checkPrefixOnceOnCluster(t *testing.T, c *redistest.Cluster) {
 				client = wrappedClient{byNode}
 			}
 			b := newBackendWithOptions(t, client, &redis.Options{MaxTTL: time.Minute})
-			holdForAMinute(t, b, fmt.Sprint(key, "-before", i, j)) // the client learns the slots
+			// Take a lock, so that the client loads the slot map before the slot moves.
+			holdForAMinute(t, b, fmt.Sprint(key, "-before", i, j))
 			stale = append(stale, b)
 		}
 	}
 	move := c.Migrate(key)
 	move.Keys(nil)
 	move.End()
-	holdForAMinute(t, b, key+"-after") // the other node learns the script
+	holdForAMinute(t, b, key+"-after") // load the script on the slot's new master
 	for i, b := range stale {
 		if _, err := b.Acquire(t.Context(), newLease(key, time.Minute)); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("client %d after MOVED: got %v, want ErrHeld", i, err)

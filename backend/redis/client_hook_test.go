@@ -68,8 +68,8 @@ func (h restoringHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) gor
 	}
 }
 
-// copyingHook is a prefixHook that changes and sends a copy of each script that is not in a
-// pipeline.
+// copyingHook is like prefixHook, but for a script outside a pipeline it prefixes and sends a copy
+// of the command instead of the original.
 type copyingHook struct{ prefixHook }
 
 func (h copyingHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
@@ -85,8 +85,8 @@ func (h copyingHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	}
 }
 
-// refusingHook is a hook that gives a server's error to a request instead of sending it. Add it
-// after other hooks, so that they see the request first.
+// refusingHook is a hook that fails a request with a fake server error instead of sending it. Add
+// it after other hooks, so that they see the request first.
 type refusingHook struct{ next atomic.Pointer[plannedError] }
 
 type plannedError struct{ command, reply string }
@@ -94,7 +94,8 @@ type plannedError struct{ command, reply string }
 func (r *plannedError) Error() string { return r.reply }
 func (*plannedError) RedisError()     {}
 
-// refuseNext makes the next request with a command of that name fail, with all of its pipeline.
+// refuseNext makes the next command with the given name fail with reply. All other commands in its
+// pipeline fail too.
 func (r *refusingHook) refuseNext(command, reply string) { r.next.Store(&plannedError{command, reply}) }
 
 // hasRefused reports whether the refusal that refuseNext planned has happened.

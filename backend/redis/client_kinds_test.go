@@ -176,8 +176,8 @@ func checkNoGrantToRemoteSubscribers(t *testing.T, c *redistest.Cluster) {
 	}
 }
 
-// checkWaiterVerifiesGrantMessage checks that a waiter does not trust a grant message, since an
-// earlier version sends grants that it then takes back.
+// checkWaiterVerifiesGrantMessage checks that a waiter verifies a grant message instead of trusting
+// it. An earlier version of distmutex may announce a grant and then take it back.
 func checkWaiterVerifiesGrantMessage(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0].Look(), t.Context()
 	b := openWithLongTimeout(t, c.Masters[0].Addr)
@@ -232,8 +232,8 @@ func (h *sharedPipelineHook) ProcessPipelineHook(next goredis.ProcessPipelineHoo
 	}
 }
 
-// sharesPipelinesByShard checks that goroutines share pipelines, that these pass through the
-// program's hooks, and that they don't wait for another shard.
+// sharesPipelinesByShard checks that goroutines share pipelines, that the pipelines pass through
+// the program's hooks, and that a silent shard does not delay the pipelines of another shard.
 func sharesPipelinesByShard(t *testing.T, c *redistest.Cluster) {
 	client, hook := goredis.NewClusterClient(longTimeoutClusterOptions(c.Masters[0].Addr)), new(sharedPipelineHook)
 	client.AddHook(hook)

@@ -168,8 +168,8 @@ func TestLateReleaseLeavesTheNextHoldAlone(t *testing.T) {
 	})
 }
 
-// A refused attempt was sent twice. Its first request may still be in flight, and callers don't
-// release a refused attempt, so the backend has to.
+// An Acquire was sent twice, and the second copy was refused. The first copy may still arrive and
+// take the key. Callers don't release after a refusal, so the backend has to.
 func TestBackendReleasesARefusedAttemptThatWasSentTwice(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b := newBackend(t, defaultClient(t, p.Addr))
@@ -197,7 +197,8 @@ func TestBackendReleasesARefusedAttemptThatWasSentTwice(t *testing.T) {
 // since the release would free the key whenever it arrived.
 func TestOwnerIsRefusedWhileItsCleanUpMayArrive(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		// Once this channel is closed, the backend can't repeat the clean-up.
+		// Once the channel in down is closed, dials fail, so the backend can't resend its clean-up
+		// release.
 		var down atomic.Pointer[<-chan struct{}]
 		b := newBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) {
 			o.MaxRetries, o.DialerRetries = -1, 1
@@ -227,7 +228,8 @@ func TestOwnerIsRefusedWhileItsCleanUpMayArrive(t *testing.T) {
 		}
 		<-cleanUp
 		direct.Del(t.Context(), "k")
-		held := mustAcquire(t, newBackend(t, direct), want) // the first request arrives
+		// Simulate the late arrival of the owner's first request.
+		held := mustAcquire(t, newBackend(t, direct), want)
 		if err := b.Renew(t.Context(), held); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("renewed: %v, and the clean-up is still to come", err)
 		}
@@ -239,7 +241,7 @@ func TestOwnerIsRefusedWhileItsCleanUpMayArrive(t *testing.T) {
 	})
 }
 
-// If a caller never releases, its owner's state stays in memory no longer than a term may last.
+// If a caller never releases, the backend keeps the owner's state in memory for at most MaxTTL.
 func TestOwnerStateIsDroppedInTime(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, redistest.Miniredis, 1)[0]

@@ -1,8 +1,8 @@
 package redis_test
 
-// This file tests the rules for requests (doc/dev/parts/redis.md) on each kind of client. No client
-// gives up a read while a test runs, so a call that waits for a dead connection fails the test. The
-// rules about time are tested in bubbles, in the packages client and wake.
+// This file tests the rules for requests (doc/dev/parts/redis.md) on each kind of client. The
+// clients' read timeouts are longer than any test, so a call that waits on a dead connection fails
+// the test. The rules about timing are tested with synctest, in the packages client and wake.
 
 import (
 	"context"

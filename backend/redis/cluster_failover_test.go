@@ -32,9 +32,9 @@ func TestClusterFailoverKeepsOnlyReplicatedLocks(t *testing.T) {
 	})
 }
 
-// checkLocksAfterFailover kills the primary of two locks, of which only kept has reached the
-// replica. The other lock is lost and its holder gets ErrLost, but its tokens keep rising, since
-// the clock is their floor. It checks the same for two readers of a third lock.
+// checkLocksAfterFailover locks the keys kept and lost, and kills their primary when only kept has
+// reached the replica. The holder of lost must get ErrLost. That key's tokens must still rise,
+// since the clock gives them a lower bound. It checks the same for two readers of a third lock.
 func checkLocksAfterFailover(t *testing.T, b *redis.Backend, kept, lost string, primary, replica *redistest.Server, failover func()) {
 	ctx := t.Context()
 	keeps := mustAcquire(t, b, newLease(kept, 30*time.Second))

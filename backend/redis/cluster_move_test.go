@@ -50,7 +50,8 @@ func checkStepwiseSlotMove(t *testing.T, c *redistest.Cluster) {
 	load.stop()
 	mustRelease(t, b, held)
 	checkReaderWriterTurns(t, b, b, reads)
-	// Compare the owners, since a cancelled attempt may hold a key for a moment.
+	// Check that these owners are gone, not that the keys are free, since a cancelled attempt may
+	// still hold a key for a moment.
 	for _, l := range []backend.Lease{held, given} {
 		if v := m.To.Client().Get(t.Context(), l.Key).Val(); strings.HasSuffix(v, l.Owner) {
 			t.Errorf("%s is still held", l.Key)

@@ -191,7 +191,7 @@ func opensCluster(t *testing.T, c *redistest.Cluster) {
 }
 
 func TestSideKeySharesSlotOfKeyWithStrayBrace(t *testing.T) {
-	// The specification's own example of its CRC-16.
+	// This input and its CRC-16 are the example from the Redis Cluster specification.
 	if got := redis.Slot("123456789"); got != 0x31c3%16384 {
 		t.Fatalf("got slot %d, want %d", got, 0x31c3%16384)
 	}

@@ -25,9 +25,9 @@ type clientRoutes struct {
 // quorum at once. The first network's New makes a client that is registered with all of the
 // networks.
 //
-// A client reaches a server through a faultnet link and then a proxy. A link's fault hits the next
-// request, which may be a handshake or belong to another lease. A proxy can pick out the requests
-// of one owner.
+// A client reaches a server through a faultnet link and then a proxy. The proxy is needed to aim a
+// fault at one owner's requests. A link's fault hits whichever request comes next, which may be a
+// handshake or belong to another lease.
 func faultyNetworks(servers []*redistest.Server, connect func(t testing.TB, addrs []string) backend.Backend) (all []conformance.Harness, proxiesOf func(backend.Backend) []*redistest.Proxy) {
 	// proxies maps each client to its proxies. A wrapper around the client could store them
 	// instead, but would hide the client's support for batches.

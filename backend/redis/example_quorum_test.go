@@ -91,8 +91,8 @@ func ExampleOpenQuorum() {
 	// <nil>
 }
 
-// A program that sets up brand-new servers spares them their first quarantine. It needs a real
-// server.
+// When a program sets up brand-new servers, it can call DeclareNew to skip their first quarantine.
+// This example needs a real server.
 func ExampleBackend_DeclareNew() {
 	ctx := context.Background()
 	b, err := redis.Open(ctx, nil, "redis://localhost:6379?quarantine=true&max_ttl=10s")

@@ -22,7 +22,7 @@ func startExampleServer() *miniredis.Miniredis {
 	if err := s.Start(); err != nil {
 		panic(err)
 	}
-	// Freeze the server's clock, to match its TTLs: miniredis does not count them down.
+	// Freeze the server's clock too, since miniredis does not count TTLs down.
 	s.SetTime(time.Now())
 	return s
 }

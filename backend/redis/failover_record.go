@@ -3,10 +3,11 @@ package redis
 // This file records when a client first saw each tenure, which is one server's unbroken time as a
 // primary. See lua/tenure_age.lua.
 //
-// Each shard of a cluster has its own record, so that it depends on no other shard. But that
-// record's key changes when slots move, and earlier versions of distmutex don't write it. So a
-// common record for the whole cluster keeps a backup, which can only shorten a quarantine. That is
-// safe, since neither record can overstate a tenure's age.
+// Each shard of a cluster has its own record, so that it depends on no other shard. But a shard's
+// record may be missing: its key changes when slots move, and earlier versions of distmutex don't
+// write it. So a common record for the whole cluster serves as a backup. The larger of the two
+// recorded ages counts, so the backup can only shorten a quarantine. That is safe, since neither
+// record can overstate a tenure's age.
 
 import (
 	"context"
@@ -23,11 +24,13 @@ import (
 // on it.
 var tenuresKey = sidePrefix("tenures")
 
-// commonRecordTimeout limits a request for the common record, since its shard may not answer.
+// commonRecordTimeout is the timeout of a request for a cluster's common tenure record. The shard
+// that stores the record may not answer.
 const commonRecordTimeout = time.Second
 
-// tenureAge returns a lower bound on how long key's server has been the primary in its current
-// tenure t. The bound comes from the server's uptime and from the stored tenure records.
+// tenureAge returns a lower bound on the age of tenure t, that is, on how long the server that
+// stores key has been the primary without interruption. The bound comes from the server's uptime
+// and from the stored tenure records.
 func (s *server) tenureAge(ctx context.Context, t tenure, key string) (time.Duration, error) {
 	own, sharded := s.ShardKey(ctx, tenuresKey, key)
 	if !sharded {
@@ -40,8 +43,9 @@ func (s *server) tenureAge(ctx context.Context, t tenure, key string) (time.Dura
 	}
 	left := guard.Quarantine(s.maxTTL) - age
 	if left <= 0 {
-		// Copy the age to the common record only now that the quarantine is over. Copying in both
-		// directions would accumulate rounding errors.
+		// The quarantine is over, so copy the age to the common record. During the quarantine the
+		// age is copied only the other way, since copying back and forth would accumulate rounding
+		// errors.
 		s.Continue(func() { _, _ = s.recordCommonTenure(context.WithoutCancel(ctx), t, age, commonRecordTimeout) })
 		return age, nil
 	}

@@ -27,8 +27,8 @@ var onlineReplicaPattern = regexp.MustCompile(`(ip=[^,\s]*,port=\d+),state=onlin
 // The exact number is unknown: connections from the same address may be several replicas behind one
 // gateway, or a single replica that has just reconnected.
 type replicaCount struct {
-	addresses   int // the number of different addresses: a lower bound
-	connections int // the number of connections: an upper bound
+	addresses   int // the number of distinct replica addresses; there may be more replicas
+	connections int // the number of replica connections; there may be fewer replicas
 }
 
 // countReplicas counts the online replicas in a reply to INFO, or in a part of such a reply.
@@ -56,9 +56,9 @@ func validateReplicas(confirming int, inCluster bool) error {
 	return nil
 }
 
-// tooManyReplicasError says that the confirming replicas and their primary are not a majority of
-// the servers. That happens for a while when a replica is being replaced, so the error looks like a
-// server's temporary refusal.
+// tooManyReplicasError says that the primary has so many replicas that it and the replicas that
+// must confirm a write are not a majority. That happens for a while when a replica is being
+// replaced, so the error imitates NOREPLICAS, a temporary error of the server.
 type tooManyReplicasError struct{ confirming, online int }
 
 func (e tooManyReplicasError) Error() string {
@@ -90,9 +90,9 @@ func (s *server) checkReplicas(online int, inCluster bool) error {
 	return s.checkMajority(online)
 }
 
-// confirmReplicas returns nil if the quarantine of t may begin. The quarantine begins only when
-// enough replicas follow t's primary, since until then they may follow the former primary, which
-// could still grant locks.
+// confirmReplicas returns nil if enough replicas follow the primary of tenure t. The quarantine
+// starts to count only then. Before that, the replicas may still follow the former primary, which
+// could then still grant locks.
 func (s *server) confirmReplicas(ctx context.Context, t tenure) error {
 	if err := s.checkReplicas(t.replicas.connections, t.inCluster); err != nil {
 		return err
@@ -100,8 +100,8 @@ func (s *server) confirmReplicas(ctx context.Context, t tenure) error {
 	if t.replicas.addresses >= s.replicas {
 		return nil
 	}
-	// Some connections share an address, and may be dead. Have the replicas confirm a write, which
-	// a dead connection can't do.
+	// Some replica connections come from the same address, so some of them may be dead. Count the
+	// live replicas by having them confirm a write.
 	_, err := s.runScript(ctx, rewriteTenuresScript, []string{tenuresKey}, &secretArg{})
 	return explainTenuresKeyError(err)
 }

@@ -1,14 +1,15 @@
 package redis
 
-// This file implements Options.Quarantine. A tenure is one server's unbroken time as a primary. A
-// tenure is identified by the server's replication ID, which each restart and promotion changes,
-// together with the server's count of elections. The ID alone is not enough: a primary that was
-// replaced while it was frozen, and is then elected again, keeps its ID although it has missed
-// another server's tenure. But its count includes the REPLICAOF NO ONE that elects it.
+// This file implements Options.Quarantine. A tenure is one server's unbroken time as a primary. It
+// is identified by the server's replication ID and the server's count of elections. Each restart
+// and promotion changes the ID, but the ID alone is not enough. Suppose that a frozen primary is
+// replaced, and later elected again. It keeps its ID, although it has missed another server's
+// tenure. Its count of elections does change, because it counts the REPLICAOF NO ONE that re-elects
+// it.
 //
-// A script that can begin a hold runs only in a tenure that the client knows to be older than the
-// quarantine. The script itself compares the tenure, so no retry or redirection can come between
-// the check and the grant.
+// A script that can begin a hold runs only if the client knows that the current tenure has lasted
+// longer than the quarantine. The script itself compares the tenure, so no retry or redirection can
+// come between the check and the grant.
 
 import (
 	"context"
@@ -43,14 +44,16 @@ func parseTenure(refusal error) (t tenure, err error) {
 	if _, err := fmt.Sscanf(refusal.Error(), "TENURE %s %d %d %t", &t.id, &t.elections, &uptime, &t.inCluster); err != nil {
 		return t, fmt.Errorf("%w: a malformed description of the primary", errUnexpectedReply)
 	}
-	// Subtract a second, since the server computes its uptime from times in whole seconds.
+	// Subtract a second, since the server subtracts whole-second timestamps, and so may overstate
+	// its uptime by up to a second.
 	t.minAge = (time.Duration(uptime) - 1) * time.Second
 	t.replicas = countReplicas(refusal.Error())
 	return t, nil
 }
 
-// tenureName returns the name of a tenure in tenuresKey. Each value of Options.Replicas gives
-// another name, since the quarantine begins only when the primary has that many replicas.
+// tenureName returns the name under which a tenure is stored in tenuresKey. The name includes
+// Options.Replicas, because the start of the quarantine depends on it: the quarantine begins only
+// when the primary has that many replicas.
 func (s *server) tenureName(id string) string { return fmt.Sprintf("%s/%d", id, s.replicas) }
 
 // runInTenure runs a script that begins with lua/lib/tenure.lua. During a quarantine it returns a
@@ -93,8 +96,8 @@ func (s *server) trustedTenure(key string) string {
 }
 
 // checkTenureAge returns nil if key's primary, whose current tenure is t, has finished its
-// quarantine. It reads the tenure record even if the uptime alone would do, so that a missing
-// permission is noticed at the first lock and not at the first failover.
+// quarantine. It reads the tenure record even if the server's uptime already proves that. So if the
+// user lacks permission for the record, the first lock reveals it, not the first failover.
 func (s *server) checkTenureAge(ctx context.Context, t tenure, key string) error {
 	if err := s.confirmReplicas(ctx, t); err != nil {
 		return err

@@ -109,8 +109,8 @@ func FuzzOwners(f *testing.F) {
 	})
 }
 
-// checkOwnersDiffer returns an error that names the verb which mistakes the other owner for the
-// holder, or nil.
+// checkOwnersDiffer checks that no method mistakes the owner of theirs for the holder, mine. If a
+// method does, the returned error names it.
 func checkOwnersDiffer(t *testing.T, b *redis.Backend, mine, theirs backend.Lease) error {
 	ctx := t.Context()
 	held, err := b.Acquire(ctx, mine)
@@ -163,8 +163,8 @@ func FuzzTokens(f *testing.F) {
 	})
 }
 
-// checkTokens checks the tokens of a grant, a raise and the next grant, starting from the given
-// text of the counter.
+// checkTokens acquires a lease, raises its token, acquires the next lease, and checks the token
+// after each step. counter is the text that the token counter holds at the start.
 func checkTokens(t *testing.T, c *goredis.Client, b *redis.Backend, counter string, want backend.Lease, raise backend.Token) error {
 	ctx := t.Context()
 	last, err := strconv.ParseUint("0"+counter, 10, 64)
@@ -179,7 +179,8 @@ func checkTokens(t *testing.T, c *goredis.Client, b *redis.Backend, counter stri
 		return err
 	case held.Token <= backend.Token(last) || held.Token < want.Token || held.Token > backend.MaxToken:
 		return fmt.Errorf("granted %d", held.Token)
-	// A floor this large is ahead of the clock.
+	// A floor this large exceeds any token that is derived from the clock, so the exact token is
+	// predictable.
 	case want.Token > 1<<52 && held.Token != max(want.Token, backend.Token(last)+1):
 		return fmt.Errorf("granted %d, not exactly what was asked for", held.Token)
 	}

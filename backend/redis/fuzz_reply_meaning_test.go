@@ -28,9 +28,8 @@ func (s fuzzedReply) allowedOutcomes(verb string) []string {
 	return all
 }
 
-// scriptOutcome returns what the reply means if it comes from a script. It treats a reply that is a
-// single number as unknown. Such a reply is a grant only if the number is the current time, and
-// fuzz inputs never contain that time.
+// scriptOutcome interprets s as the reply of a script. It returns "unknown" for a single number. A
+// single number means a grant only if it is the current time, which fuzz inputs never contain.
 func (s fuzzedReply) scriptOutcome(verb string) string {
 	a, _ := s.value.([]any)
 	if len(a) == 0 {

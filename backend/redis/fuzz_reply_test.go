@@ -28,7 +28,8 @@ func (l cannedServer) dial(context.Context, string, string) (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	go func() {
 		defer theirs.Close()
-		// Make room for a whole pipeline, since the pipe has no buffer.
+		// Use a buffer that holds a whole pipeline. net.Pipe has no buffer, so otherwise the client
+		// and this server could both block in Write.
 		r := bufio.NewReaderSize(theirs, 1<<16)
 		for {
 			args, err := readCommand(r)
@@ -158,7 +159,8 @@ func FuzzReplies(f *testing.F) {
 	})
 }
 
-// checkVerbOutcomes calls each verb on the server l, and checks that s allows the outcome.
+// checkVerbOutcomes calls Acquire, Renew and Release on the server l, and checks that each outcome
+// is allowed for the reply s.
 func checkVerbOutcomes(t *testing.T, l cannedServer, s fuzzedReply) {
 	for _, verb := range []string{"acquire", "renew", "release"} {
 		err := l.call(t, verb, s.plain)

@@ -141,7 +141,8 @@ func (s *simConn) forward(from, to net.Conn, answers bool) {
 			if err != nil || !greeting && answers && s.dropsReply() {
 				return
 			}
-			// Don't delay the greeting, since go-redis holds a mutex while it waits for the answer.
+			// Don't delay the first chunk, which is the handshake. go-redis holds a mutex while it
+			// waits for the answer, which could stop the synctest bubble's clock.
 			if !greeting {
 				last = s.arrivalTime(last)
 			}

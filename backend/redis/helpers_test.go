@@ -23,9 +23,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// These tests mostly wait for servers, so eight run at a time, as in the Makefile, unless -parallel
-// says otherwise. By default go test runs one for each core, which on two cores takes most of its
-// time-out.
+// TestMain runs eight tests at a time, as the Makefile does, unless -parallel says otherwise. These
+// tests mostly wait for servers. With the default of one test per core, a run on two cores would
+// use up most of go test's timeout.
 func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err)
@@ -33,7 +33,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// onEachServer runs a test on the servers of redistest.Each, and in make long on miniredis too.
+// onEachServer runs a test on the servers of redistest.Each. Under "make long" it also runs the
+// test on miniredis.
 func onEachServer(t *testing.T, test func(t *testing.T, s *redistest.Server)) {
 	onEachFlavour(t, func(t *testing.T, f redistest.Flavour) { test(t, redistest.Start(t, f, 1)[0]) })
 }
@@ -66,9 +67,9 @@ func onRealServer(t *testing.T, test func(t *testing.T, s *redistest.Server), ar
 // continues within this time was notified.
 const wakeUpLimit = 900 * time.Millisecond
 
-// trueWithin polls ok, and reports whether it becomes true within d. A stall of this process or of
-// one of the servers counts as 50 ms at most, so an overloaded machine can't cause a false failure,
-// though it can hide a real delay.
+// trueWithin polls ok, and reports whether it becomes true within d. If this process or one of the
+// servers stalls, at most 50 ms of the stall count toward d. So an overloaded machine can't cause a
+// false failure, though it can hide a real delay.
 func trueWithin(d time.Duration, ok func() bool, servers ...*goredis.Client) bool {
 	const stall = 50 * time.Millisecond
 	for pause := 250 * time.Microsecond; !ok(); pause = min(2*pause, 10*time.Millisecond) {
@@ -160,7 +161,7 @@ func mustClose(t testing.TB, b redis.Closer) {
 }
 
 // relaxForMiniredis adapts h to miniredis, whose keys may expire early if the test process stalls.
-// It lengthens the TTLs, and skips the expiry checks unless there is no real server.
+// It lengthens the TTLs. It also skips the expiry checks if a real server is available to run them.
 func relaxForMiniredis(h conformance.Harness, f redistest.Flavour) conformance.Harness {
 	if f == redistest.Miniredis {
 		h.NoExpiry = !slices.Contains(redistest.Flavours(), redistest.Miniredis)

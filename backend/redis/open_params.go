@@ -18,7 +18,8 @@ import (
 // locks would be unguarded.
 var misjoinedParam = regexp.MustCompile(`(?i)[^&_](quarantine|replicas|max[_-]?ttl)=`)
 
-// withParams returns a copy of o with the options that urls set, and urls without those parameters.
+// withParams moves this package's parameters from the URLs into the options. It returns an updated
+// copy of o, and the URLs without those parameters.
 func (o *Options) withParams(urls []string) (*Options, []string, error) {
 	var opts Options
 	if o != nil {

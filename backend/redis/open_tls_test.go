@@ -93,8 +93,8 @@ func TestOpenWithTLSOptions(t *testing.T) {
 	})
 }
 
-// Open trusts the system's authorities. So the test runs itself in a child process, in which the
-// test's authority replaces them.
+// Open trusts the system's certificate authorities. To replace them with its own authority, the
+// test runs itself in a child process.
 func TestOpenVerifiesCertificates(t *testing.T) {
 	if u := os.Getenv("REDIS_TEST_TLS_URL"); u != "" {
 		b, err := openForSlowMachine(t, nil, u)

@@ -76,9 +76,9 @@ type scripted struct {
 }
 
 // ticketQueueKeys returns the keys that store a lock's queue and whose turn it is. The hinted
-// protocol must not use the same keys as a quorum: on its servers, readers of earlier distmutex
-// versions don't join the queue, and would yield for ever to any waiters found under the quorum's
-// keys.
+// protocol must use other keys than a quorum does. Where that protocol is used, readers of earlier
+// distmutex versions don't join the queue, and they would yield for ever to any waiters stored
+// under the quorum's keys.
 func (s scripted) ticketQueueKeys(key string) (queue, turn string) {
 	if s.usesHintedQueue {
 		return hintedQueueKey(key), hintedTurnKey(key)

@@ -9,9 +9,9 @@ const (
 	// contentionLife is how long a Backend remembers what it has seen of a contended key.
 	contentionLife = time.Second
 
-	// maxGrantRoundTrip is the slowest round trip whose server clock reading noteGrant still
-	// caches. Queue tickets are timestamps derived from that reading, so this limits how far they
-	// can be backdated.
+	// maxGrantRoundTrip limits how far a queue ticket can be backdated. Tickets are timestamps
+	// derived from a cached reading of the server's clock, and noteGrant does not cache the reading
+	// if its round trip took longer than this.
 	maxGrantRoundTrip = 10 * time.Millisecond
 
 	// maxContendedKeys bounds the keys that a Backend remembers.
@@ -35,13 +35,13 @@ type contendedKeys struct {
 // contention is what a Backend has seen of one key.
 type contention struct {
 	serverTime time.Time // the time in the latest reply; zero if it is unusable
-	readAt     time.Time // when that reply arrived
+	readAt     time.Time // the local time when serverTime was received
 	waitedAt   time.Time // when a caller last waited for the key
 }
 
 // noteClock caches the server's clock reading from a reply, for making a queue ticket. A reading
-// from a refused attempt is always safe for the wait that follows: however slow the reply, it is
-// not earlier than the caller's arrival.
+// from a refused attempt can't backdate the ticket of the wait that follows: however slow the reply
+// was, the server read its clock after the caller had arrived.
 func (c *contendedKeys) noteClock(key string, clock time.Time) {
 	c.update(key, func(k *contention) {
 		k.serverTime = clock
@@ -88,8 +88,9 @@ func (c *contendedKeys) hadRecentWaiter(key string) bool {
 	return !waitedAt.IsZero() && time.Since(waitedAt) < c.life
 }
 
-// serverNow returns the present time of the key's primary in microseconds, or zero if no recent
-// reply has shown it. The result is early by the time that the reply took to arrive.
+// serverNow estimates the current time on the key's primary, in microseconds. It returns zero if no
+// recent reply contained the server's time. The estimate lags by the time that the reply spent in
+// transit.
 func (c *contendedKeys) serverNow(key string) int64 {
 	k := c.get(key)
 	if k.serverTime.IsZero() || time.Since(k.readAt) >= c.life {

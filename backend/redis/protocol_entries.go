@@ -70,8 +70,8 @@ func (e *abandonedEntries) noteFailedRelease(l backend.Lease) {
 	})
 }
 
-// failedRelease returns the lease of the waiter id if its Release has failed, so that its entry may
-// still be in the queue.
+// failedRelease returns the lease of the waiter with this id, if that waiter's Release has failed.
+// Its entry may then still be in the queue.
 func (e *abandonedEntries) failedRelease(id string) (backend.Lease, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -41,9 +41,10 @@ func (h *handoff) wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	})
 }
 
-// waitInQueue waits in the hand-off queue until the caller has the lock. The caller's entry tells a
-// release to pass the lock to nextOwner. waitInQueue calls join for each request. A reader is only
-// notified by a message, and gets its grant from the next request.
+// waitInQueue waits in the hand-off queue until the caller has the lock, and calls join to send
+// each request. The caller's queue entry tells a release to pass the lock to nextOwner. For a
+// reader, the message from a release is only a notification: the grant comes with the reply to the
+// reader's next request.
 func (h *handoff) waitInQueue(ctx context.Context, want backend.Lease, nextOwner string, join func(entry string, joinedAt int64) (reply, error)) (seen backend.Lease, err error) {
 	id := newWaiterID()
 	w, err := h.listenInQueue(ctx, h.subscribers.main, want.Key, id)
@@ -143,8 +144,8 @@ func (h *handoff) join(ctx context.Context, want backend.Lease, entry string, jo
 }
 
 // newWaiterID returns a random number below 2^53, which identifies a waiter in the messages to its
-// inbox. The number comes from the operating system, since a copy of a running machine has the same
-// inbox and the same state of its random generators.
+// inbox. It takes the number from the operating system. An in-process generator would give the same
+// IDs on two clones of a running machine, and those clones also share an inbox.
 func newWaiterID() string {
 	var random [8]byte
 	crand.Read(random[:])
@@ -200,12 +201,13 @@ func (g grant) lease(want backend.Lease, sent, serverTime time.Time) (got backen
 	return want, g.term > 0 && !want.Start.After(now) && want.Until().After(now)
 }
 
-// release passes the lock to the first waiter, or leaves the queue.
+// release passes the caller's lock to the first waiter. If the caller was only waiting, release
+// removes its queue entry.
 func (h *handoff) release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error) {
 	entry := h.entries.textOf(held)
-	// Try the cheap release, which works only without waiters, if the lock was probably free when
-	// acquired. The token of such a lock equals the request's start time. Any other lock was handed
-	// over or has been renewed, so it may have waiters, and goes straight to the script.
+	// If the token equals the lease's start time, the lock was probably free when it was acquired.
+	// So try the cheap release first, which works only without waiters. Any other lock was handed
+	// over or has been renewed. It may have waiters, so use the script right away.
 	if held.Token == backend.Token(held.Start.UnixMicro()) && entry == "" {
 		done, err := h.releaseIfNoWaiters(ctx, held, value, tombstone)
 		if done || err != nil {

@@ -80,7 +80,8 @@ func TestHandoffQueueExpiresAfterAWaiterIsPutBack(t *testing.T) {
 		}
 		for verb, pass := range map[string]func(held backend.Lease){
 			"release": func(held backend.Lease) { mustRelease(t, b, held) },
-			// The lock is free, but a newcomer has to pass it to the first waiter.
+			// Free the lock without a release, so that a newcomer's Wait tries to pass it to the
+			// first waiter.
 			"wait": func(backend.Lease) {
 				c.Del(ctx, "k")
 				_, err := b.Wait(ctx, newLease("k", time.Second))
@@ -101,7 +102,7 @@ func TestHandoffQueueExpiresAfterAWaiterIsPutBack(t *testing.T) {
 	})
 }
 
-// An entry that could not be removed does not keep a Backend in memory.
+// A closed Backend can be garbage collected, even if it failed to remove a waiter's queue entry.
 func TestClosedBackendIsGarbageCollected(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, redistest.Miniredis, 1)[0]
@@ -131,8 +132,8 @@ func TestClosedBackendIsGarbageCollected(t *testing.T) {
 	eventually(t, "it is forgotten", func() bool { runtime.GC(); return closed.Value() == nil })
 }
 
-// Foreign data beside a lock does not prevent its release, and a caller that tries to join the
-// queue gets an error.
+// If a lock's side key holds data of the wrong type, Release still succeeds, but a caller that
+// tries to join the queue gets an error.
 func TestReleaseSurvivesASideKeyOfTheWrongType(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
@@ -245,13 +246,14 @@ func takeTurns(ctx context.Context, b *redis.Backend) {
 	}
 }
 
-// A waiter that polls while it is not subscribed, as during a new subscription, keeps its place in
-// the queue.
+// A waiter keeps its place in the queue even if it polls without a subscription, for example while
+// it is subscribing again.
 func TestHandoffEntryOutlivesALostSubscription(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		p, c := redistest.NewProxy(t, s.Addr), s.Client()
 		b, other := newBackend(t, redistest.NewClient(t, p.Addr)), newBackend(t, s.Client())
-		// A silent subscription lasts for two heartbeats, and the waiter polls in that time.
+		// The client gives up on a silent subscription after two heartbeats. Make that long enough
+		// for the waiter to poll meanwhile.
 		b.SetHeartbeat(time.Second)
 		held := mustAcquire(t, other, newLease("k", 20*time.Second))
 		first, second := newLease("k", 20*time.Second), newLease("k", 20*time.Second)

@@ -72,7 +72,7 @@ func (b *simServer) clock() time.Time {
 	return b.began.Add(b.clockOffset + time.Duration(float64(since)*b.clockRate))
 }
 
-// dial returns a connection to the server that has no faults.
+// dial connects directly to the server, without injecting network faults.
 func (b *simServer) dial() (net.Conn, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -143,7 +143,7 @@ func (st *handoffStorm) wantProgress(t *testing.T, last time.Time, ctx context.C
 	}
 }
 
-// crashRepeatedly stops the server now and then. It has its data when it comes back.
+// crashRepeatedly stops and restarts the server at random times. The server keeps its data.
 func (b *simServer) crashRepeatedly(ctx context.Context, dice *rand.Rand) {
 	for ctx.Err() == nil {
 		sleepUnlessDone(ctx, time.Duration(dice.Int64N(int64(10*time.Second))))

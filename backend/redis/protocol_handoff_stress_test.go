@@ -22,7 +22,7 @@ var stormDuration = flag.Duration("storm", 2*time.Second, "how long TestStormOve
 // handoffStorm runs clients that contend for one key over a faulty network, and records their
 // holds.
 type handoffStorm struct {
-	longestWait time.Duration // the limit of one wait
+	longestWait time.Duration // the longest time-out of a single wait
 
 	mu           sync.Mutex
 	holds        []stormHold
@@ -118,7 +118,8 @@ func (st *handoffStorm) runClient(ctx context.Context, b *redis.Backend) {
 			got.Start = want.Start
 		}
 		if err == nil && h.granted.Before(got.Until()) {
-			if rand.N(4) > 0 { // otherwise hold until the term ends
+			// End three holds in four early. The others last until the term ends.
+			if rand.N(4) > 0 {
 				sleepUnlessDone(ctx, rand.N(term/8))
 				h.ended = time.Now()
 			}
@@ -128,7 +129,8 @@ func (st *handoffStorm) runClient(ctx context.Context, b *redis.Backend) {
 			st.recordHold(h)
 			time.Sleep(time.Until(h.ended))
 		}
-		if err != nil || rand.N(8) > 0 { // otherwise act as a client that has died
+		// Skip the release after one grant in eight, to simulate a client that has died.
+		if err != nil || rand.N(8) > 0 {
 			late, cancel := context.WithTimeout(context.WithoutCancel(ctx), rand.N(time.Second))
 			_ = b.Release(late, want)
 			cancel()

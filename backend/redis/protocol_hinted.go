@@ -165,9 +165,9 @@ func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, queued bool) 
 	return h.unqueuedPoller.poll(ctx, want)
 }
 
-// awaitSubscription waits until the next poll of a waiter that is not subscribed, and reports
-// whether the waiter should try for the lock. It returns false if the subscription has just begun,
-// so that the waiter can join the queue.
+// awaitSubscription makes a waiter without a subscription wait until its next poll, and reports
+// whether the waiter should then try for the lock. If the subscription has begun meanwhile, it
+// returns false, and the waiter can join the queue instead.
 func awaitSubscription(ctx context.Context, w listener, r reply) (bool, error) {
 	_, err := w.Wait(ctx, w.delayOutsideQueue(r))
 	return !w.Live(), err
@@ -176,9 +176,9 @@ func awaitSubscription(ctx context.Context, w listener, r reply) (bool, error) {
 // waitOutsideQueue waits without joining the queue, for a caller that lacks the permission to join.
 // It returns a hint after a release or when the next poll is due.
 //
-// Scripts count subscribed connections, and this waiter's connection is already subscribed to
-// insideQueueChannel. So it also subscribes to outsideQueueChannel, or scripts would take it for a
-// queued waiter.
+// The waiter subscribes to outsideQueueChannel. Otherwise scripts would take it for a queued
+// waiter: they count subscribed connections, and its connection is already subscribed to
+// insideQueueChannel.
 func (h *hinted) waitOutsideQueue(ctx context.Context, at *wake.Subscriber, want backend.Lease) (hint backend.Lease, err error) {
 	hint.Ticket = want.Ticket + unqueuedSuffix
 	w, err := h.server.listenOutsideQueue(ctx, at, want.Key, outsideQueueChannel(want.Key))

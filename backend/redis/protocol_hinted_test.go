@@ -181,7 +181,8 @@ func (w *scriptWatchHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) 
 	return func(ctx context.Context, cmds []goredis.Cmder) error { w.note(cmds...); return next(ctx, cmds) }
 }
 
-// waitInQueue calls Wait until it fails, or the lock is reserved.
+// waitInQueue calls Wait repeatedly in the background, until Wait fails or the lock is reserved for
+// a waiter. The returned channel receives the last Wait's lease.
 func (q hintedRig) waitInQueue(ctx context.Context, b *redis.Backend, want backend.Lease) <-chan backend.Lease {
 	result, c := make(chan backend.Lease, 1), q.primary().Look()
 	go func() {
@@ -207,7 +208,7 @@ func (q hintedRig) retryKeepsQueuePosition(t *testing.T) {
 	q.startWaiter(t, later, 2, served)
 	giveUp()
 	back.Ticket = (<-result).Ticket
-	mustRelease(t, b, first) // without a ticket
+	mustRelease(t, b, first) // the released lease carries no ticket
 	q.awaitQueueLength(t, held.Key, 1)
 	q.startWaiter(t, back, 2, served)
 	mustRelease(t, b, held)
@@ -346,9 +347,9 @@ func (l *listenerRig) recordBroadcasts() func() []string {
 	}
 }
 
-// handOver checks that two releases publish the messages in want on the lock's channel. First
-// holder releases the lock to a waiter on b, then b releases it with nobody waiting. The callback
-// meanwhile runs while the waiter is queued.
+// handOver makes two releases, and checks that they publish the messages in want on the lock's
+// channel. First, holder releases the lock to a waiter on b. Then b releases it with nobody
+// waiting. handOver calls meanwhile() while the waiter is queued.
 func (l *listenerRig) handOver(holder, b *redis.Backend, meanwhile func(), want ...string) {
 	l.t.Helper()
 	ctx, heard := l.t.Context(), l.recordBroadcasts()
@@ -370,8 +371,8 @@ func (l *listenerRig) handOver(holder, b *redis.Backend, meanwhile func(), want 
 	}
 }
 
-// processWithRights returns a backend whose user has the documented patterns, the rights for locks
-// and wake-ups, and the given rights.
+// processWithRights returns a backend that connects as a restricted Redis user. The user has the
+// documented key and channel patterns, the rights for locks and wake-ups, and the given rights.
 func (l *listenerRig) processWithRights(rights ...string) *redis.Backend {
 	patterns := []string{"~*", "&distmutex:1:wake*{q}*", "&distmutex:1:wake:*"}
 	createUser(l.t, l.servers, slices.Concat(scriptRights, wakeRights, patterns, rights)...)
@@ -385,8 +386,8 @@ func (l *listenerRig) awaitSubscribers(channel string, n int64) {
 	eventually(l.t, "all have subscribed", func() bool { return l.admin.PubSubNumSub(l.t.Context(), channel).Val()[channel] == n })
 }
 
-// skipsBroadcastIfAllAreQueued checks that only the last release, which has no waiter to notify,
-// uses the lock's channel.
+// skipsBroadcastIfAllAreQueued checks that a release does not broadcast on the lock's channel if
+// all waiters are queued. Only the last release broadcasts, since it finds no waiter to notify.
 func (l *listenerRig) skipsBroadcastIfAllAreQueued() {
 	b := l.processWithRights(append(queueRights, "+pubsub|numsub")...)
 	l.handOver(b, l.newProcess(l.t), func() {}, "")
@@ -403,7 +404,8 @@ func (l *listenerRig) wakesAWaiterWhoseEntryIsGone() {
 	heard := l.recordBroadcasts()
 	l.admin.Del(ctx, redis.WaitersKey(l.key))
 	mustRelease(l.t, holder, held)
-	// A poll may have put the entry back, and then the waiter has a turn.
+	// Expect a broadcast only if the waiter got no turn. It may have got one, if its poll restored
+	// the entry before the release.
 	hasTurn := l.admin.Exists(ctx, redis.NextKey(l.key)).Val() == 1
 	if got := heard(); !hasTurn && !slices.Equal(got, []string{""}) {
 		l.t.Errorf("the release has sent %q, want one message for all waiters", got)
@@ -492,7 +494,8 @@ func (q hintedRig) wakesASubscriberOfAnotherNode(t *testing.T) {
 	}
 }
 
-// A waiter subscribes at the new primary of its key, where a release counts it.
+// When a key's slot moves, its waiter subscribes at the new primary, since that is where a release
+// counts subscribers.
 func waiterFollowsItsSlot(t *testing.T, c *redistest.Cluster) {
 	q, served := hintedRigOnCluster(c), make(chan string, 1)
 	b := q.newProcess(t)

@@ -71,7 +71,8 @@ func TestWaitersFarBackPollLess(t *testing.T) {
 		shortest, longest time.Duration
 	}{
 		{reply{position: 0, left: time.Hour}, time.Second, 2 * time.Second},
-		// The waiters must not all poll when a turn ends.
+		// A waiter far back does not poll as soon as the current turn ends. Otherwise all waiters
+		// would poll at that moment.
 		{reply{position: 400, left: turnLife}, 5 * time.Second, 6 * time.Second},
 		{reply{position: 1_000_000, left: time.Hour}, 5 * time.Second, queueLife / 6},
 	} {

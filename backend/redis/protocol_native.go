@@ -47,7 +47,7 @@ func (s *server) doAndDetectNativeDelete(ctx context.Context, key string, cmds .
 		case err == nil:
 			found.Name = trial.Name()
 		case !isCommandUnsupported(err):
-			return nil // the next call tries again
+			return nil // inconclusive, so the next call repeats the detection
 		}
 	}
 	node.Native.Store(&found)

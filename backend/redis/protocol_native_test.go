@@ -38,7 +38,8 @@ func commandCounts(t *testing.T, c *goredis.Client) map[string]int {
 	return calls
 }
 
-// onEveryRealServer runs a test on every real server: a simulation keeps no statistics.
+// onEveryRealServer runs a test on every real server. It skips the simulated server, which keeps no
+// command statistics.
 func onEveryRealServer(t *testing.T, test func(t *testing.T, s *redistest.Server)) {
 	t.Parallel()
 	redistest.Every(t, func(t *testing.T, f redistest.Flavour) {
@@ -84,8 +85,8 @@ func TestReleaseIsNativeWhereTheServerHasIt(t *testing.T) {
 	})
 }
 
-// A native command can neither leave a tombstone nor tell why it deleted nothing, so those releases
-// need a script.
+// Release uses a script if it has to leave a tombstone, or to learn why nothing was deleted. A
+// native delete command can do neither.
 func TestReleaseUsesScriptToLeaveTombstoneOrReportLoss(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, admin, ctx := newBackend(t, s.Client()), s.Client(), t.Context()
@@ -169,7 +170,8 @@ func TestNativeCommandIsDetectedAgainAfterAReconnect(t *testing.T) {
 		} else if err := b.Renew(ctx, old); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("renew on %s: got %v, want ErrLost", s.Flavour, err)
 		}
-		// Each connection pool may have to detect the command, so only the last round counts.
+		// Run three rounds, and check the command counts of the last round only. In the earlier
+		// rounds, a connection pool may still have to detect the command.
 		for range 3 {
 			s.Client().ConfigResetStat(ctx)
 			held := mustAcquire(t, b, newLease("k", 10*time.Second))

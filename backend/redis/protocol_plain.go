@@ -19,12 +19,12 @@ import (
 // plain is the protocol of Options.Plain.
 type plain struct{ *server }
 
-// value returns the bare owner. It omits unawaitedMark, since waiters need a script to remove that
-// prefix.
+// value returns the bare owner, without the prefix unawaitedMark. A waiter would need a script to
+// remove that prefix, and this protocol runs no scripts.
 func (p plain) value(l backend.Lease) *secretArg { return &secretArg{owner: l.Owner} }
 
-// acquire sets the key if it is free. That takes one round trip, and a renewal follows if the key
-// is this owner's already, as after a lost reply.
+// acquire sets the key if it is free, in one round trip. If this owner already holds the key, for
+// example after a lost reply, acquire then renews the key.
 func (p plain) acquire(ctx context.Context, want backend.Lease, value *secretArg) (reply, error) {
 	if want.Token > 0 {
 		return reply{}, &backend.InvalidError{Field: "Token", Reason: "is not zero, and a backend with Options.Plain has no tokens"}
@@ -57,8 +57,8 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secretArg
 	return p.renew(ctx, want)
 }
 
-// termArg is the TTL argument of a SET, which is written after the owner. If the command has been
-// withdrawn, the TTL is written as zero, so that the server refuses the command.
+// termArg is the TTL argument of a SET. It is encoded after the owner argument. If the command has
+// been withdrawn by then, the TTL is encoded as zero, so that the server refuses the command.
 type termArg struct {
 	owner *secretArg
 	ttl   time.Duration
@@ -82,17 +82,21 @@ func checkSetReply(set *goredis.Cmd) error {
 	return set.Err()
 }
 
-// renew sets the term in a transaction, which the server refuses if it arrives after a later
-// renewal. A late SET … IFEQ would shorten the term of that renewal.
+// renew sets the key's expiry in a transaction, which the server refuses if a newer renewal has
+// overtaken it. renew avoids SET … IFEQ, which could arrive late and shorten the newer renewal's
+// term.
 func (p plain) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	return p.runIfOwned(ctx, held, "pexpire", held.Key, held.TTL.Milliseconds())
 }
 
-// release deletes the lock and wakes all waiters. It leaves no tombstone. It can't tell whether
-// there are waiters, so on a cluster, where each message goes to all nodes, it sends no message,
-// and the waiters find out when they poll.
+// release deletes the lock and wakes all waiters. It leaves no tombstone.
+//
+// On a cluster it sends no wake-up, and waiters notice the release when they poll. Since release
+// can't tell whether there are waiters, it would have to publish every time, and a cluster forwards
+// each message to all nodes.
 func (p plain) release(ctx context.Context, held backend.Lease, value *secretArg, _ time.Duration) (reply, error) {
-	// The message is only a hint, and the user may lack the right to send it.
+	// Publish a wake-up, except on a cluster. Its error is ignored: the message is only a hint, and
+	// the Redis user may lack the right to publish.
 	var wake []goredis.Cmder
 	if !p.InCluster() {
 		wake = append(wake, goredis.NewIntCmd(ctx, "publish", wakeChannel(held.Key), ""))
@@ -146,7 +150,8 @@ func (l lockQuery) result() (holder string, left time.Duration, err error) {
 		return "", 0, nil
 	}
 	left = l.pttl.Val()
-	if left == -2 { // there was no key yet
+	// PTTL returns -2 if the key did not exist yet when PTTL ran.
+	if left == -2 {
 		left = 0
 	}
 	return holder, left, errors.Join(err, l.pttl.Err())
@@ -155,17 +160,19 @@ func (l lockQuery) result() (holder string, left time.Duration, err error) {
 var errKeyChanged = errors.New("the key changed during each of several attempts")
 
 // runIfOwned runs a command in a transaction if the owner holds the key. The command must reply 1
-// if it did something. The server refuses the transaction if the key was changed, or has expired,
-// since it was read. A transaction uses one connection and fails with it, so it watches the same
-// server that was read.
+// if it had an effect.
+//
+// The server refuses the transaction if the key has changed or expired since runIfOwned read it.
+// The read and the write reach the same server, because a transaction uses a single connection and
+// fails if that connection breaks.
 func (p plain) runIfOwned(ctx context.Context, held backend.Lease, command ...any) (reply, error) {
 	return client.Await(ctx, p.Client, func(ctx context.Context) (r reply, err error) {
 		transaction := func(tx *goredis.Tx) (err error) {
 			r, err = inTransaction(ctx, tx, held, command)
 			lost := err == nil && r.outcome != succeeded
-			// Send a no-op write, which a replica rejects, so that a lagging replica can't report
-			// the lock as lost. The rejection also makes go-redis close the connection to the
-			// replica; a rejected transaction does not.
+			// Test for a replica with a no-op write, which a replica rejects. Otherwise a lagging
+			// replica could report the lock as lost. A rejected write also makes go-redis close the
+			// connection to the replica, which a rejected transaction does not.
 			if lost || client.IsReadOnly(err) {
 				write := noopWrite(ctx, held.Key)
 				_ = tx.Process(ctx, write)

@@ -73,7 +73,7 @@ func runLockCycleWithFault(t *testing.T, b backend.Backend, direct *goredis.Clie
 	if got := direct.Keys(ctx, "*").Val(); len(got) != 0 {
 		t.Errorf("there are %q", got)
 	}
-	// Late calls leave the next hold alone.
+	// Late calls by the old owner must not affect the next owner's lock.
 	direct.Set(ctx, "k", "another", time.Hour)
 	if err := again("release", func() error { return b.Release(ctx, told) }); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("late release: got %v, want ErrLost", err)
@@ -139,7 +139,8 @@ func TestPlainLeavesAKeyAloneThatChangedAfterItsRead(t *testing.T) {
 				if op == "renew" {
 					err = b.Renew(ctx, held)
 				} else {
-					// Make Release report a loss.
+					// Give the lease a token and an expired term, so that Release returns ErrLost
+					// even if the key is free.
 					held.Token, held.Start = 1, held.Start.Add(-held.TTL)
 					err = b.Release(ctx, held)
 				}

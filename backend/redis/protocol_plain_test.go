@@ -93,7 +93,8 @@ func TestConformanceOfAPlainQuorum(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		// One flavour is enough, since TestConformanceOfPlain covers the commands of each.
+		// Run on one server flavour only. TestConformanceOfPlain already covers each flavour's
+		// commands.
 		if !isSelectedFlavour(f, 1) {
 			return
 		}
@@ -160,7 +161,8 @@ func TestPlainNeedsNoScriptsAndKeepsNothingButTheLock(t *testing.T) {
 				t.Errorf("the server ran %s", name)
 			}
 		}
-		// The count of a native command includes the call that detects it.
+		// The counts of DELEX and DELIFEQ include one call that tests whether the server has the
+		// command.
 		wantCommandCounts(t, admin, map[redistest.Flavour]map[string]int{
 			redistest.Redis7:  {"watch": 3, "exec": 3, "del": 1, "pexpire": 2},
 			redistest.Redis8:  {"watch": 2, "exec": 2, "del": 0, "pexpire": 2, "delex": 2},
@@ -194,8 +196,8 @@ func TestPlainRefusesTokensThatItCantGive(t *testing.T) {
 	}
 }
 
-// A key that the owner holds already may expire at any moment, so Acquire grants it only after
-// renewing it.
+// If the owner already holds the key, Acquire renews the key before granting it again. Otherwise
+// the key could expire right after the grant.
 func TestPlainAcquireOfOnesOwnKeyStartsItsTermAnew(t *testing.T) {
 	withAndWithoutNativeDelete(t, func(t *testing.T, s *redistest.Server, edit func(*goredis.Client) *goredis.Client) {
 		b := newPlain(t, edit(redistest.NewClient(t, s.Addr)))

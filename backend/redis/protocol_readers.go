@@ -72,15 +72,16 @@ func (p readers) admissionKeys(key string) []string {
 	return append(handoffKeys(key), readersKey(key), gapKey(key), queue, turn)
 }
 
-// admissionArgs returns the ARGV of lua/lib/admission.lua after the owner, followed by more, the
-// arguments of the particular script.
+// admissionArgs returns the arguments that follow the owner in ARGV: first those of
+// lua/lib/admission.lua, and then the script's own, which the caller passes in more.
 func (p readers) admissionArgs(l backend.Lease, handoffEntry string, more ...any) []any {
 	var ticketEntry, unordered string
 	if p.tickets != nil {
 		ticketEntry = p.tickets.entry(l)
 	}
 	switch {
-	// With these protocols, all writers are expected to wait in the queue.
+	// Do nothing for writers outside the queue: with these protocols, all writers are expected to
+	// queue.
 	case p.handoff != nil, p.tickets != nil && !p.usesHintedQueue:
 	case p.gapsForWriters:
 		unordered = "gaps"
@@ -112,7 +113,8 @@ func (p readers) readArgs(verb string, want backend.Lease, handoffEntry string, 
 		p.clockReach().Microseconds(), int64(want.Token), joinedAt, &secretArg{owner: strings.Join(ids, " ")})
 }
 
-// ticketTime returns the time in microseconds at the start of a ticket, or zero if there is none.
+// ticketTime parses a ticket's leading digits as a time in microseconds. It returns zero if the
+// ticket does not begin with a time.
 func ticketTime(ticket string) int64 {
 	digits := ticket[:len(ticket)-len(strings.TrimLeft(ticket, "0123456789"))]
 	micros, err := strconv.ParseUint(digits, 10, 53)
@@ -183,9 +185,9 @@ func (p readers) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	return r, err
 }
 
-// renewKeysSeparately renews a reader with one script for each key, while a cluster moves the
-// lock's slot. Separate scripts can't prove that the lease is lost, so if a script does not find
-// the reader, renewKeysSeparately returns the cluster's refusal.
+// renewKeysSeparately renews a reader while a cluster moves the lock's slot, using a separate
+// script for each key. If a script does not find the reader, renewKeysSeparately returns the
+// cluster's error, refusal. It does not report a loss, which separate scripts can't prove.
 func (p readers) renewKeysSeparately(ctx context.Context, held backend.Lease, refusal error) (reply, error) {
 	r, err := p.runScript(ctx, renewReaderKeyScript, []string{readersKey(held.Key)}, p.value(held), held.TTL.Milliseconds())
 	if r.outcome == succeeded {

@@ -145,7 +145,7 @@ func (l *readerRig) inspect() backend.Inspection {
 
 func (l *readerRig) lockTTL() time.Duration { return l.admin.PTTL(l.t.Context(), l.key).Val() }
 
-// writerHasPolled reports whether a writer has polled since the last reader's script.
+// writerHasPolled reports whether a writer has polled since a reader last ran a script.
 func (l *readerRig) writerHasPolled() bool {
 	return !strings.HasPrefix(l.admin.Get(l.t.Context(), l.key).Val(), redis.Unawaited)
 }

@@ -21,8 +21,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// readerScenarios test what is specific to readers on Redis. The conformance suite tests the
-// contract.
+// readerScenarios test the behaviour of readers that is specific to Redis. The conformance suite
+// tests what all backends have in common.
 var readerScenarios = map[string]struct {
 	run   func(*readerRig)
 	kinds []string
@@ -73,7 +73,8 @@ func runReaderScenario(t *testing.T, s *redistest.Server, name string, connect f
 
 func readersShare(l *readerRig) {
 	ahead := l.writer()
-	ahead.Token = backend.MaxToken / 2 // now only the counter keeps tokens in order
+	// Raise the token far above the clock, so that only the counter keeps later tokens in order.
+	ahead.Token = backend.MaxToken / 2
 	before := l.acquire(ahead)
 	l.check(!l.wantRefused("a reader beside a writer", l.reader(readerTestTTL)).Shared, "a writer's lock is called shared")
 	l.release(before)
@@ -199,8 +200,8 @@ func readersOnAFullServer(l *readerRig) {
 	l.check(!l.inspect().Held, "the lock is held after all have left")
 }
 
-// thousandReaders checks that a reader's cycle takes as many commands beside a thousand readers as
-// beside one.
+// thousandReaders checks that a reader's lock cycle takes the same number of commands whether one
+// or a thousand other readers hold the lock.
 func thousandReaders(l *readerRig) {
 	cost := func() (commands int) {
 		before := commandCounts(l.t, l.admin)
@@ -234,7 +235,8 @@ func writerStopsReaders(l *readerRig) {
 	floored := l.reader(readerTestTTL)
 	floored.Token = 1
 	l.wantRefused("a new reader with a floor", floored)
-	l.acquire(a) // a repeated call
+	// A reader that already holds the lock can still repeat its Acquire.
+	l.acquire(a)
 	l.wantErr("renewal while a writer waits", l.renew(b), nil)
 	l.release(a)
 	l.check(!w.done(), "the writer has entered beside a reader")
@@ -415,8 +417,8 @@ func waitingReaderLeaves(l *readerRig) {
 	w.wantGrant("the writer behind readers that have left")
 }
 
-// writerIsNextAfterLockExpires frees the lock without a release, which would choose the next
-// holder. The waiting writer must get the lock, although a reader asks first.
+// writerIsNextAfterLockExpires deletes the lock's key, so that no release chooses the next holder.
+// The waiting writer must still get the lock, although a reader asks first.
 func writerIsNextAfterLockExpires(l *readerRig) {
 	l.mustRead()
 	w := l.startWaiter(l.writer())
@@ -425,8 +427,8 @@ func writerIsNextAfterLockExpires(l *readerRig) {
 	w.wantGrant("the writer")
 }
 
-// readersYieldToUnqueuedWriter checks that queued readers leave the lock free for a moment for a
-// writer with Options.Unordered, which has no queue entry.
+// readersYieldToUnqueuedWriter checks that queued readers briefly leave a released lock free, so
+// that a writer outside the queue can take it. That writer uses Options.Unordered.
 func readersYieldToUnqueuedWriter(l *readerRig) {
 	held := l.mustRead()
 	outside := *l
@@ -478,7 +480,8 @@ func writerLeavesWithTheLastReader(l *readerRig) {
 		c := l.connect()
 		c.AddHook(&scriptWatchHook{text: redis.Lua("reopen"), before: func() {
 			_ = l.b.Release(l.t.Context(), held)
-			// Lengthen the gap, so that a stall does not end it.
+			// Extend the gap that readers leave for a writer, so that it can't expire if the test
+			// stalls.
 			l.admin.PExpire(l.t.Context(), redis.GapKey(l.key), readerTestTTL)
 		}})
 		return c
@@ -543,9 +546,9 @@ func (l *readerRig) wantGaps() {
 	l.check(l.admitsReader(), "the gap goes on after a writer has used it")
 }
 
-// plainWriterStopsReaders checks that a waiting Plain writer blocks new readers. It can't record in
-// the lock that it waits, so its session has to take the turnstile, a second lock that holds
-// readers back.
+// plainWriterStopsReaders checks that a waiting Plain writer blocks new readers. Such a writer
+// can't mark the lock as awaited, so its session has to take the turnstile, a second lock that
+// holds readers back.
 func plainWriterStopsReaders(l *readerRig) {
 	open := func(b backend.Backend) *mutex.RWMutex {
 		s, err := mutex.NewSession(b, nil)
@@ -565,8 +568,8 @@ func plainWriterStopsReaders(l *readerRig) {
 	l.wantErr("the writer", <-wrote, nil)
 }
 
-// Readers need the rights of a waiter in the queue. Without them they get an error and leave
-// nothing.
+// Readers need the same ACL rights as a queued waiter. A reader without those rights gets an error,
+// and leaves nothing on the server.
 func TestReadersNeedTheRightsOfAQueuedWaiter(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		as := func(rights ...[]string) func() *goredis.Client {
@@ -681,7 +684,8 @@ func stormOfReaders(l *readerRig) {
 	l.waitUntil("the lock is free, and nobody waits", func() bool { return !l.inspect().Held && l.inspect().Waiting <= 0 })
 }
 
-// A node that has lost a reader gets it back with the next renewal, although a writer waits there.
+// If a node has lost a reader's lease, the reader's next renewal restores the lease, even though a
+// writer waits on that node.
 func TestRenewalRestoresReaderDespiteWaitingWriter(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		t, ctx, node := c.t, c.t.Context(), c.servers[0].Look()

@@ -19,9 +19,11 @@ const turnLife = time.Second
 const firstWaiterHeadStart = 50 * time.Millisecond
 
 // ticketQueue keeps the waiters on each server of a quorum, ordered by tickets that the quorum
-// makes. A release notifies the first waiter, and the lock is reserved for it for a moment. Clients
-// without queues notify all waiters instead, and the first waiter of the queue then tries for the
-// lock. A caller without a ticket is not in the queue.
+// makes. A caller without a ticket is not in the queue.
+//
+// A release notifies the first waiter, and briefly reserves the lock for that waiter. A release by
+// a client that does not use queues notifies all waiters instead, and the first queued waiter then
+// tries for the lock.
 type ticketQueue struct{ scripted }
 
 // entry returns the text that stands for a lease in the queue: its ticket, and the channel on which
@@ -40,11 +42,12 @@ func (q ticketQueue) acquire(ctx context.Context, want backend.Lease, value *sec
 	return q.runAcquire(ctx, want, value, q.entry(want))
 }
 
-// release leaves the queue, and reserves the lock for the first waiter. It does that for a holder
-// without a ticket too, which could otherwise take the lock again before that waiter.
+// release removes the caller from the queue, and reserves the lock for the first waiter. It
+// reserves the lock even if the holder has no ticket. Otherwise that holder could take the lock
+// again before the first waiter.
 func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error) {
 	if held.Ticket == "" {
-		if held.Token == 0 { // a failed attempt that has not waited
+		if held.Token == 0 { // the attempt failed and never joined the queue
 			return q.releaseByScript(ctx, held, value, tombstone)
 		}
 		done, err := q.releaseIfNoWaiters(ctx, held, value, tombstone)
@@ -61,7 +64,8 @@ func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *sec
 		args = append(args, 1)
 	}
 	r, err := q.runScript(ctx, reserveScript, keys, value, args...)
-	// A user without rights for the queue can still release.
+	// If the server refuses the script, release without using the queue. The Redis user may lack
+	// the ACL rights for the queue.
 	if client.IsReply(err) && !q.SlotMoves(err) {
 		value.noteAnswered()
 		return q.releaseByScript(ctx, held, value, tombstone)
@@ -97,7 +101,8 @@ func (q ticketQueue) wait(ctx context.Context, want backend.Lease) (backend.Leas
 	}
 	got, err := q.waitForTurn(ctx, want, func() (reply, error) { return q.poll(ctx, want) })
 	if client.IsReply(err) {
-		return q.scripted.wait(ctx, want) // the server refuses the queue: wait for a hint
+		// The server refused the queue's script, so wait for a hint outside the queue.
+		return q.scripted.wait(ctx, want)
 	}
 	return got, err
 }
@@ -141,8 +146,8 @@ func (q ticketQueue) poll(ctx context.Context, want backend.Lease) (reply, error
 	})
 }
 
-// awaitTurn returns true when it is the waiter's turn, and false when it is time to ask
-// again.
+// awaitTurn returns true when it is the waiter's turn, and false when the waiter should poll the
+// server again.
 func awaitTurn(ctx context.Context, w listener, r reply) (bool, error) {
 	for end := time.Now().Add(w.delayInQueue(r)); ; {
 		told, err := w.Wait(ctx, time.Until(end))
@@ -153,7 +158,8 @@ func awaitTurn(ctx context.Context, w listener, r reply) (bool, error) {
 		ask := len(told) == 0
 		for _, m := range told {
 			switch {
-			case m.Text == reservedMessage: // this is only for the waiters outside the queue
+			// Ignore this message, which is meant for waiters outside the queue.
+			case m.Text == reservedMessage:
 			case m.Channel != w.inbox:
 				free = true // the lock was released, and no waiter was named
 			case strings.HasPrefix(m.Text, "?"): // the waiter is now first, but has no turn yet

@@ -87,8 +87,8 @@ func TestLateWaitDoesNotJoinTheQueue(t *testing.T) {
 	})
 }
 
-// Any number of waiters whose processes have gone don't delay the other waiters, whether the lock
-// is released or found free.
+// Waiters whose processes have exited don't delay the live waiters, however many of them are
+// queued. That holds whether the lock is released or a poll finds it free.
 func TestTicketQueueSkipsDeadWaiters(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		for _, released := range []bool{true, false} {
@@ -115,9 +115,11 @@ func TestTicketQueueSkipsDeadWaiters(t *testing.T) {
 			}
 			next := c.awaitNext(got, 30*time.Second)
 			c.release(c.clients[1], next.Lease)
-			// Release waits for a majority only, and the other nodes would refuse the next holder.
+			// Wait until the key is gone from all nodes. Release waits only for a majority, and a
+			// node that still had the key would refuse the next holder.
 			c.awaitExists("k", 0)
-			// A node that was not asked still has the dead waiters.
+			// Clear the queues for the next case. A node that got no request still has the dead
+			// waiters' entries.
 			c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
 		}
 	})

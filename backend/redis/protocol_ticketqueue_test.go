@@ -178,8 +178,8 @@ func (c *queueRig) awaitExists(key string, want int64) {
 	}
 }
 
-// wantNothingLeft waits until no node has a queue entry or a turn. A release may still be on its
-// way to a minority.
+// wantNothingLeft waits until no node has a queue entry or a reserved turn. It has to wait because
+// a release may not have reached all nodes yet.
 func (c *queueRig) wantNothingLeft() {
 	c.t.Helper()
 	eventually(c.t, "no entry and no turn is left", func() bool { return c.entryCount("k") == 0 && c.reservedCount("k") == 0 })
@@ -217,10 +217,10 @@ func (c *queueRig) adminClients() (all []*goredis.Client) {
 	return all
 }
 
-// The waiters of a quorum get the lock in the order of their tickets, with rising tokens, whichever
-// client they use and whether or not the previous holder had waited. That is the order of arrival,
-// as far as the clients know the nodes' clocks: on a busy machine, callers that arrive within
-// milliseconds may swap places.
+// The waiters of a quorum get the lock in ticket order, with rising tokens. It does not matter
+// which client they use, or whether the previous holder had waited. Ticket order is the order of
+// arrival, but only as precisely as the clients know the nodes' clocks: on a busy machine, callers
+// that arrive within milliseconds may swap places.
 func TestQuorumServesInTheOrderOfTickets(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		last := mustAcquire(c.t, c.clients[0], newLease("k", queueTestTTL))
@@ -334,7 +334,7 @@ func TestWaiterThatGivesUpLeavesTheTicketQueue(t *testing.T) {
 	})
 }
 
-// A ticket begins with the time that most nodes have, whatever the client's clock says, and the
+// A ticket's timestamp follows the clocks of a majority of the nodes, not the client's clock. The
 // waiter keeps that ticket.
 func TestTicketsUseTheClocksOfTheNodes(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {

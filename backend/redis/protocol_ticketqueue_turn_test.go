@@ -23,7 +23,8 @@ func TestTurnThatIsGivenUpGoesToTheNextWaiter(t *testing.T) {
 		got := make(chan waiterResult, 1)
 		c.startWaiter(c.t.Context(), 1, got)
 		c.doOnAll("set", redis.TurnKey("k"), c.clients[2].Entry("500-me"))
-		c.doOnAll("del", "k") // a release would give the turn to the waiter
+		// Delete the lock first. Otherwise the release below would give the turn to the waiter.
+		c.doOnAll("del", "k")
 		c.release(c.clients[0], holder)
 		c.awaitExists("k", 0)
 		gone := newLease("k", queueTestTTL)
@@ -35,7 +36,8 @@ func TestTurnThatIsGivenUpGoesToTheNextWaiter(t *testing.T) {
 		next := c.awaitNext(got, 5*time.Second)
 		c.awaitExists(redis.TombsKey("k"), 1)
 		wait := func() error { _, err := c.clients[2].Wait(c.t.Context(), gone); return err }
-		// The limit is shorter than the next holder's term.
+		// The time limit is shorter than the next holder's term, so Wait must return while the lock
+		// is still held.
 		if err := mustReturnWithin(c.t, "the Wait", 5*time.Second, wait, c.servers[0].Look()); err != nil {
 			c.t.Errorf("a Wait after its owner's Release: %v", err)
 		}
@@ -90,9 +92,9 @@ func TestPausedFirstWaiterDelaysQueueByOneTurn(t *testing.T) {
 	})
 }
 
-// A lock that is reserved for a waiter is granted to any waiter ahead of it, so nodes that disagree
-// on who is next converge. A lock that is free and not reserved, as after a native release, goes to
-// the first waiter in the queue.
+// If a lock is reserved for one waiter, a waiter with an earlier ticket can still take it. That
+// lets nodes converge when they disagree on who is next. A lock that is free and not reserved, for
+// example after a release by a native delete command, goes to the first waiter in the queue.
 func TestEarlierTicketGoesFirst(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		for _, x := range []struct {
@@ -140,9 +142,8 @@ func TestEarlierTicketGoesFirst(t *testing.T) {
 	})
 }
 
-// A lock that became free without a release (its term ended, or it was deleted by hand) is reserved
-// for the first waiter, whichever waiter asks. The one that asks is the first if nobody is queued
-// ahead of it.
+// If a lock expires or is deleted by hand, the next poll by any waiter reserves the lock for the
+// first waiter. The polling waiter counts as first if nobody is queued ahead of it.
 func TestAnyPollReservesAFreeLockForTheFirstWaiter(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		c.clients[0] = c.withLongTurns()
@@ -284,7 +285,8 @@ func TestQueuedAndUnorderedClientsTakeTurns(t *testing.T) {
 	})
 }
 
-// A holder that never waited can't pass the queue by releasing and acquiring again.
+// A holder that never waited can't overtake the queued waiters by releasing the lock and acquiring
+// it again.
 func TestReleaseWithoutATicketReservesTheLock(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		c.clients[0] = c.withLongTurns()

@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// A holder that does not use the queue wakes all waiters, and reserves the lock for none. The
-// second waiter must take over after one reservation period if the first waiter is paused, and
-// almost at once if it is dead.
+// If a holder does not use the queue, its release wakes all waiters and reserves the lock for none
+// of them. The second waiter must get the lock after one reservation period if the first waiter is
+// paused, and almost at once if the first waiter is dead.
 func TestSecondWaiterTakesOverFromAStoppedOrDeadFirst(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -65,8 +65,8 @@ func TestSecondWaiterTakesOverFromAStoppedOrDeadFirst(t *testing.T) {
 	}
 }
 
-// Other libraries don't announce their releases, so the first waiter has to poll often. A waiter
-// that becomes first because those ahead gave up must therefore start polling often.
+// Other libraries don't announce their releases, so the first waiter has to poll often. When the
+// waiters ahead of a waiter give up, it must learn that it is now first, and poll often too.
 func TestWaiterLearnsThatThoseAheadHaveGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := (&simNetwork{simServer: newSimServer(t, 1), random: rand.New(rand.NewPCG(1, 2))}).client(t)

@@ -104,14 +104,15 @@ func nodesOf(clients []*client.Client, o *Options) ([]*Backend, error) {
 	return nodes, nil
 }
 
-// guardAll gives each node a guard, which quarantines its server if that may have lost locks. If
-// queues is set, each single server also keeps a ticket queue.
+// guardAll gives each node a guard, which quarantines the node's server if the server may have lost
+// locks. If queues is set, each node that is a single server also keeps a ticket queue.
 func guardAll(nodes []*Backend, durable, queues bool) {
 	var servers []guard.Config
 	for _, b := range nodes {
 		servers = append(servers, guard.Config{
 			Watch: b.server.Watch, Server: b.Name(), Log: b.log, MaxTTL: b.server.maxTTL, Durable: durable, Scripts: guardedScriptTexts,
-			// Programs rely on wrapped clients to work without the guard's rights.
+			// Make the guard optional for a wrapped client. Programs rely on such clients working
+			// even if the Redis user lacks the rights that the guard needs.
 			Optional: b.server.Wrapped,
 		})
 	}
@@ -120,8 +121,9 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 		base := scripted{server: b.server, guard: g}
 		b.guard = g
 		b.protocol = base
-		// A wrapped client gets no queue. In earlier versions of distmutex such clients don't
-		// queue, and reserving the lock for queued waiters would starve them.
+		// Keep a queue only with a direct client of a single server. Wrapped clients don't queue in
+		// earlier versions of distmutex, so reserving the lock for queued waiters would starve
+		// those versions.
 		if queues && b.server.Single() {
 			b.protocol = ticketQueue{base}
 		}
@@ -207,7 +209,7 @@ func (q *Quorum) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]bac
 	return results, err
 }
 
-// Close waits until ctx ends for the calls in progress, then closes every node as
+// Close waits for the calls in progress, or until ctx ends. It then closes every node as
 // Backend.Close does.
 func (q *Quorum) Close(ctx context.Context) error {
 	errs := []error{q.Backend.Close(ctx)}

@@ -88,7 +88,9 @@ func (s scripted) runOnProcess(ctx context.Context, p *guard.Process, f replyFor
 		s.sentScripts.Clear()
 		return reply{outcome: serverChanged}, nil
 	case err != nil:
-		text, _ := guardedScriptTexts("") // the script has the same line numbers for each process
+		// Any run ID will do for explaining the error, since the ID does not change the script's
+		// line numbers.
+		text, _ := guardedScriptTexts("")
 		return reply{}, explainDeniedInScript(err, text, s.canSuggestPlain())
 	}
 	return f.parse(values)

@@ -37,9 +37,9 @@ func withMovableClock(t *testing.T, test func(t *testing.T, s []*redistest.Serve
 	})
 }
 
-// The clock of one of three servers steps ahead, so a lock ends early there. No process gets the
-// lock with that node's vote, whether or not it has seen the clock before. Without the guard, both
-// kinds of process get it.
+// The clock of one of three servers steps ahead, so a lock ends early there. A rival must not get
+// the lock with that node's vote, whether or not the rival has read the node's clock before.
+// Without the guard, the rival gets the lock in both cases.
 func TestNodeWhoseClockRanAheadDoesNotCount(t *testing.T) {
 	withMovableClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
 		for name, fresh := range map[string]bool{"seen before": false, "never seen before": true} {
@@ -89,9 +89,9 @@ func (a *forgottenLock) rivalHitsClockQuarantine(t *testing.T, term time.Duratio
 	return told.quarantined[quorum.ClockAhead] > 0
 }
 
-// A clock that is set back ends no lock early, so the node still counts. Correcting the clock moves
-// it ahead, and the locks that were granted meanwhile end early. The node is then set aside for a
-// while, and that is logged. Without the guard, a rival gets the lock.
+// Setting a node's clock back ends no lock early, so the quorum keeps using the node. Correcting
+// the clock moves it forward, so the locks that were granted meanwhile end early. The guard must
+// then quarantine the node, and log that. Without the guard, a rival gets the lock.
 func TestNodeIsQuarantinedWhenItsClockIsSetForwardAgain(t *testing.T) {
 	withMovableClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
 		retryWithLongerTerms(t, func(term time.Duration) bool {
@@ -140,9 +140,9 @@ func stepClockBackAndForth(t *testing.T, s []*redistest.Server, set func(time.Du
 	return &forgottenLock{held: held, rival: next}
 }
 
-// A node that restarts empty with its clock set back is quarantined once. Its quarantine does not
-// restart for everybody each time a client returns that last saw the node before the restart, with
-// the later clock.
+// A node that restarts empty with its clock set back is quarantined only once. A client that was
+// idle during the restart still remembers the node's later time. When such a client returns, it
+// must not start the quarantine again for all clients.
 func TestRestartWithEarlierClockCausesOneQuarantine(t *testing.T) {
 	withMovableClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
 		o := redis.Options{MaxTTL: time.Second}

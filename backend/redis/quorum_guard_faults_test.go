@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// dataLossFault is a way in which the third of three servers loses a lock that was taken after
-// prepare.
+// dataLossFault is a fault that makes the third of three servers lose a lock. A test calls prepare,
+// takes the lock, and then injects the fault.
 type dataLossFault struct {
 	args      []string
 	heldOnAll bool // the holder has the lock on all three servers
@@ -46,7 +46,8 @@ func wipeFault(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
 	return func() *redistest.Server { s[2].Wipe(); return s[2] }
 }
 
-// wipeAndRestartFault hits both servers that the rival can reach.
+// wipeAndRestartFault wipes one of the two servers that the rival can reach, and restarts the
+// other.
 func wipeAndRestartFault(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
 	return func() *redistest.Server { s[1].Wipe(); s[2].Restart(); return s[2] }
 }
@@ -94,7 +95,8 @@ var noSyncDelayArgs = []string{"--repl-diskless-sync-delay", "0"}
 func promotionFault(t *testing.T, s []*redistest.Server) func() *redistest.Server {
 	replica := redistest.Start(t, s[2].Flavour, 1, noSyncDelayArgs...)[0]
 	makeReplicaOf(t, replica, s[2].Addr)
-	replica.Client().Do(t.Context(), "replicaof", "no", "one") // it lags from now on
+	// Stop the replication, so that the replica misses all later writes.
+	replica.Client().Do(t.Context(), "replicaof", "no", "one")
 	return func() *redistest.Server { return replica }
 }
 
@@ -140,7 +142,8 @@ func TestForgetfulNodeDoesNotCount(t *testing.T) {
 	})
 }
 
-// stateAfterFault holds the lease that a server has lost, and the clients that try for its key.
+// stateAfterFault holds the lease that a server has lost, and the rival clients that try to acquire
+// the same key.
 type stateAfterFault struct {
 	held              backend.Lease
 	rival, freshRival *quorumClient // only rival has seen the servers before
@@ -167,7 +170,8 @@ func (a dataLossFault) setUpAndInject(t *testing.T, f redistest.Flavour, o redis
 	inject := a.prepare(t, servers)
 	s.held = acquireShortLease(t, holder, "k", o.MaxTTL)
 	if a.heldOnAll {
-		awaitLockOnAll(s.held, servers) // if this fails, the caller tries a longer term
+		// Ignore a failure here: the caller then repeats the test with a longer term.
+		awaitLockOnAll(s.held, servers)
 	}
 	third := inject()
 	for _, p := range []*quorumClient{s.rival, s.freshRival} {

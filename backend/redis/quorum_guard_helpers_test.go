@@ -58,8 +58,10 @@ func (r *nodeRoute) redirect(addr string) {
 // quorumClient is one process's quorum, with a route to each node that the test controls.
 type quorumClient struct {
 	*redis.Quorum
-	routes    []*nodeRoute
-	reachable []*redistest.Server // the servers that it could reach at first
+	routes []*nodeRoute
+
+	// reachable lists the servers that the client could reach when it was created.
+	reachable []*redistest.Server
 }
 
 // newQuorumClient returns a client of the given servers. A nil server is unreachable.
@@ -140,9 +142,9 @@ func acquireShortLease(t *testing.T, b backend.Backend, key string, ttl time.Dur
 	}
 }
 
-// releaseShortLease releases a lease with a short term. The release may fail only if a stall has
-// used up the term: with ErrLost, or with an unknown outcome if the result depends on an
-// unreachable server.
+// releaseShortLease releases a lease with a short term. If a stall has used up the term, it
+// tolerates two errors: ErrLost, and a QuorumError, which occurs if the result depends on an
+// unreachable server. Any other error fails the test.
 func releaseShortLease(t *testing.T, b backend.Backend, held backend.Lease) {
 	t.Helper()
 	err := b.Release(t.Context(), held)

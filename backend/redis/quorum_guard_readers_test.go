@@ -72,7 +72,7 @@ func TestReaderOutlivesARollingRestartWhileAWriterWaits(t *testing.T) {
 	})
 }
 
-// Two nodes' addresses come to lead to the same server. A renewal does not check the server's
+// One node's address is redirected to another node's server. A renewal does not check the server's
 // identity, so the server itself must refuse to count a reader twice.
 func TestReaderHasOneVoteOnAServerBehindTwoNodes(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
@@ -82,9 +82,10 @@ func TestReaderHasOneVoteOnAServerBehindTwoNodes(t *testing.T) {
 		for _, x := range s {
 			renewUntilServerHasKey(t, p, held, x)
 		}
-		// The first node stays usable, and the second is the duplicate.
+		// Point the first node at the second node's server. The quorum keeps using the first node,
+		// and treats the second as the duplicate.
 		p.routes[0].redirect(s[1].Addr)
-		for range 20 { // each of these tries to repair the first node
+		for range 20 { // each renewal tries to restore the lease on the first node
 			held.Start = time.Now()
 			_ = p.Renew(t.Context(), held)
 			time.Sleep(10 * time.Millisecond)

@@ -137,7 +137,8 @@ func TestNodeThatRefusedAResentAcquireIsRepaired(t *testing.T) {
 		deliver := proxy.KeepBack(want.Owner)
 		held := mustAcquire(t, p, want)
 
-		// A Park waits for all nodes, so the last one has refused by then.
+		// Call Park, which waits for all nodes, to be sure that the last node has refused the
+		// Acquire.
 		if err := p.Park(t.Context(), held, time.Minute, backend.Holder{}); err != nil {
 			t.Fatal(err)
 		}

@@ -119,9 +119,10 @@ func TestQuorumOfFiveExcludesAfterAMinorityOrMajorityRestarts(t *testing.T) {
 	})
 }
 
-// If a node restarts again during its quarantine, the quarantine begins anew. In the second restart
-// the node loses a lock that was restored and renewed there after the first. That lock is valid
-// beyond the end of the first quarantine, and only one other node has it.
+// If a node restarts again during its quarantine, the quarantine begins anew. After the first
+// restart, renewals restore the holder's lock on the node. The second restart loses the lock again.
+// By then only one other node has the lock, which stays valid beyond the end of the first
+// quarantine.
 func TestSecondRestartResetsTheQuarantine(t *testing.T) {
 	withAndWithoutGuard(t, 3, func(t *testing.T, s []*redistest.Server, o redis.Options) *forgottenLock {
 		holder, next := newQuorumClient(t, o, s...), newQuorumClient(t, o, nil, s[1], s[2])
@@ -142,8 +143,8 @@ func TestSecondRestartResetsTheQuarantine(t *testing.T) {
 			}
 			return err == nil
 		}
-		// A quarantined node's vote counts only for a lock that it had before, so make sure that it
-		// has this lock.
+		// Make sure that all nodes have the lock before the restart. A quarantined node's vote
+		// counts only for a lock that the node had before.
 		if !awaitLockOnAll(held, s) || !renewed() {
 			return nil
 		}

@@ -41,8 +41,8 @@ func TestScriptFlushCausesNoQuarantine(t *testing.T) {
 	})
 }
 
-// With Options.Durable, a restarted node counts at once, with the locks that it has. Without that
-// option it is quarantined.
+// With Options.Durable, a quorum uses a restarted node at once, and trusts the locks stored there.
+// Without that option the node is quarantined.
 func TestDurableServersCountAfterARestart(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		o := redis.Options{MaxTTL: 4 * time.Second}
@@ -140,8 +140,9 @@ func TestQuarantineMissesAMaxTTLThatOnlyTheRestartedNodeKnew(t *testing.T) {
 	})
 }
 
-// A node that is made a replica is set aside, either as a replica or as silent, since go-redis
-// retries on a replica for a while. When it is a primary again, it may have lost locks.
+// A node that becomes a replica is set aside. The reason given is either that it is a replica, or
+// that it does not answer, since go-redis keeps retrying on a replica for a while. When the node is
+// a primary again, it may have lost locks.
 func TestNodeThatBecomesAReplicaIsSetAside(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		var log logBuffer
@@ -195,8 +196,8 @@ func TestAddressThatMovesToAnotherMemberGetsNoSecondVote(t *testing.T) {
 	})
 }
 
-// Unknown servers count after a quarantine, or at once if they are declared new. DeclareNew
-// succeeds only once, and only if all servers answer and are empty.
+// A quorum uses servers that it has never seen only after a quarantine, or at once if they are
+// declared new. DeclareNew succeeds only once, and only if all servers answer and are empty.
 func TestNewServersCountAfterDeclareNewOrAQuarantine(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		o := redis.Options{MaxTTL: time.Second}
@@ -259,7 +260,8 @@ func TestNodeThatFollowedItsOwnReplicaIsQuarantined(t *testing.T) {
 		next.lockAndUnlockOnAll(t)
 		replica := redistest.Start(t, s[2].Flavour, 1, noSyncDelayArgs...)[0]
 		makeReplicaOf(t, replica, s[2].Addr)
-		replica.Client().Do(t.Context(), "replicaof", "no", "one") // it lags from now on
+		// Stop the replication, so that the replica misses the lock that is taken next.
+		replica.Client().Do(t.Context(), "replicaof", "no", "one")
 		held := mustAcquire(t, holder, newLease("k", o.MaxTTL))
 		makeReplicaOf(t, s[2], replica.Addr)
 		s[2].Client().Do(t.Context(), "replicaof", "no", "one")

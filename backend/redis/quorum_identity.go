@@ -20,7 +20,8 @@ import (
 // It returns an error if the server is unfit for a quorum: if it is a replica, or evicts keys at a
 // memory limit (any maxmemory-policy but noeviction).
 func (b *Backend) Identity(ctx context.Context) (string, error) {
-	b.fitnessChecked.Store(true) // warnIfUnfit need not check, since the caller gets the result
+	// Turn off the check in warnIfUnfit, since Identity tells its caller if the server is unfit.
+	b.fitnessChecked.Store(true)
 	err := b.server.Begin()
 	if err == nil {
 		defer b.server.Done()

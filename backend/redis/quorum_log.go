@@ -10,8 +10,9 @@ import (
 )
 
 // nodeLog logs when a server of a quorum is set aside and when it is in use again. A server that
-// changes often, as under load, gets one warning a minute. It is logged as in use again only after
-// a minute without a change, since an operator who reads that line may restart the next server.
+// keeps switching between the two, for example under load, gets one warning a minute. Such a server
+// is logged as in use again only after a minute without a switch, since an operator who reads that
+// line may restart the next server.
 type nodeLog struct {
 	log    *slog.Logger
 	onNode func(backend.NodeState) // called for each change; may be nil
@@ -32,8 +33,8 @@ type nodeLogState struct {
 	loggedInUse bool // the last line says that the server is in use
 }
 
-// logBurstLines is how many lines a server gets before the limit of one a minute applies. It allows
-// the lines of a restart: set aside, quarantined, and in use again.
+// logBurstLines is how many lines may be logged about a server before the limit of one line a
+// minute applies. A restart needs three: set aside, quarantined, and in use again.
 const logBurstLines = 3
 
 func newNodeLog(log *slog.Logger, next func(backend.NodeState), wasUsed func() bool) *nodeLog {
@@ -104,7 +105,8 @@ func (l *nodeLog) write(n *nodeLogState, settled bool) {
 	}
 }
 
-// endMinute logs what has changed since the last line, or that the changes have ended.
+// endMinute logs the node's changes since its last log line, or logs that the node has stopped
+// changing.
 func (l *nodeLog) endMinute(n *nodeLogState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -25,7 +25,8 @@ func (b *Backend) Quarantined(ctx context.Context) error {
 		defer b.server.Done()
 		err = scripted{server: b.server, guard: b.guard}.checkQuarantine(ctx)
 	}
-	// A user that only inspects may lack the rights for this check.
+	// Ignore a permission error. A Redis user that only inspects locks may lack the rights for the
+	// quarantine check.
 	if err == nil || goredis.HasErrorPrefix(err, "NOPERM") {
 		return nil
 	}

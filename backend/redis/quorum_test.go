@@ -25,8 +25,9 @@ import (
 
 const quorumSize = 5
 
-// onFiveServers runs a test on five servers of each flavour. It uses simulated servers only if
-// there are no real ones, since a quorum of them shows no more than a single one.
+// onFiveServers runs a test on five servers of each flavour. It uses simulated servers only if no
+// real servers are available, since a simulated quorum tests nothing that one simulated server does
+// not.
 func onFiveServers(t *testing.T, test func(t *testing.T, servers []*redistest.Server)) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) { test(t, redistest.Start(t, f, quorumSize)) })
@@ -70,8 +71,8 @@ func newUndeclaredQuorum(t testing.TB, addrs []string, opts *redis.Options, edit
 	return q
 }
 
-// mustDeclareNew calls DeclareNew, so that the servers are usable at once. It accepts that they
-// were declared before.
+// mustDeclareNew calls DeclareNew, so that the servers are usable at once. It ignores ErrNotNew,
+// since they may have been declared before.
 func mustDeclareNew(t testing.TB, q *redis.Quorum) {
 	t.Helper()
 	if err := q.DeclareNew(t.Context()); err != nil && !errors.Is(err, redis.ErrNotNew) {
@@ -179,8 +180,9 @@ func TestOpenRejectsAnEvictingServerInAQuorum(t *testing.T) {
 	})
 }
 
-// A quorum does not wait for a frozen minority, whatever client it has. A single wait would exceed
-// the test's deadline.
+// A quorum does not wait for a frozen minority of its servers, whatever client it uses. The
+// time-outs here are so long that waiting for a frozen server even once would exceed the test's
+// deadline.
 func TestFrozenMinorityIsNotWaitedFor(t *testing.T) {
 	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
 		redistest.NeedsControl(t, servers[0].Flavour)
@@ -357,8 +359,8 @@ func TestQuorumReleaseReportsALostLock(t *testing.T) {
 	})
 }
 
-// A server that fails once is logged at once, and so is its return. One that flaps gets one
-// line a minute, and is never said to be in use while it is not.
+// A server's single failure is logged at once, and so is its recovery. A server that flaps gets one
+// line a minute, and no line reports it as in use while it is set aside.
 func TestFlappingServerIsLoggedOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var text logBuffer
@@ -386,7 +388,7 @@ func TestFlappingServerIsLoggedOnceAMinute(t *testing.T) {
 		}
 		note(backend.NodeState{Name: "a", Aside: true})
 		time.Sleep(time.Minute)
-		synctest.Wait() // the last line is due in this instant too
+		synctest.Wait() // let the timer that is due now log the last line
 		if all := strings.Split(strings.TrimSpace(text.String()), "\n"); !strings.Contains(all[len(all)-1], "set aside") {
 			t.Errorf("it is set aside, and the log ends with %s", all[len(all)-1])
 		}

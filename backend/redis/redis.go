@@ -140,10 +140,11 @@ type Options struct {
 	Plain bool
 
 	// Unordered wakes all waiters when a lock is released, and the fastest gets the lock. This
-	// needs fewer rights on the server, but causes much more work if there are many waiters. Plain
-	// is always unordered. So are the AutoPipeliner of a cluster, a wrapper that does not embed its
-	// client of go-redis, and a quorum that is Unguarded, or whose nodes are wrapped clients or not
-	// single servers.
+	// needs fewer rights on the server, but causes much more work if there are many waiters.
+	//
+	// Waiters are always unordered with Plain, with the AutoPipeliner of a cluster, and with a
+	// wrapper that does not embed its go-redis client. A quorum is always unordered if it is
+	// Unguarded, or if its nodes are wrapped clients or are not single servers.
 	Unordered bool
 
 	// Gaps keeps readers from shutting out writers that only poll, such as other Redlock clients.
@@ -329,9 +330,10 @@ func (b *Backend) cloneKeys(keys []string) []string {
 func (b *Backend) MaxTTL() time.Duration { return b.server.maxTTL }
 
 // Close ends the subscription, and makes each Wait return an error that wraps goredis.ErrClosed. It
-// waits until ctx ends for the calls and releases in progress; if a server never answers, they last
-// as long as the client's own time-outs. For other requests whose callers have given up, it waits
-// half a second at most. It closes the client if Open made it. A second Close returns at once.
+// waits for the calls and releases in progress, or until ctx ends. If a server never answers, those
+// calls last until the client's own time-outs expire. For other requests, whose callers have given
+// up, Close waits half a second at most. It closes the client if Open made it. A second Close
+// returns at once.
 func (b *Backend) Close(ctx context.Context) (err error) {
 	if b.closing.Swap(true) {
 		return nil

@@ -7,9 +7,9 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// Each script below names its file in the folder lua, and says what its replies mean. A script's
-// first lines name its keys and arguments. It includes files of lua/lib, which take parameters or
-// say which names they expect.
+// Each declaration below names a Lua file in the folder lua, and says what the script's replies
+// mean. The first lines of each Lua file name its keys and arguments. Scripts include files from
+// lua/lib, which either take parameters or say which names they expect the script to define.
 var (
 	acquireScript = grantingScript(loadLua("acquire"), replyForms{
 		2:  newForm(grantedAsProposed, timeField), // the reply is the time alone: see valuesOf
@@ -115,7 +115,8 @@ var releaseForms = ownerOnlyForms.with(-3, newForm(lockTaken).heldByReaders())
 type script struct {
 	text string
 
-	// hash holds a string. It is converted to an interface value once, and not for each command.
+	// hash is the script's hash, a string. It is stored as an interface value, so that each command
+	// need not convert it again.
 	hash any
 
 	forms replyForms
@@ -124,8 +125,8 @@ type script struct {
 	// begin a hold.
 	inTenure *script
 
-	// replicated is the variant that runs with Options.Replicas. It is nil if this script needs no
-	// confirmation.
+	// replicated is the variant that runs with Options.Replicas. It is nil if replicas need not
+	// confirm this script.
 	replicated *script
 }
 

@@ -1,11 +1,11 @@
 package redis
 
-// This file sends the scripts for many locks (lua/*_many.lua), and reads their replies. They
+// This file sends the scripts for many locks (lua/*_many.lua), and reads their replies. The scripts
 // serve AcquireBatch, and the acquires, renewals and releases of goroutines that share a pipeline.
 //
-// These scripts need Options.Unsharded. A sharding proxy sends a script to the server of its first
-// key, so the other locks would be stored where nobody else looks, and no request can rule such a
-// proxy out.
+// They are used only with Options.Unsharded, because the client can't detect a sharding proxy. Such
+// a proxy sends a script to the server of the script's first key, so the other locks would be
+// stored on a server where other clients don't look for them.
 
 import (
 	"context"
@@ -111,7 +111,9 @@ func (p *batchPart) readResult(err error) (again bool) {
 	switch {
 	case err == nil:
 		p.reply, p.err = b.script.forms.parseAnswer(answers, p.Index, p.Size)
-	case p.value.unsent(err) && !client.IsTemporary(err): // a client's hook refused the script
+	// A hook of the client refused the batch script. Set no result, so that the caller uses the
+	// single-lock script.
+	case p.value.unsent(err) && !client.IsTemporary(err):
 	case !client.IsReply(err):
 		p.err = err
 	case isNoScript(err) && b.process == nil && !b.sendText:
@@ -159,7 +161,8 @@ func (s scripted) newAcquirePart(want backend.Lease, value *secretArg) *batchPar
 			return nil
 		case p.Unguarded():
 		case s.guard.Quarantined(p, time.Now()) != nil:
-			return nil // a quarantined server grants nothing new
+			// Don't batch the attempt: a quarantined server must grant no new lock.
+			return nil
 		default:
 			b.process = p
 			keys = append(keys, turnKey(want.Key))

@@ -47,7 +47,8 @@ func (m *scriptComparison) compareRenewals() error {
 	return nil
 }
 
-// renewTogether renews leases concurrently, and holds their pipelines back until all have arrived.
+// renewTogether renews leases concurrently. It blocks the client's pipelines until every renewal
+// has joined a pipeline.
 func renewTogether(t *testing.T, b *redis.Backend, blocker *pipelineBlocker, held []backend.Lease) []error {
 	t.Helper()
 	eventually(t, "earlier requests have ended", func() bool { return b.Requests() == 0 })

@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// Whatever a server stores, a script for many locks does for each lock what the script for one
-// does, or leaves it unchanged. It needs neither MGET nor EXISTS for that.
+// Whatever data the server has, a batch script either treats each lock as the single-lock script
+// would, or leaves that lock unchanged. That holds even if the user may not call MGET or EXISTS.
 func TestBatchScriptsMatchTheSingleLockScripts(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, rights := range []string{"+@all", "-mget", "-exists"} {
@@ -253,7 +253,8 @@ func (m *scriptComparison) compare(data []setupCommand, many []any, usual bool, 
 	return nil
 }
 
-// run returns the replies or errors of some scripts, and the locks and counters after them.
+// run resets the database to data and runs the scripts. It returns their replies or errors, and the
+// resulting state of the locks and counters.
 func (m *scriptComparison) run(data []setupCommand, scripts ...[]any) (replies []any, after string) {
 	ctx, p := m.t.Context(), m.c.Pipeline()
 	p.FlushDB(ctx)

@@ -26,8 +26,8 @@ func shortCounterOptions() redis.Options {
 	return redis.Options{CounterLife: shortCounterLife, MaxTTL: time.Hour}
 }
 
-// wantCounterLife checks the TTL of a key's token counter. It allows an error of five minutes, for
-// terms and for a slow machine.
+// wantCounterLife checks the TTL of a key's token counter. The TTL may differ from want by five
+// minutes, to allow for lease terms and for a slow machine.
 func wantCounterLife(t *testing.T, c goredis.Cmdable, key string, want time.Duration, after string) {
 	t.Helper()
 	got, err := c.PTTL(t.Context(), redis.CounterKey(key)).Result()
@@ -153,7 +153,8 @@ func TestHandoffDoesNotShortenCounterTTL(t *testing.T) {
 		b, c := newQuietBackend(t, defaultClient(t, s.Addr), shortCounterOptions()), s.Client()
 		held, passed := mustAcquire(t, b, newLease("k", time.Minute)), make(chan backend.Lease)
 		go func() {
-			// The counter gets the same TTL even if a slow waiter has to ask for the lock again.
+			// Ask for a term of an hour, which is MaxTTL. The counter then gets the same TTL
+			// whether the waiter accepts the hand-off or, on a slow machine, has to ask again.
 			got, _ := b.Wait(t.Context(), newLease("k", time.Hour))
 			passed <- got
 		}()

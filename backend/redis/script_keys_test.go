@@ -37,7 +37,7 @@ func TestEverySideKeyExpires(t *testing.T) {
 	})
 }
 
-// Tombstones of one lock share a key, which lasts as long as the latest of them.
+// All tombstones of a lock are stored in one key, which must not expire before any of them does.
 func TestShortTombstoneDoesNotShortenALongerOne(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())

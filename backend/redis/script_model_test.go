@@ -116,8 +116,8 @@ func (m *modelledLock) acquire(owner string, term redismodel.Term, floor, propos
 	return fmt.Sprint(r), "a grant"
 }
 
-// randomTokenNearClock returns a random token, which is within modelMaxClockOffset of the server's
-// clock half of the time.
+// randomTokenNearClock returns a random token. Half of these tokens are within modelMaxClockOffset
+// of the server's clock.
 func (m *modelledLock) randomTokenNearClock() backend.Token {
 	return modelClock - 20 + backend.Token(m.random.IntN(41))
 }

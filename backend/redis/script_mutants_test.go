@@ -140,7 +140,7 @@ func mutantFlavour() redistest.Flavour {
 	return redistest.Miniredis
 }
 
-// scriptSwapHook sends a mutant in the place of a script.
+// scriptSwapHook is a go-redis hook that replaces a script with its mutated version.
 type scriptSwapHook struct {
 	texts map[string]string // the mutated texts, by the original script's hash
 }

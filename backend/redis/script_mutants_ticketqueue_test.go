@@ -31,13 +31,14 @@ func checkTurnOrder(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 		if !trueWithin(time.Second, func() bool { return c.ZScore(ctx, redis.TicketQueueKey("k"), other.Entry(ticket)).Err() == nil }, c) {
 			t.Fatalf("noticed: %s is not in the queue", ticket)
 		}
-		// A release skips a waiter that is not subscribed.
+		// Wait for the waiter's subscription, since a release skips a waiter that is not
+		// subscribed.
 		eventually(t, "it listens", func() bool { return other.FirstNode().Listening("k") })
 		return want, told
 	}
 	told := func(who string, told <-chan error, want bool) {
 		t.Helper()
-		const moment = 300 * time.Millisecond // far less than a poll
+		const moment = 300 * time.Millisecond // far shorter than the polling interval
 		if want && !arrivesWithin(moment, told, c) {
 			t.Fatalf("noticed: %s is not told", who)
 		}

@@ -105,8 +105,8 @@ func (f replyForms) with(status int64, more replyForm) replyForms {
 	return all
 }
 
-// errUnexpectedReply is the error for a reply that the client does not understand. It never
-// contains the reply, which might be an owner.
+// errUnexpectedReply is the error for a reply that the client does not understand. The error never
+// quotes the reply, which might contain a lease's secret Owner.
 var errUnexpectedReply = errors.New("unexpected reply from the server")
 
 // maxReportedTTL caps the remaining term in a reply. It is longer than any lock lasts.
@@ -135,7 +135,8 @@ func (f replyForms) parse(values []any) (reply, error) {
 	return r, nil
 }
 
-// set parses the value of one field. Tokens come as text, which Lua does not round.
+// set parses the value of one field. Scripts return tokens as strings, since Lua could round a
+// number.
 func (r *reply) set(kind replyField, v any) error {
 	if kind == leftField || kind == positionField || kind == readersField {
 		n, ok := v.(int64)

@@ -28,7 +28,7 @@ func newSentinelBackend(t testing.TB, s *redistest.Sentinels) *redis.Backend {
 	return newBackendOwningClient(t, goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: redistest.Watched, SentinelAddrs: redistest.Addrs(s.Sentinels), ReadTimeout: redistest.Patience}))
 }
 
-// sentinelURL lists a sentinel that is down before those of s.
+// sentinelURL returns a URL that lists an unreachable sentinel first, and then the sentinels of s.
 func sentinelURL(t *testing.T, s *redistest.Sentinels, name string) string {
 	return "redis+sentinel://" + redistest.Unused(t) + "," + strings.Join(redistest.Addrs(s.Sentinels), ",") + "/" + name
 }
@@ -106,7 +106,8 @@ func checkRequestedFailover(t *testing.T, s *redistest.Sentinels) {
 	old, sentinel := s.Primary.Client(), s.Sentinels[0].Client()
 	eventually(t, "the sentinels begin", func() bool { return sentinel.Do(ctx, "sentinel", "failover", redistest.Watched).Err() == nil })
 	demoted := func() bool {
-		role, ok := old.Do(ctx, "role").Val().([]any) // the failover ends connections
+		// ROLE may fail, since the failover closes connections.
+		role, ok := old.Do(ctx, "role").Val().([]any)
 		return ok && role[0] == "slave"
 	}
 	eventually(t, "the old primary is a replica, and the new primary is used", func() bool {

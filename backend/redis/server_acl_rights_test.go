@@ -20,9 +20,12 @@ import (
 
 // rightsCase is a use of the backend, with the rights that it needs.
 type rightsCase struct {
-	rights      []string // the rights under test; each one is necessary
-	otherRights []string // further rights, which other cases test
-	nodes       int
+	rights []string // the rights under test; each one is necessary
+
+	// otherRights are rights that this case needs too, but that other cases test.
+	otherRights []string
+
+	nodes int
 	// do runs the case, and returns what went wrong.
 	do func(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error
 }
@@ -75,8 +78,8 @@ func TestEachRightIsNeeded(t *testing.T) {
 				effort.Long(t, "that no right can be left out")
 				for i, right := range d.rights {
 					var err error
-					// Try several times, since a busy server may answer a brief wait too late to
-					// refuse it.
+					// Try up to three times. On a busy server, a short Wait may time out before the
+					// server reports the missing right.
 					for try := 0; try < 3 && err == nil; try++ {
 						err = d.runWith(t, servers, slices.Delete(slices.Clone(d.rights), i, i+1))
 					}
@@ -142,7 +145,8 @@ func usesTicketQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Optio
 			_, err := q.Wait(ctx, want)
 			got <- err
 		}()
-		// Without the rights, the waiter never joins the queue.
+		// Wait for the waiter to join the queue, but ignore a time-out: a user that lacks the ACL
+		// rights never joins.
 		trueWithin(time.Second, func() bool { return queued() > 0 }, c)
 		return got
 	}
@@ -214,8 +218,8 @@ func checkNativeRelease(t *testing.T, s []*redistest.Server, as func(*goredis.Op
 	return err
 }
 
-// checkNothingWatched checks that a renewal that fails leaves no key watched on its
-// connection: the next transaction there would fail for nothing, and be repeated.
+// checkNothingWatched checks that a failed renewal leaves no key watched on its connection.
+// Otherwise the next transaction on that connection would fail needlessly, and have to be repeated.
 func checkNothingWatched(t *testing.T, s *redistest.Server, as func(*goredis.Options)) error {
 	o := optionsOf(s, as)
 	o.PoolSize = 1

@@ -147,8 +147,8 @@ func declareNewIfQuorum(t testing.TB, b redis.Closer) error {
 	return nil
 }
 
-// exerciseLock acquires, renews and releases a lock, and returns the errors. The only definite
-// error that it accepts is ErrHeld for the lock while it is held.
+// exerciseLock acquires, renews and releases a lock, and returns the errors. It accepts no definite
+// error (ErrHeld or ErrLost), except ErrHeld for a second owner while the lock is held.
 func exerciseLock(t *testing.T, b redis.Closer) []error {
 	t.Helper()
 	ctx := t.Context()

@@ -24,16 +24,16 @@ var (
 	calledCommandPattern = regexp.MustCompile(`\bcall\('([A-Z]+)'`)
 )
 
-// These constants list all the commands that a lock needs, with scripts and with Options.Plain. A
-// server names only the first command that it denies, so advice to allow only that command would
-// lead to the next error.
+// scriptedRights and plainRights list all the commands that a lock needs, with scripts and with
+// Options.Plain. Advice gives the whole list, because a server names only the first command that it
+// denies. Allowing just that command would only lead to the next error.
 const (
 	scriptedRights = "+eval +evalsha +get +set +del +pttl +pexpire +time +zscore +zadd +zremrangebyscore +zpopmin +zrange +zrank +zrem"
 	plainRights    = "+get +set +del +pttl +pexpire +watch +unwatch +multi +exec"
 )
 
-// These are the remedies other than granting a right. They say "in Go" because the command dmutex
-// prints them too, and has neither backend.Prefix nor Options.Plain.
+// prefixRemedy and plainRemedy are the alternatives to granting a right. They say "in Go" because
+// the dmutex command prints them too, but offers neither backend.Prefix nor Options.Plain.
 const (
 	prefixRemedy = "begin the lock's name with the user's prefix (in Go, with backend.Prefix)"
 	plainRemedy  = "do without scripts and side keys (in Go, with Options.Plain), for which the user needs " + plainRights
@@ -53,7 +53,8 @@ func replyText(err error) string {
 // isDeniedInScript reports whether a script has failed since it may not call one of its commands.
 func isDeniedInScript(err error) bool {
 	text := replyText(err)
-	// NOPERM means that the script itself was denied.
+	// Exclude NOPERM, which means that the server denied the script as a whole, not a command in
+	// it.
 	byRights := deniedToUserPattern.MatchString(text) && !strings.HasPrefix(text, "NOPERM")
 	return byRights || deniedToAllPattern.MatchString(text)
 }
@@ -61,8 +62,8 @@ func isDeniedInScript(err error) bool {
 // canSuggestPlain reports whether this backend could avoid a denial by switching to Options.Plain.
 func (s *server) canSuggestPlain() bool { return s.hasScripts && s.quarantineLog == nil }
 
-// explainDenied adds the remedies to an error by which the server denies a key, all scripts, or a
-// command outside of scripts.
+// explainDenied adds advice to err if the server has denied access to a key, to scripts in general,
+// or to a command that was sent outside a script.
 func (s *server) explainDenied(err error) error {
 	text := replyText(err)
 	switch {
@@ -83,8 +84,8 @@ func (s *server) explainDenied(err error) error {
 	return explainDeniedCommand(err)
 }
 
-// explainDeniedCommand adds the missing rights to an error by which the server denies a command
-// outside of scripts.
+// explainDeniedCommand adds the missing ACL rights to err, if err says that the server denied a
+// command that was sent outside a script.
 func explainDeniedCommand(err error) error {
 	text := replyText(err)
 	commands := deniedCommands(text, "")
@@ -98,8 +99,8 @@ func explainDeniedCommand(err error) error {
 	return fmt.Errorf("the user may not run the command %s: allow %s: %w", strings.ToUpper(commands[0]), rights, err)
 }
 
-// explainDeniedKeys adds the remedies to an error by which the server denies a lock's key or a side
-// key. The server does not say which key it denies.
+// explainDeniedKeys adds advice to err if the server has denied access to a lock's key or to a side
+// key. The advice covers both, since the server does not say which key it denied.
 func explainDeniedKeys(err error, suggestPlain bool) error {
 	// Leave other errors alone, and also an error that names the key pattern already.
 	if !deniedKeyPattern.MatchString(replyText(err)) || strings.Contains(err.Error(), "~distmutex:1:") {
@@ -112,8 +113,8 @@ func explainDeniedKeys(err error, suggestPlain bool) error {
 	return fmt.Errorf("the user may not use the lock's key or its side keys, which begin with \"distmutex:1:\": %s: %w", joinRemedies(remedies), err)
 }
 
-// explainDeniedInScript adds the command and the remedies to the error of a script that may not
-// call one of its commands.
+// explainDeniedInScript adds advice to err if the server has denied a command that a script called.
+// The advice names the command and the remedies.
 func explainDeniedInScript(err error, script string, suggestPlain bool) error {
 	if !isDeniedInScript(err) {
 		return err
@@ -158,7 +159,7 @@ func deniedCommands(denial, script string) (commands []string) {
 	return slices.Compact(commands)
 }
 
-// joinRemedies joins remedies, each of which may be the one that helps.
+// joinRemedies joins alternative remedies with "or". If there are none, it suggests another server.
 func joinRemedies(remedies []string) string {
 	if len(remedies) == 0 {
 		return "use another server"

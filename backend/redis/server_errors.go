@@ -58,8 +58,8 @@ func explainClientMismatch(ctx context.Context, c *client.Client, err error) err
 	return fmt.Errorf("%w: %w", misfit, client.Cause(ctx, err))
 }
 
-// errCrossSlot explains CROSSSLOT. The keys of one lock always have one slot when they leave this
-// package.
+// errCrossSlot explains a CROSSSLOT error. This package always puts a lock's keys in the same slot,
+// so something must have changed the keys on their way to the server.
 var errCrossSlot = errors.New("the lock's keys arrive in different slots, as when a hook of the client puts a prefix before them: " +
 	"use backend.Prefix and a client without that hook, or put a hash tag such as {job} into the lock's name")
 

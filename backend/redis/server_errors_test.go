@@ -66,12 +66,12 @@ func TestMissingOrWrongPasswordIsReported(t *testing.T) {
 		}
 		b := newBackend(t, c)
 		for op := range callsByVerb(b, backend.Lease{}) {
-			// Give each verb its own owner. The server hangs up, so a release may be sent twice,
-			// and after that the backend sends nothing more for its owner.
+			// Use a new owner for each operation. The server closes the connection, so a release
+			// may be sent twice, and the backend then sends no further request for that owner.
 			call := callsByVerb(b, newLease("k", time.Second))[op]
 			want := "NOAUTH"
-			// These requests have more arguments than a server reads from an unauthenticated
-			// client.
+			// Except for a renewal, expect a protocol error instead of NOAUTH. These requests have
+			// more arguments than the server accepts from an unauthenticated client.
 			if op != "renew" {
 				want = "Protocol error: unauthenticated"
 			}
@@ -240,7 +240,8 @@ func TestServerThatRefusesWritesIsFullOrUnavailable(t *testing.T) {
 func failSave(t *testing.T, c *goredis.Client) {
 	t.Helper()
 	ctx := t.Context()
-	// The server can't rename its snapshot to dump.rdb if a folder has that name.
+	// Make snapshots fail by creating a folder named dump.rdb. The server then can't rename its
+	// snapshot to that name.
 	dump := filepath.Join(c.ConfigGet(ctx, "dir").Val()["dir"], "dump.rdb", "in the way")
 	if err := os.MkdirAll(dump, 0o700); err != nil {
 		t.Fatal(err)
@@ -379,8 +380,8 @@ func TestSingleServerURLOfClusterNodeSuggestsClusterURL(t *testing.T) {
 	})
 }
 
-// A key without an expiry is not a lock, and a wait for it would never end. The error says so, and
-// the log says so once.
+// A key without an expiry is not a lock, and a wait for it would never end. The errors must say
+// that the key has no expiry, and the log must say it exactly once.
 func TestKeyWithoutAnExpiryIsReported(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		s.Client().Set(t.Context(), "k", "data", 0)
@@ -396,7 +397,8 @@ func TestKeyWithoutAnExpiryIsReported(t *testing.T) {
 			eventually(t, "a wait that ends says why it was in vain", func() bool {
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 				defer cancel()
-				// The request may not reach the server in time.
+				// This Wait is retried, since it may time out before its request reaches the
+				// server.
 				_, err := b.Wait(ctx, newLease("k", time.Second))
 				return errors.Is(err, context.DeadlineExceeded) && strings.Count(err.Error(), "no expiry") == 1
 			})

@@ -96,8 +96,8 @@ func managedServiceClient(t *testing.T, s *redistest.Server) (c *goredis.Client,
 	return c, func() { allow("-info") }
 }
 
-// Managed services answer INFO, but not to scripts. Their servers can't be guarded, and a
-// quorum of them grants locks all the same.
+// Managed services let clients call INFO, but deny it to scripts. Such servers can't be guarded,
+// but a quorum of them must still grant locks.
 func TestQuorumRunsUnguardedIfScriptsMayNotCallInfo(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logBuffer
@@ -119,8 +119,9 @@ func TestQuorumRunsUnguardedIfScriptsMayNotCallInfo(t *testing.T) {
 	})
 }
 
-// A server that was guarded is not used unguarded when its scripts lose the right to call INFO:
-// it may have been replaced by one without the locks.
+// If scripts lose the right to call INFO on a guarded server, the quorum must stop counting that
+// server, rather than use it unguarded. The server may have been replaced by one that lacks the
+// locks.
 func TestGuardedServerStaysGuarded(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, forbid := managedServiceClient(t, s)
@@ -245,7 +246,8 @@ func TestRepliesOfALaggingReplicaAreIgnored(t *testing.T) {
 		connected := make(map[string]*redis.Backend)
 		for verb := range calls {
 			c := defaultClient(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 })
-			// Connect the pool that transactions use to the old primary too.
+			// Ping, so that the pool that transactions use also has a connection to the old
+			// primary.
 			c.Ping(ctx)
 			warmUp(t, newBackend(t, c))
 			connected[verb] = newQuietBackend(t, c, redis.Options{Plain: strings.HasPrefix(verb, "plain")})
@@ -254,7 +256,7 @@ func TestRepliesOfALaggingReplicaAreIgnored(t *testing.T) {
 		for _, key := range []string{"Acquire", "plain Acquire", "shared Acquire", "Probe", "awaited"} {
 			old.Look().Set(ctx, key, "another", time.Hour)
 		}
-		// Without SUBSCRIBE, a waiter only polls, and writes nothing.
+		// Deny SUBSCRIBE, so that a waiter only polls, and writes nothing.
 		next.Client().ACLSetUser(ctx, "default", "-subscribe")
 		demote(t, old.Client())
 		name.Lead(next.Addr)
@@ -310,7 +312,7 @@ func TestLocksWorkWhileTheClientsPoolIsBusy(t *testing.T) {
 		mustRelease(t, inPlain, plain)
 		mustRelease(t, b, held)
 		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
-		// A quorum also asks for its servers' identities.
+		// Test a quorum too, since it sends extra requests for its servers' identities.
 		for _, unguarded := range []bool{true, false} {
 			q, err := redis.NewQuorum([]goredis.UniversalClient{c}, &redis.Options{Quorum: quorum.Options{NodeTimeout: longTimeout}, Unguarded: unguarded, Logger: slog.New(slog.DiscardHandler)})
 			if err != nil {

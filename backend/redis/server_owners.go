@@ -52,8 +52,8 @@ func (o *ownerTracker) do(ctx context.Context, l backend.Lease, call func() (rep
 	defer o.client.Done()
 	state := o.state(l)
 	if state.strayAcquire {
-		// Keep the state from expiring. The Release needs strayAcquire, however long the hold
-		// lasts.
+		// Make an empty update, which keeps the owner's state from expiring. The Release must still
+		// see strayAcquire, however long the hold lasts.
 		o.update(l, func(*ownerState) {})
 	}
 	if err := client.WaitFor(ctx, state.abandonedDone); err != nil {
@@ -67,17 +67,17 @@ func (o *ownerTracker) do(ctx context.Context, l backend.Lease, call func() (rep
 	return r, err
 }
 
-// noteAbandoned makes an owner's next call wait if the call that returned err left a request in
-// progress.
+// noteAbandoned checks err for a request that the owner's last call left in flight. If there is
+// such a request, the owner's next call waits for it.
 func (o *ownerTracker) noteAbandoned(l backend.Lease, err error) {
 	if ended := client.Abandoned(err); ended != nil {
 		o.update(l, func(s *ownerState) { s.abandonedDone = ended })
 	}
 }
 
-// doGrant runs a call that may grant the lock, in order as with do, and records whether its request
-// may still arrive afterwards. If the caller gives up before the request is written, doGrant
-// withdraws the request, so that there is nothing to release or wait for.
+// doGrant is like do, for a call that may grant the lock. It also records whether the call's
+// request may still reach the server afterwards. If the caller gives up before the request is
+// written, doGrant withdraws the request, so that there is nothing to release or wait for.
 func (o *ownerTracker) doGrant(ctx context.Context, want backend.Lease, owner *secretArg, call func() (reply, error)) (reply, error) {
 	return o.do(ctx, want, func() (reply, error) {
 		r, err := call()
@@ -107,8 +107,8 @@ func (o *ownerTracker) state(l backend.Lease) ownerState {
 	return ownerState{}
 }
 
-// update changes the state of an owner. The state is kept until drop, or until no request can
-// arrive any more.
+// update changes the state of an owner. The state is kept until drop is called, or until none of
+// the owner's requests can reach the server any more.
 func (o *ownerTracker) update(l backend.Lease, change func(*ownerState)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -132,8 +132,8 @@ func (o *ownerTracker) update(l backend.Lease, change func(*ownerState)) {
 	change(s)
 }
 
-// drop removes the state of an owner, except strayRelease. A duplicate of an answered release may
-// still be in flight, and would free any new grant to that owner.
+// drop removes the state of an owner, but keeps strayRelease. Even after a release was answered, a
+// duplicate of it may still be in flight, and would free any new grant to that owner.
 func (o *ownerTracker) drop(l backend.Lease) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

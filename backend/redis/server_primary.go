@@ -1,9 +1,10 @@
 package redis
 
-// This file makes sure that an answer comes from a primary. After a failover the former primary is
-// a replica that may lag. It keeps its connections, while its address leads to the new primary. So
-// an answer counts only if its request included a write, which a replica refuses. If necessary, the
-// client adds a write that changes nothing. lua/lib/primary.lua does that for scripts.
+// This file makes sure that an answer comes from a primary. After a failover, the former primary is
+// a replica that may lag. Existing connections still lead to that replica, although its address now
+// leads to the new primary. So the client trusts an answer only if the request included a write,
+// which a replica refuses. If necessary, the client adds a write that changes nothing.
+// lua/lib/primary.lua does that for scripts.
 
 import (
 	"context"
@@ -13,8 +14,9 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// onPrimary repeats a request while a replica refuses it. go-redis closes the connection each time,
-// so the last attempt has a new connection.
+// onPrimary repeats a request while a replica refuses it. go-redis closes the connection after each
+// refusal. onPrimary allows more attempts than there are open connections, so that the last attempt
+// uses a new connection.
 func (s *server) onPrimary(request func() error) error {
 	err := request()
 	if !client.IsReadOnly(err) {
@@ -40,7 +42,8 @@ func (s *server) readOnPrimary(ctx context.Context, key string, cmds ...goredis.
 		return s.Do(ctx, cmds...)
 	}
 	return s.onPrimary(func() error {
-		// Send the write first, or go-redis would keep the connection to a replica.
+		// Put a no-op write before the reads, so that a replica rejects it. The write must come
+		// first, or go-redis would keep its connection to the replica.
 		write := noopWrite(ctx, key)
 		if err := s.Do(ctx, append([]goredis.Cmder{write}, cmds...)...); err != nil {
 			return err

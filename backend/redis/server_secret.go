@@ -10,17 +10,19 @@ import (
 )
 
 // unawaitedMark precedes the owner in the value of a lock that has no waiters: see lib/holder.lua.
-// It is part of the stored format, so all clients must agree on it. It begins with NUL, since
-// servers print each argument of an unknown command only up to a NUL.
+// It is part of the stored format, so all clients must agree on it. Its leading NUL keeps the owner
+// out of errors: a server that echoes the arguments of an unknown command prints each one only up
+// to a NUL.
 const unawaitedMark = "\x00unawaited\x00"
 
 // secretArg is a command argument that contains an owner. Hooks that write commands into logs or
 // spans see a placeholder. A secretArg counts how often it was written to a connection: more than
 // once means that the client repeated the command.
 //
-// go-redis can't be stopped from writing a command once it has begun to connect. So a command is
-// withdrawn through its secretArg, which is then written as an empty string. No owner is empty, and
-// a script that could grant a lock or a place in a queue then does nothing: see lib/withdrawn.lua.
+// A secretArg also serves to withdraw its command, which go-redis can't be stopped from writing
+// once it has begun to connect. A withdrawn secretArg is written as an empty string, which is never
+// a valid owner. Scripts that could grant a lock or a place in a queue do nothing for an empty
+// owner: see lib/withdrawn.lua.
 type secretArg struct {
 	mark, owner string
 	writeCount  atomic.Int32 // negative once the command is withdrawn
@@ -45,7 +47,8 @@ func (s *secretArg) MarshalBinary() ([]byte, error) {
 // stays negative after further writes.
 const withdrawnCount = math.MinInt32
 
-// withdraw makes the command void unless it has been written, and reports whether it did.
+// withdraw cancels the command if it has not been written to a connection yet, and reports whether
+// it cancelled the command.
 func (s *secretArg) withdraw() bool { return s.writeCount.CompareAndSwap(0, withdrawnCount) }
 
 // IsUnwritten implements client.WriteWitness.
@@ -77,8 +80,9 @@ func (s *secretArg) mayArrive(err error) bool {
 	return n > 1 || unanswered || client.Abandoned(err) != nil
 }
 
-// unsent reports whether the command that ended with err can have no effect. Either it never left
-// this process and never will, or it was sent once to a server that did not accept the credentials.
+// unsent reports whether the command that ended with err is certain to have no effect. That is so
+// if the command never left this process and never will, or if it was sent once and the server
+// rejected the credentials.
 func (s *secretArg) unsent(err error) bool {
 	if client.IsReply(err) {
 		return s.writeCount.Load() <= 1 && goredis.IsAuthError(err)

@@ -17,8 +17,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// clientLog collects what go-redis itself logs during all tests, since its logger can only be set
-// before its first use.
+// clientLog collects what go-redis itself logs. All tests share it, since go-redis's logger can be
+// set only before its first use.
 var clientLog logBuffer
 
 type clientLogger struct{}
@@ -60,8 +60,8 @@ func (tr tracingHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) gore
 	}
 }
 
-// write records a command. It skips go-redis's own handshake, which contains the password for any
-// user of the client, as doc/security.md says.
+// write records a command. It skips HELLO and AUTH, in which go-redis shows the password to hooks
+// whether or not distmutex uses the client. See doc/security.md.
 func (tr tracingHook) write(cmd goredis.Cmder) {
 	if name := cmd.Name(); name == "hello" || name == "auth" {
 		return

@@ -30,7 +30,8 @@ var sourceScript = goredis.NewScript(loadLua("source"))
 type Tokens struct {
 	client goredis.UniversalClient
 
-	// sender names the server and explains errors. No draw goes through it.
+	// sender is used only to name the server and to explain errors. Tokens are drawn through
+	// client.
 	sender *client.Client
 
 	noScripts atomic.Bool // the server forbids scripts

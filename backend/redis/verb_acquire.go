@@ -85,7 +85,7 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 		want.Start.UnixMicro(),
 		int64(want.Token), // the floor
 		s.clockReachArg,
-		(want.TTL + heldCounterMargin).Milliseconds(), // when the counter expires
+		(want.TTL + heldCounterMargin).Milliseconds(), // the token counter's TTL
 	}
 	keys := append(make([]string, 0, 7), want.Key, counterKey(want.Key), tombstonesKey(want.Key), parkKey(want.Key))
 	switch {
@@ -124,14 +124,13 @@ func (r reply) withProposedToken(want backend.Lease) reply {
 	return r
 }
 
-// endRefusedAttempt cleans up after an attempt that the server has refused, and returns its error.
-// If another copy of the request may still arrive, it releases the attempt, since that copy may be
-// granted and callers do not release a refused attempt.
+// endRefusedAttempt cleans up after an attempt that the server has refused, and returns the
+// attempt's error. If another copy of the request may still arrive, endRefusedAttempt releases the
+// attempt. Otherwise that copy could be granted, and no caller would release it.
 //
-// A node of a quorum does not release the attempt. The quorum may win the lease on its other nodes,
-// and the tombstone of the release would make this node refuse the lease. The node only reports
-// that the request was sent again, and the quorum releases it when the attempt fails or the hold
-// ends.
+// A node of a quorum skips this release. The quorum may still win the lease on its other nodes, and
+// the release's tombstone would make this node refuse the lease. So the node only marks the error
+// as Repeated. The quorum sends the release later, when the attempt fails or the hold ends.
 func (b *Backend) endRefusedAttempt(want backend.Lease, refusal error) error {
 	owners := &b.server.owners
 	if !owners.state(want).strayAcquire {
@@ -153,8 +152,9 @@ func (b *Backend) endRefusedAttempt(want backend.Lease, refusal error) error {
 // that key.
 var errNoExpiry = errors.New("its key has no expiry, so it is no lock: delete it, or use another name")
 
-// heldError returns the error for a key that another owner holds. If the key never expires, it also
-// logs that once, since waiters see no error.
+// heldError returns the error for a key that another owner holds. If the key has no expiry,
+// heldError also logs a warning, because a waiting caller never sees the error. It logs only once
+// per Backend.
 func (b *Backend) heldError(ctx context.Context, key string, r reply) error {
 	if r.left >= 0 || r.outcome != lockTaken {
 		return backend.ErrHeld

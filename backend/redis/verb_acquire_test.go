@@ -140,7 +140,8 @@ func TestRenewOfALostLockFailsAndCreatesNoKey(t *testing.T) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
 		held := mustAcquire(t, b, newLease("k", time.Second))
-		c.Set(ctx, "k", held.Owner+"0", time.Second) // an owner is compared whole
+		// Store another owner that begins with ours: a matching prefix must not be enough.
+		c.Set(ctx, "k", held.Owner+"0", time.Second)
 		if err := b.Renew(ctx, held); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("stolen: got %v, want ErrLost", err)
 		}
@@ -194,8 +195,8 @@ func TestEachVerbSurvivesAScriptFlush(t *testing.T) {
 	})
 }
 
-// A term counts from the arrival of its Acquire. So a Release has to undo or refuse that request
-// even if the term ended long ago by the caller's clock.
+// The server starts a term when the Acquire arrives, however late that is. So a Release has to undo
+// or refuse a delayed Acquire even if, by the caller's clock, the term ended long ago.
 func TestReleaseStopsAnAcquireOfAnyAge(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		for _, unordered := range []bool{false, true} {
@@ -221,8 +222,8 @@ func TestReleaseStopsAnAcquireOfAnyAge(t *testing.T) {
 	})
 }
 
-// Nobody releases an attempt that was refused, so the backend has to undo an earlier copy of the
-// request itself, even if its first try fails.
+// Callers don't release a refused attempt, but an earlier copy of its request may still be granted.
+// So the backend must release the attempt itself, and retry if that release fails.
 func TestRefusedAttemptIsUndoneAfterAnOutage(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b, other := newBackend(t, redistest.NewClient(t, p.Addr)), newBackend(t, direct)
@@ -250,7 +251,8 @@ func TestRefusedAttemptIsUndoneAfterAnOutage(t *testing.T) {
 // Locking and unlocking a free key must stay within a budget of allocations and commands. The test
 // counts those because CPU time can't be measured reliably on a busy machine.
 func TestUncontendedCycleStaysWithinItsBudget(t *testing.T) {
-	const cycles, maxAllocations, maxCommands = 200, 50, 8 // commands include those of scripts
+	// maxCommands includes the commands that scripts call.
+	const cycles, maxAllocations, maxCommands = 200, 50, 8
 	s, ctx := redistest.Start(t, redistest.Redis8, 1)[0], t.Context()
 	b, err := redis.Open(ctx, &redis.Options{MaxTTL: time.Hour}, "redis://"+s.Addr+"?read_timeout=1m&dial_timeout=1m")
 	if err != nil {

@@ -55,9 +55,9 @@ func (b *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 // mgetRetryDelay is the time for which Probe declines after the server has refused MGET.
 const mgetRetryDelay = time.Minute
 
-// Probe reads the locks with one MGET. It declines if the user may not send that command, and if
-// the keys are in several slots of a cluster. Its result is only a hint, so a proxy that answers
-// from the wrong server does no harm.
+// Probe reads the locks with one MGET. It returns errors.ErrUnsupported if the user may not send
+// that command, or if the keys are in several slots of a cluster. Its result is only a hint, so a
+// proxy that answers from the wrong server does no harm.
 func (b *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	if err := backend.ValidateProbe(keys); err != nil {
 		return nil, err

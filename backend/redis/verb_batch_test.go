@@ -387,7 +387,8 @@ func TestRingsAndPlainModeHaveNoBatches(t *testing.T) {
 	})
 }
 
-// The request of a batch may still arrive after a lost reply, so each release leaves a tombstone.
+// If a batch gets no reply, the client must assume that the request may still reach the server. So
+// the release of each of its leases leaves a tombstone.
 func TestReleaseLeavesATombstoneAfterALostBatchReply(t *testing.T) {
 	withAndWithoutUnsharded(t, func(t *testing.T, o redis.Options) {
 		behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
@@ -416,7 +417,8 @@ func TestReleaseLeavesATombstoneAfterALostBatchReply(t *testing.T) {
 	})
 }
 
-// A release waits for the abandoned batch of its owner, and so undoes its grant.
+// If an owner's AcquireBatch was cancelled while in flight, its Release waits for that request to
+// finish, and so undoes the grant.
 func TestCancelledBatchIsUndoneByItsReleases(t *testing.T) {
 	withAndWithoutUnsharded(t, func(t *testing.T, o redis.Options) {
 		onRealServer(t, func(t *testing.T, s *redistest.Server) {
@@ -495,7 +497,7 @@ type pipelineBlocker struct {
 	open atomic.Pointer[chan struct{}]
 }
 
-// hold holds back the pipelines that begin before release is called.
+// hold blocks all new pipelines until the returned function is called.
 func (s *pipelineBlocker) hold() (release func()) {
 	open := make(chan struct{})
 	s.open.Store(&open)
@@ -556,7 +558,8 @@ func TestConcurrentCallsAreBatched(t *testing.T) {
 	})
 }
 
-// Every acquire, renewal and release goes to a script for many locks first.
+// Run the suite with a backend that tries a batch script first for every acquire, renewal and
+// release.
 func TestConformanceOfSharedScripts(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()

@@ -65,7 +65,8 @@ func TestInspectTellsHolderAndWaiters(t *testing.T) {
 	})
 }
 
-// The lock of a client that takes no tokens is not shown with the token of an earlier holder.
+// If the holder is a client that takes no tokens, Inspect must not show an earlier holder's token
+// for it.
 func TestInspectShowsNoTokenForAForeignLock(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b, client := newBackend(t, defaultClient(t, s.Addr)), s.Client()

@@ -88,7 +88,8 @@ func (b *Backend) describedKeys(ctx context.Context, prefix string) ([]string, e
 	return slices.Sorted(maps.Keys(found)), err
 }
 
-// scan returns one page of the names of descriptions and sets of readers.
+// scan returns one page of the names of the Redis keys that store a holder's description or a set
+// of readers.
 func (b *Backend) scan(ctx context.Context, server goredis.Cmdable, prefix string, cursor uint64) (names []string, next uint64, err error) {
 	pattern := strings.TrimSuffix(sidePrefix("holder"), "\x00") + "*"
 	if b.server.Sharded() {

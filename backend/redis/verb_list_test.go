@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// checkList checks List in a database that takes several calls of SCAN.
+// checkList checks List on a database that is too large for a single SCAN call.
 func checkList(t *testing.T, c goredis.UniversalClient) {
 	b, ctx := newBackendWithOptions(t, c, &redis.Options{MaxTTL: time.Hour}), t.Context()
 	_, err := c.Pipelined(ctx, func(p goredis.Pipeliner) error {

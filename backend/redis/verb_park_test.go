@@ -25,7 +25,8 @@ func mustPark(t *testing.T, b backend.Backend, held backend.Lease, d time.Durati
 	}
 }
 
-// wantParked checks what Inspect says of a park of about d, and that its side keys outlast it.
+// wantParked checks that Inspect reports the lock as parked for about d, and that the lock's side
+// keys outlast the park.
 func wantParked(t *testing.T, b *redis.Backend, c goredis.Cmdable, held backend.Lease, d time.Duration, after string) {
 	t.Helper()
 	seen := mustInspect(t, b, held.Key)
@@ -44,8 +45,8 @@ func wantParked(t *testing.T, b *redis.Backend, c goredis.Cmdable, held backend.
 	}
 }
 
-// parkSurvivesItsOwnersCalls parks a lock (keeps it locked without renewals), and checks that none
-// of its owner's calls shortens that time, except Release.
+// parkSurvivesItsOwnersCalls parks a lock, which keeps it locked without renewals. It checks that
+// Release is the only call by the owner that ends the park early.
 func parkSurvivesItsOwnersCalls(t *testing.T, b *redis.Backend, c goredis.Cmdable, key string) {
 	ctx, held := t.Context(), mustAcquire(t, b, newLease(key, 20*time.Second))
 	mustPark(t, b, held, week)

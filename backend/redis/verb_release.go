@@ -29,7 +29,9 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		return b.wrapError(ctx, "release", held.Key, err)
 	case r.outcome == succeeded, held.Token == 0, r.outcome == lockFree && !held.Ended(began):
 		return nil
-	case r.sentAgain: // the first request may have freed the key, or passed it to a waiter
+	// Mark the loss as Repeated: the first copy of this release may itself have freed the key, or
+	// passed it to a waiter.
+	case r.sentAgain:
 		return b.wrapError(ctx, "release", held.Key, backend.Repeated(lostError(r.outcome)))
 	}
 	return b.wrapError(ctx, "release", held.Key, lostError(r.outcome))
@@ -103,7 +105,8 @@ func (b *Backend) waitThenRelease(ctx context.Context, held backend.Lease, last 
 	return r, nil
 }
 
-// release wakes all waiters. A single server uses handoff.release instead: see protocol.go.
+// release frees the lock and wakes all waiters. A single server uses handoff.release instead: see
+// protocol.go.
 func (s scripted) release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error) {
 	done, err := s.releaseIfNoWaiters(ctx, held, value, tombstone)
 	if done || err != nil {
@@ -112,15 +115,18 @@ func (s scripted) release(ctx context.Context, held backend.Lease, value *secret
 	return s.releaseByScript(ctx, held, value, tombstone)
 }
 
-// releaseIfNoWaiters tries to release a lock without waiters more cheaply than by a script of its
-// own: by a native command, or in one script with the locks of other goroutines. Neither way can
-// leave a tombstone, and a native command can't shorten the life of the token counter. It reports
-// whether it released the lock; otherwise it has changed nothing.
+// releaseIfNoWaiters tries a cheap way to release a lock that has no waiters: a native command, or
+// a script shared with other goroutines. It reports whether it released the lock; otherwise it has
+// changed nothing.
+//
+// It tries neither way if a tombstone is needed, since neither can leave one. It uses no native
+// command if the token counter's life must be shortened.
 func (s scripted) releaseIfNoWaiters(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (bool, error) {
 	switch {
 	case tombstone > 0:
 		return false, nil
-	// Somebody probably waits, so the cheap request would fail and only delay that waiter.
+	// The key had a waiter recently, and probably still has one. Skip the cheap request, which
+	// would then fail and only delay that waiter.
 	case s.contended.hadRecentWaiter(held.Key):
 		return false, nil
 	case s.mayShareScript(ctx) && (s.keepCounter > 0 || !s.hasNativeDelete(held.Key)):

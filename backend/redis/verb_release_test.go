@@ -34,8 +34,8 @@ func TestReleaseWithoutWaitersIsOneCommand(t *testing.T) {
 }
 
 // After a recent Wait for a key, Release must go straight to the script, since the native delete
-// would probably fail. After only a refused Acquire it must still use the native delete, which also
-// works while a slot migrates.
+// would probably fail. If an Acquire was refused but nobody waited, Release must still use the
+// native delete, which also works while a slot migrates.
 func TestReleaseOfAContendedKeyIsOneScript(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, other, admin := newBackend(t, s.Client()), newBackend(t, s.Client()), s.Client()
@@ -325,7 +325,9 @@ func TestReleaseDistinguishesALossFromItsOwnRetry(t *testing.T) {
 				if !releaseFindsLeaseGone(t, b, fresh(), func() { direct.Set(t.Context(), key, "another", 0) }) {
 					t.Errorf("%s: a lease that was taken over is not gone", key)
 				}
-				continue // the client does not repeat a transaction
+				// Skip the check of a repeated release, since the client never repeats a
+				// transaction.
+				continue
 			}
 			want := fresh()
 			var lost <-chan struct{}

@@ -71,7 +71,8 @@ func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) 
 }
 
 // renewInSharedScript renews a lease in one script with the leases of other goroutines. It returns
-// a zero reply and no error if mayShareScript does not allow that, or if only renew.lua can decide.
+// a zero reply and no error if the caller has to use renew.lua instead: either mayShareScript is
+// false, or the shared script left this lease undecided.
 func (s scripted) renewInSharedScript(ctx context.Context, held backend.Lease) (reply, error) {
 	if !s.mayShareScript(ctx) {
 		return reply{}, nil

@@ -22,8 +22,8 @@ import (
 )
 
 // stallingConn holds back a request that contains match: Write fails, but the connection stays
-// open. It sends a function on late that delivers the request afterwards, on the same connection
-// and so in the same transaction.
+// open. The channel late then receives a function that delivers the request. That function uses the
+// same connection, so the request is still part of the same transaction.
 type stallingConn struct {
 	net.Conn
 	match   []byte
@@ -53,8 +53,8 @@ func (c *stallingConn) Close() error {
 	return c.Conn.Close()
 }
 
-// An unanswered renewal does not keep the holder from a longer term, and does not shorten that term
-// when it arrives at last.
+// After a renewal has got no reply, the holder can still get a longer term. When the old renewal
+// finally arrives, it must not shorten that term.
 func TestLateRenewalDoesNotShortenALongerTerm(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for key, plain := range map[string]bool{"scripted": false, "plain": true} {

@@ -58,8 +58,8 @@ func TestRevokeEndsAHoldOnAServer(t *testing.T) {
 	})
 }
 
-// Revoke leaves alone the locks that no token names: another client's lock, and a key without an
-// expiry.
+// Revoke does not touch a lock that has no token, such as a lock that another kind of client has
+// set, or a key without an expiry.
 func TestRevokeSparesOtherLocks(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b, client := newBackend(t, defaultClient(t, s.Addr)), s.Client()

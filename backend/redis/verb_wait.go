@@ -78,8 +78,8 @@ const (
 
 func jitter(d time.Duration) time.Duration { return d + rand.N(d) }
 
-// waitForHint returns when an attempt has a chance: at once if look finds the lock free,
-// else when it is released or its term ends, or when it is time to poll.
+// waitForHint returns when an Acquire has a chance. It returns at once if look finds the lock free.
+// Otherwise it waits until the lock is released, the holder's term ends, or the next poll is due.
 func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func() (reply, error)) (seen backend.Lease, err error) {
 	subscriber, err := s.subscribers.forKey(want.Key)
 	if err != nil {

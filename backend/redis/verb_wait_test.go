@@ -265,7 +265,8 @@ func wantWaitReportsHeld(t *testing.T, name string, b interface {
 		case err == nil:
 			continue
 		case got.Key == "" && last < 10*time.Second:
-			last *= 2 // the Wait ended before it had read the key
+			// The Wait timed out before it had read the key, so double the time-out.
+			last *= 2
 			continue
 		}
 		if !errors.Is(err, context.DeadlineExceeded) || got.Key != want.Key {

@@ -62,8 +62,8 @@ func (s *server) chooseInbox(ctx context.Context, key string) (reachable bool) {
 	if !perLock && reached != nil && time.Since(*reached) < inboxRetestInterval {
 		return true
 	}
-	// Test the kind of inbox that is in use first, and keep it if it works, since a change leaves
-	// old entries in the queues.
+	// First test the kind of inbox that is already in use, and keep it if it works. Switching to
+	// the other kind would leave old entries in the queues.
 	channels := []any{s.subscribers.main.Inbox, s.lockInbox(key)}
 	if perLock {
 		slices.Reverse(channels)
@@ -127,10 +127,11 @@ func (l listener) delayOutsideQueue(r reply) time.Duration {
 	return r.pollDelay()
 }
 
-// delayInQueue returns the pause of a waiter that is in a queue, after the reply r.
+// delayInQueue returns how long a queued waiter pauses before its next poll, after the reply r.
 //
-// If no message announces a turn, the lock stands idle until the first waiter polls. So the waiters
-// at the front poll faster, unless they have waited so long that the idle time hardly counts.
+// If scripts may not publish, a released lock stays idle until the first waiter polls. So the
+// waiters at the front poll faster. They slow down again once they have waited so long that the
+// idle time hardly matters.
 func (l listener) delayInQueue(r reply) time.Duration {
 	usual := l.delayOutsideQueue(r)
 	if !l.publishDenied || r.position < 0 {

@@ -18,8 +18,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The rights of users whose PUBLISH the server refuses. The first stands for a service on which a
-// script may publish only within its slot.
+// These are the ACL rights of users whose PUBLISH the server refuses. perLockPublishRights imitates
+// a service on which a script may publish only within its slot.
 var (
 	perLockPublishRights = []string{"~*", "+@all", "&*", "-publish", "(+publish &*{*}*)"}
 	subscribeOnlyRights  = []string{"~*", "+@all", "&*", "-publish"}
@@ -71,7 +71,8 @@ func (k queueKind) wantPassedToWaiter(t *testing.T, s *redistest.Server, holder,
 		}
 	}()
 	eventually(t, "the waiter is in the queue", func() bool { return admin.ZCard(ctx, k.queueKey(want.Key)).Val() == 1 })
-	if subscribes { // a waiter joins a quorum's queue before its subscription has begun
+	// Wait for the subscription too, since a waiter joins a quorum's queue before it is subscribed.
+	if subscribes {
 		inbox := inboxInEntry.FindString(admin.ZRange(ctx, k.queueKey(want.Key), 0, 0).Val()[0])
 		eventually(t, "the waiter is subscribed", func() bool { return admin.PubSubNumSub(ctx, inbox).Val()[inbox] == 1 })
 	}
@@ -175,8 +176,8 @@ func TestDeadWaitersAreSkippedWherePublishIsRefused(t *testing.T) {
 	})
 }
 
-// If a script can't tell who is subscribed, it must keep all waiters in the queue. They may be
-// alive and polling, and later waiters would overtake them.
+// If a script can't tell which waiters are subscribed, it must keep them all in the queue.
+// Otherwise it might remove a live waiter that polls, and later waiters would overtake that waiter.
 func TestTicketQueueKeepsItsOrderWhereListenersAreUnknown(t *testing.T) {
 	users := map[string][]string{"no channels": noChannelRights, "can't count": noPubsubRights}
 	tickets := []string{"1-a inbox1", "2-b inbox2", "3-c inbox3"}

@@ -10,8 +10,8 @@ import (
 // would otherwise reconnect each time.
 const idleHeartbeats = 20
 
-// subscribers receive the notifications for a client. Each primary gets a subscriber when somebody
-// waits for one of its keys.
+// subscribers holds a client's Pub/Sub subscribers. A subscriber for a primary is created when a
+// caller waits for a key on that primary.
 type subscribers struct {
 	client *client.Client
 
@@ -25,9 +25,9 @@ func (s *subscribers) forKey(key string) (*wake.Subscriber, error) {
 	return s.client.Subscriber(key, s.main)
 }
 
-// countableByScript reports whether a script can count all subscribers of a key's channel. It can't
-// on a cluster, where a client may subscribe at any node, and a single address may lead to a
-// cluster.
+// countableByScript reports whether a script can count all subscribers of a key's channel. That is
+// impossible on a cluster, where a client may subscribe at any node. The result is also false for a
+// single address, since that address may lead to a cluster.
 func (s *subscribers) countableByScript() bool {
 	return s.client.Below == client.Sentinels || s.client.Below == client.Ring
 }

@@ -145,9 +145,9 @@ func TestThousandWaitersShareOneConnection(t *testing.T) {
 	})
 }
 
-// countGoroutines returns a function that counts the caller's goroutine and the goroutines that
-// descend from it from now on. It leaves out other tests, which have goroutines even while they
-// wait to start.
+// countGoroutines returns a function that counts the calling goroutine and its future descendants.
+// The count excludes the goroutines of other tests, which exist even while those tests wait to
+// start.
 func countGoroutines(t *testing.T) func() int {
 	pprof.SetGoroutineLabels(pprof.WithLabels(t.Context(), pprof.Labels("test", t.Name())))
 	return func() (n int) {
@@ -275,7 +275,7 @@ func TestSubscriptionEndsWhenNobodyWaits(t *testing.T) {
 
 		b = newUnorderedBackend(t, c)
 		b.SetHeartbeat(300 * time.Millisecond)
-		// The test retries listens, since on a slow machine the subscription may end before
+		// Call listens repeatedly below, since on a slow machine the subscription may end before
 		// Listening is called.
 		listens := func() bool { wait(b); return b.Listening("k") }
 		eventually(t, "the subscription is made", listens)
@@ -284,9 +284,9 @@ func TestSubscriptionEndsWhenNobodyWaits(t *testing.T) {
 	})
 }
 
-// The subscription is renewed after the client has discarded a connection. A waiter without a
-// subscription would hear nothing and be skipped, so the old one stays until the new connection is
-// established.
+// After the client has discarded a connection, the backend subscribes again. The old subscription
+// must stay open until the new connection is established. Otherwise a waiter would get no messages
+// meanwhile, and a release would skip it.
 func TestOldSubscriptionStaysOpenDuringReconnect(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var dials, deaf atomic.Int64

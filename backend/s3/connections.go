@@ -26,10 +26,12 @@ const (
 	silenceLimit = 500 * time.Millisecond
 
 	// abandonedRequestTimeout is how long a request may run, counted from its start, if its caller
-	// has cancelled the call. Cancelling the request itself would cost an HTTP/1 connection.
+	// has cancelled the call. The request is left running because cancelling it would close its
+	// HTTP/1 connection.
 	//
-	// A deadline ends the request at once. Deadlines pass when the store is overloaded, and the
-	// requests that nobody awaits would then make the next callers miss their deadlines too.
+	// If the caller's deadline passes instead, the request is cancelled at once. Deadlines pass
+	// when the store is overloaded, and abandoned requests would then make the next callers miss
+	// their deadlines too.
 	abandonedRequestTimeout = time.Second
 )
 
@@ -96,8 +98,9 @@ func (c guardedHTTPClient) Do(req *http.Request) (*http.Response, error) {
 		}
 	case conn != nil && now.Sub(sent) >= silenceLimit:
 		c.suspectBefore = now
-		// Count the connection as dead only if no other reply has arrived meanwhile. Otherwise it
-		// may just be slow, and may carry the program's own requests.
+		// Mark the connection as dead only if no other reply has arrived since this request was
+		// sent. If a reply has arrived, the connection may just be slow, and closing it could break
+		// the program's own requests.
 		if c.lastReply.Before(sent) {
 			c.silentConn = conn
 		}
@@ -111,9 +114,9 @@ type httpResult struct {
 	err  error
 }
 
-// send sends req, and returns at the latest when its context ends, which every request's context
-// eventually does. The request may keep running after that, and frees its limiter slot when it
-// finishes.
+// send sends req, and returns when the reply arrives or req's context ends. Every request's context
+// ends eventually. The request may keep running after send has returned, and frees its limiter slot
+// when it finishes.
 func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot) (*http.Response, error) {
 	ctx := req.Context()
 	if err := ctx.Err(); err != nil {
@@ -133,7 +136,8 @@ func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot) (*http.Respo
 	}()
 	select {
 	case o := <-done:
-		context.AfterFunc(ctx, cancel) // the caller has yet to read the body
+		// Cancel the request only when ctx ends, since the caller still has to read the body.
+		context.AfterFunc(ctx, cancel)
 		return o.resp, o.err
 	case <-ctx.Done():
 	}
@@ -167,8 +171,9 @@ func makeBodyReplayable(req *http.Request) error {
 	return err
 }
 
-// errorMarkingBody marks the errors of reading a reply as backend.ErrUnavailable. The SDK would
-// report them like a complete reply that it can't parse, which is a permanent error.
+// errorMarkingBody is a response body that marks its read errors as backend.ErrUnavailable.
+// Otherwise the SDK would report a broken read like a complete but malformed reply, which is a
+// permanent error.
 type errorMarkingBody struct{ io.ReadCloser }
 
 func (b errorMarkingBody) Read(p []byte) (int, error) {

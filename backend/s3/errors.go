@@ -21,8 +21,9 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// newRetryer returns the rules by which the SDK repeats a request. The client's own retryer may
-// pause for longer than a term, and shares a quota with the program's transfers.
+// newRetryer returns the rules by which the SDK repeats a request. The backend avoids the client's
+// own retryer, which may pause for longer than a term, and shares a retry quota with the program's
+// transfers.
 //
 // It is safe to repeat a conditional PUT. If the first PUT was applied, the second is refused, and
 // package cas finds its own change when it reads again.
@@ -35,14 +36,14 @@ func newRetryer() aws.Retryer {
 		})
 		o.Retryables = []retry.IsErrorRetryable{
 			retry.NoRetryCanceledError{},
-			retry.RetryableError{}, // the SDK has corrected the time in its signature
+			// Retry if the SDK has corrected the time that it uses to sign requests.
+			retry.RetryableError{},
 			retry.IsErrorRetryableFunc(func(err error) aws.Ternary { return aws.BoolTernary(isTemporary(err)) }),
 		}
 	})
 }
 
-// errorReply is what a server has answered to a request that failed. It is zero if none has
-// answered.
+// errorReply is the server's reply to a failed request. It is the zero value if there was no reply.
 type errorReply struct {
 	status  int
 	code    string
@@ -71,8 +72,9 @@ func replyOf(err error) (r errorReply) {
 // status 404, such as a missing bucket.
 func (r errorReply) isMissingObject() bool { return r.code == "NoSuchKey" }
 
-// isWrongRegion reports whether the request was meant for another region. It checks the message
-// too, since a malformed access key has the same code.
+// isWrongRegion reports whether the request named the wrong region for the bucket. It checks the
+// message as well as the code, since a malformed access key also causes
+// AuthorizationHeaderMalformed.
 func (r errorReply) isWrongRegion() bool {
 	signedForAnother := r.code == "AuthorizationHeaderMalformed" && strings.Contains(r.message, "region")
 	return signedForAnother || r.status == http.StatusMovedPermanently
@@ -95,9 +97,9 @@ func isTemporary(err error) bool {
 	r := replyOf(err)
 	switch r.code {
 	case "ConditionalRequestConflict", "OperationAborted":
-		// Another write was in progress. That is not cas.ErrConflict: the other write may fail too,
-		// and the self-test considers a server broken if it reports a conflict without a new
-		// version.
+		// Another write was in progress. Treat that as temporary, not as cas.ErrConflict. The other
+		// write may fail too and leave the version unchanged, and the self-test rejects a server
+		// that reports a conflict without a new version.
 		return true
 	case "RequestTimeout", "IncompleteBody": // a request did not arrive in full
 		return true
@@ -131,15 +133,16 @@ func (s *store) classifyError(err error) error {
 	case r.code == "ExpiredToken", r.code == "TokenRefreshRequired",
 		// MinIO answers InvalidAccessKeyId if a session has expired.
 		r.code == "InvalidAccessKeyId" && r.hadSessionToken && s.credentialsHaveWorked.Load():
-		// Invalidate the cached credentials. The cache goes by this machine's clock, which may be
-		// behind the server's.
+		// Invalidate the cached credentials. The cache judges their expiry by this machine's clock,
+		// which may be behind the server's, so it might keep using them.
 		if cache, ok := s.client.Options().Credentials.(interface{ Invalidate() }); ok {
 			cache.Invalidate()
 		}
 		return backend.Unavailable(err)
 	// Match the text, since the SDK has no type for this error.
 	case s.credentialsHaveWorked.Load() && strings.Contains(err.Error(), "get identity: "):
-		// The source of the credentials has worked before, so it is not misconfigured.
+		// Treat a failure to get credentials as temporary. Their source has worked before, so it is
+		// not misconfigured.
 		return backend.Unavailable(err)
 	case !r.fromS3:
 		return err
@@ -150,7 +153,8 @@ func (s *store) classifyError(err error) error {
 	case r.code == "AccessDenied" && operationOf(err) == "PutObject" && s.encryption == "":
 		return fmt.Errorf("%w; locks need s3:PutObject on their objects, and Options.Encryption if the bucket's policy demands that header", err)
 	case r.code == "AccessDenied":
-		// Without s3:ListBucket, Amazon S3 also denies access to an object that does not exist yet.
+		// Recommend s3:ListBucket too. Without that right, Amazon S3 answers AccessDenied for an
+		// object that does not exist yet.
 		return fmt.Errorf("%w; locks need s3:GetObject and s3:PutObject on their objects, and s3:ListBucket on the bucket", err)
 	case r.code == "NoSuchBucket":
 		return fmt.Errorf("%w; create the bucket, or check its name and the endpoint", err)

@@ -23,7 +23,7 @@ const (
 // maxPrefixBytes keeps an object's name well below S3's limit of 1024 bytes.
 const maxPrefixBytes = 512
 
-// folder is the beginning of the names of all objects of a backend.
+// folder is the prefix that all object names of a backend share.
 type folder string
 
 func newFolder(prefix string) (folder, error) {
@@ -39,7 +39,8 @@ func newFolder(prefix string) (folder, error) {
 	}
 	prefix = strings.TrimSuffix(prefix, "/")
 	for part := range strings.SplitSeq(prefix, "/") {
-		// Servers and proxies resolve or refuse such parts.
+		// Reject empty parts, "." and "..", since servers and proxies normalize or refuse paths
+		// that contain them.
 		if part == "" || part == "." || part == ".." {
 			return invalid(`begins with a slash, or has a part that is empty, "." or ".."`)
 		}
@@ -47,15 +48,16 @@ func newFolder(prefix string) (folder, error) {
 	return folder(prefix + "/" + subfolder), nil
 }
 
-// objectName returns the name of a key's object. A key can't be the name itself, since it may be
-// too long, invalid UTF-8, or a path. So a digest identifies it, even on a server that ignores
-// case.
+// objectName returns the name of a key's object. The key itself can't serve as the name, since it
+// may be too long, invalid UTF-8, or a path. So the name ends with a digest of the key, which keeps
+// keys distinct even on a server that ignores case.
 func (f folder) objectName(key string) string {
 	return fmt.Sprintf("%s.%x", f.namePrefix(key), sha256.Sum256([]byte(key)))
 }
 
-// namePrefix returns the beginning of the objects' names for all keys that begin with prefix. It
-// ends with a label, which lets people recognize a key and lets a listing skip most other keys.
+// namePrefix returns the common prefix of the object names of all keys that begin with prefix. The
+// result ends with a label, which is the start of the key with special characters replaced. The
+// label lets people recognize a key, and lets a listing skip most other keys.
 func (f folder) namePrefix(prefix string) string {
 	label := []byte(prefix[:min(len(prefix), maxLabelBytes)])
 	for i, c := range label {
@@ -70,7 +72,7 @@ func (f folder) namePrefix(prefix string) string {
 
 var baseNamePattern = regexp.MustCompile(`^[\w-]+\.[0-9a-f]+$`)
 
-// isLockObject reports whether name has the form of the name of a key's object.
+// isLockObject reports whether name looks like a name that objectName returns.
 func (f folder) isLockObject(name string) bool {
 	base, ok := strings.CutPrefix(name, string(f))
 	_, digest, _ := strings.Cut(base, ".")
@@ -83,7 +85,8 @@ func metadataOf(key string) map[string]string {
 	return map[string]string{keyMetadataField: base64.RawURLEncoding.EncodeToString([]byte(key))}
 }
 
-// keyOf returns the key of an object, and false if the metadata does not belong to its name.
+// keyOf decodes the lock's key from an object's metadata. It returns false if the metadata is
+// malformed, or if the key does not match the object's name.
 func (f folder) keyOf(name string, metadata map[string]string) (string, bool) {
 	key, err := base64.RawURLEncoding.DecodeString(metadata[keyMetadataField])
 	return string(key), err == nil && f.objectName(string(key)) == name

@@ -65,7 +65,8 @@ type Options struct {
 	KMSKeyID string
 }
 
-// bucketNamePattern matches what can be a bucket on some server, or the ARN of an access point.
+// bucketNamePattern matches any name that some S3 server might accept for a bucket, and the ARN of
+// an access point.
 var bucketNamePattern = regexp.MustCompile(`^(\w[\w.-]*|arn:[\w.:/-]+)$`)
 
 // headerValuePattern matches the values of Encryption and KMSKeyID.

@@ -139,12 +139,13 @@ func TestListSkipsAnObjectThatHasJustExpired(t *testing.T) {
 	}
 }
 
-// A process that tries only once can tell that a lease has expired only by the Date header. It may
-// get the lock late, but must never get it early.
+// A process that makes a single attempt has only the Date header to tell whether a lease has
+// expired. It may get the lock late, but must never get it early.
 func TestLockOfADeadHolderExpiresLateButNeverEarly(t *testing.T) {
 	for _, c := range []struct {
-		name        string
-		skew, ahead time.Duration // ahead is added to the clock of the later replies
+		name string
+		// ahead is how far the server's clock is ahead in the later replies.
+		skew, ahead time.Duration
 		after       time.Duration
 		want        error
 	}{

@@ -62,7 +62,8 @@ var (
 func (s *store) configure(o *awss3.Options) {
 	o.Retryer = s.retryer
 	o.HTTPClient = guardedHTTPClient{o.HTTPClient, &s.conns}
-	// Some servers refuse the SDK's optional checksums, and it logs each reply that has none.
+	// Use checksums only where S3 requires them. Some servers refuse the optional checksums, and
+	// the SDK would log each reply that has no checksum.
 	o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 	o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 }
@@ -103,7 +104,8 @@ func (s *store) read(ctx context.Context, name string) (cas.Entry, map[string]st
 	if e.Version == "" {
 		return cas.Entry{}, nil, errNoETag
 	}
-	// One more byte lets package cas recognize a record that is too large.
+	// Read up to one byte more than the limit, so that package cas can recognize a record that is
+	// too large.
 	if e.Data, err = io.ReadAll(io.LimitReader(out.Body, cas.MaxRecord+1)); err != nil {
 		return cas.Entry{}, nil, err
 	}
@@ -113,7 +115,8 @@ func (s *store) read(ctx context.Context, name string) (cas.Entry, map[string]st
 // entryWithClock returns an entry that has only the store's clock, or the zero entry if the reply
 // has no Date.
 func (s *store) entryWithClock(h http.Header) (cas.Entry, error) {
-	// A cache repeats an old Date, and a term that counted from it would end early.
+	// Refuse a reply from a cache. Its Date is old, so a term that counted from that Date would end
+	// early.
 	if age := h.Get("Age"); age != "" && age != "0" {
 		return cas.Entry{}, errCached
 	}
@@ -121,9 +124,10 @@ func (s *store) entryWithClock(h http.Header) (cas.Entry, error) {
 	if !ok {
 		return cas.Entry{}, nil
 	}
-	// Latest is the last microsecond of the Date's second, plus the skew. Package cas adds a
-	// microsecond, so a TTL of whole seconds expires exactly on a second. Otherwise the Date header
-	// would show the expiry a second later.
+	// Date has whole seconds, so Latest is the last microsecond of that second, plus the skew.
+	// Package cas adds the missing microsecond, so a TTL of whole seconds expires exactly at the
+	// start of a second. If Latest were any later, the Date header would show the expiry a full
+	// second later.
 	return cas.Entry{Earliest: date, Latest: date.Add(time.Second - time.Microsecond + s.skew)}, nil
 }
 

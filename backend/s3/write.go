@@ -81,8 +81,8 @@ func (s *store) put(ctx context.Context, key, etag string, data []byte) (string,
 	} else {
 		in.IfMatch = &etag
 	}
-	// A bucket with Object Lock demands a checksum. Content-MD5 is the one that all servers know,
-	// except for Amazon's directory buckets.
+	// Always send a checksum, which a bucket with Object Lock demands. Prefer Content-MD5, which
+	// all servers accept except Amazon's directory buckets. For those, and in FIPS mode, use CRC32.
 	if s.isDirectoryBucket() || fips140.Enabled() {
 		sum := crc32.NewIEEE()
 		sum.Write(data)
@@ -91,7 +91,8 @@ func (s *store) put(ctx context.Context, key, etag string, data []byte) (string,
 		sum := md5.Sum(data)
 		in.ContentMD5 = new(base64.StdEncoding.EncodeToString(sum[:]))
 	}
-	var sends atomic.Int32 // both the SDK and net/http repeat requests
+	// Count how often the request is sent, since both the SDK and net/http may repeat it.
+	var sends atomic.Int32
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sends.Add(1) }})
 	out, err := s.client.PutObject(ctx, in, s.configure)
 	if err != nil {
@@ -107,8 +108,8 @@ func (s *store) put(ctx context.Context, key, etag string, data []byte) (string,
 	return *out.ETag, nil
 }
 
-// conflictError returns the error of a refused write, given how often the write was sent. That
-// count is zero if the client does not use net/http.
+// conflictError returns the error for a refused write that was sent the given number of times.
+// sends is zero if that number is unknown, because the client does not use net/http.
 func conflictError(sends int32) error {
 	if sends == 0 {
 		return cas.ErrConflict

@@ -10,9 +10,9 @@ import (
 	"github.com/distmutex/distmutex/internal/receipt"
 )
 
-// Release's write conflicts, since another owner has held the key meanwhile. If the SDK retried a
-// write that had succeeded, Release must not report the lock as lost. If the object was deleted
-// instead, it must.
+// Release's write gets a conflict, since another owner has held the key meanwhile. In one case the
+// write had already succeeded, and only the SDK's retry conflicts: Release must not report the lock
+// as lost. In the other case the object was deleted, and Release must report the loss.
 func TestReleaseRetriedByTheSDKReportsNoLostLock(t *testing.T) {
 	for _, repeated := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

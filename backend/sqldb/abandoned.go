@@ -12,13 +12,13 @@ import (
 	"time"
 )
 
-// MySQL's driver gives up a statement by closing its connection. The server does not notice that
-// while the statement waits for a row or a table, so each try would take up another of its
-// connections. The pool therefore kills such a statement, and counts it against its limit until it
-// has ended.
+// MySQL's driver abandons a statement by closing its connection. The server does not notice that
+// while the statement waits for a row or a table, so each retry would occupy another connection on
+// the server. The pool therefore kills an abandoned statement. Until the statement has ended, it
+// counts against the pool's limit.
 //
-// It finds the statement by a tag in its text. A connection's ID would not do: after a restart or a
-// failover, the same ID belongs to somebody else.
+// The pool finds the statement by a tag in the statement's text. A connection ID would be unsafe:
+// after a restart or a failover, the same ID belongs to another connection.
 
 const (
 	// killTimeout is the time for a login and one attempt to kill a statement.
@@ -34,8 +34,9 @@ const (
 // empty except on MySQL.
 type statementTag string
 
-// apply inserts the tag after the statement's first word. It can't come first, since proxies route
-// by the first word, nor last, since SHOW PROCESSLIST truncates long statements.
+// apply inserts the tag after the statement's first word. The tag can't come first, since proxies
+// route by the first word. It can't come last either, since SHOW PROCESSLIST truncates long
+// statements.
 func (t statementTag) apply(text string) string {
 	if t == "" {
 		return text
@@ -84,14 +85,15 @@ func (p *pool) withTag(send func(statementTag) (unanswered bool)) {
 }
 
 // killAbandoned kills the statement with the tag as soon as that is safe, and waits until the
-// server no longer lists it. It also waits for a free connection. But it gives up if the server
-// does not answer or refuses, so that such a server can't block the pool. If the pool is closed, it
-// does not wait.
+// server no longer lists the statement. If no connection is free for the kill, it keeps trying. It
+// gives up if the server refuses or does not answer, so that such a server can't block the pool. If
+// the pool is closed, it does not wait.
 func (p *pool) killAbandoned(t statementTag) {
 	reported := false
 	for pause := firstKillPause; ; pause = min(2*pause, longestKillPause) {
 		mayRun, err := p.killIfRunning(t)
-		// An outage is not reported, since callers see it for themselves.
+		// Report only a refusal. An outage needs no report, since callers get its errors
+		// themselves.
 		isRefusal := err != nil && p.dialect.classify(err) == classRefused
 		if isRefusal && !reported {
 			p.report("kill", fmt.Errorf("a statement that was given up may go on; allow SHOW PROCESSLIST and KILL QUERY: %w", err))

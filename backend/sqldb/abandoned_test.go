@@ -113,7 +113,8 @@ func TestKillWaitsForAConnectionOfABusyPool(t *testing.T) {
 	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
 		r.server.setProcessList(r.processRowForNextStatement("updating"))
 		const busyFor = time.Minute
-		time.AfterFunc(time.Millisecond, func() { // the program queues behind the statement
+		// Make the program wait for the connection that the statement is using.
+		time.AfterFunc(time.Millisecond, func() {
 			conn, err := r.pool.db.Conn(t.Context())
 			if err != nil {
 				t.Error(err)

@@ -37,14 +37,15 @@ type dialectSpec struct {
 	// change that setting.
 	asyncCommitSQL string
 
-	// hexNameSQL yields the column l.name in hex, since pgx can't read every bytea_output.
+	// hexNameSQL yields the column l.name in hex, since pgx can't decode the raw column with every
+	// setting of bytea_output.
 	hexNameSQL string
 
 	// readOnlySQL yields the server's read_only variable on MySQL, and 0 on the other databases.
 	readOnlySQL string
 
-	// ifAbsentClause is the clause that makes the INSERT of a duplicate change no row. If it is
-	// empty, such an INSERT fails.
+	// ifAbsentClause makes an INSERT do nothing if the row already exists. If the clause is empty,
+	// such an INSERT fails.
 	ifAbsentClause string
 
 	classify func(error) errorClass

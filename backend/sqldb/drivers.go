@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// This file has what depends on a particular driver. The package imports none, so it knows them by
-// the paths of their packages.
+// This file contains the code that depends on a particular driver. The package imports no driver,
+// so it recognizes drivers by their package paths.
 const (
 	pgxPackage = "github.com/jackc/pgx/"
 	pqPackage  = "github.com/lib/pq"
@@ -49,8 +49,8 @@ func findConn(v reflect.Value, path string, depth int) reflect.Value {
 	return reflect.Value{}
 }
 
-// pgxExecMode returns pgx.QueryExecModeExec if raw is a connection of pgx 5, and such an argument
-// would reach pgx unchanged. Otherwise it returns nil.
+// pgxExecMode returns pgx.QueryExecModeExec, for use as a query argument. It returns nil if raw is
+// not a pgx 5 connection, or if the argument would not reach pgx unchanged.
 func pgxExecMode(raw any) any {
 	mode := fieldByName(callMethods(unwrapDriverConn(raw, pgxPackage), "Conn", "Config"), "DefaultQueryExecMode")
 	wrapper, ok := raw.(interface {
@@ -85,8 +85,8 @@ func loginPID(raw any) (int64, bool) {
 // discardConn really closes a connection, whereas conn.Close would return it to the pool.
 func discardConn(conn *sql.Conn) {
 	_ = conn.Raw(func(raw any) error {
-		// With stdlib.OpenDBFromPool the connection would go back to a pgx pool, which drops it
-		// only if it is closed.
+		// Close pgx's own connection too. Otherwise, with stdlib.OpenDBFromPool, it would go back
+		// to a pgx pool and be reused.
 		if inner := callMethods(unwrapDriverConn(raw, pgxPackage), "Conn"); inner.IsValid() {
 			if c, ok := inner.Interface().(interface{ Close(context.Context) error }); ok {
 				ctx, cancel := context.WithTimeout(context.Background(), pingTimeout)
@@ -98,8 +98,9 @@ func discardConn(conn *sql.Conn) {
 	})
 }
 
-// cancelGrace is the time for a cancel request of lib/pq to arrive. PgBouncer drops the request if
-// its client has gone, and the statement then goes on in the server.
+// cancelGrace is how long a lib/pq connection stays open after its context has ended, so that the
+// driver's cancel request can arrive. PgBouncer drops that request if the connection is already
+// closed, and the statement would then keep running on the server.
 const cancelGrace = 500 * time.Millisecond
 
 // closeWhenCancelled closes a lib/pq connection soon after ctx ends. That driver only asks the
@@ -108,8 +109,8 @@ const cancelGrace = 500 * time.Millisecond
 func closeWhenCancelled(ctx context.Context, conn *sql.Conn) (intact func() bool) {
 	intact = func() bool { return true }
 	_ = conn.Raw(func(raw any) error {
-		// lib/pq's Close may run concurrently with a statement, since it writes to no buffer of the
-		// connection.
+		// It is safe to call lib/pq's Close while a statement runs, since Close does not write to
+		// the connection's buffers.
 		if inner := unwrapDriverConn(raw, pqPackage); inner.IsValid() {
 			returned := make(chan struct{})
 			stop := context.AfterFunc(ctx, func() {

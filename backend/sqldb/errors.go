@@ -112,8 +112,8 @@ type postgresError interface {
 	SQLState() string
 }
 
-// isInaccessible reports whether PostgreSQL lacks something that a statement names, or denies
-// access to it.
+// isInaccessible reports whether a PostgreSQL statement failed because an object that it names does
+// not exist, or because the user may not access that object.
 func isInaccessible(err error) bool {
 	reply, ok := errors.AsType[postgresError](err)
 	return ok && strings.HasPrefix(reply.SQLState(), "42")
@@ -225,8 +225,9 @@ func classifySQLite(err error) errorClass {
 	return classRefused
 }
 
-// findErrorCode returns the first number that find returns for err or an error that it wraps.
-// Drivers have no common interface for their codes, and this package imports none of them.
+// findErrorCode applies find to err and to each error that err wraps, and returns the first result
+// that is a number. It uses reflection because drivers have no common interface for their codes,
+// and this package imports no driver.
 func findErrorCode(err error, find func(reflect.Value) reflect.Value) (int64, bool) {
 	for ; err != nil; err = errors.Unwrap(err) {
 		if number, ok := asInt64(find(reflect.ValueOf(err))); ok {

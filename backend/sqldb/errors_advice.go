@@ -15,13 +15,14 @@ const (
 	renameTableAdvice = "the table lacks the columns of a table of locks, so choose another name for that"
 )
 
-// addAdvice adds a remedy to err, whose class is c, if it knows one.
+// addAdvice adds a remedy to err, if a remedy is known. c is the class of err.
 func (d Dialect) addAdvice(c errorClass, err error) error {
 	var advice string
 	switch c {
 	case classRefused:
 		advice = dialects[d].remedy(err)
-	case classUnknown: // a dialect does not know the replies of another database
+	// The error may be unknown because the driver is for another database than the dialect.
+	case classUnknown:
 		if other, known := dialectOfDriver(err); known && other != d {
 			advice = fmt.Sprintf("the driver is for %v, so pass that dialect to New", other)
 		}
@@ -61,7 +62,8 @@ func remedyPostgreSQL(err error) string {
 	switch {
 	case !ok:
 		return ""
-	// Code 42501 is insufficient_privilege, which the server also reports for functions.
+	// Code 42501 is insufficient_privilege. Check the message too, since the server uses the same
+	// code for functions.
 	case reply.SQLState() == "42501" && containsAny(reply, "for table"):
 		return grantRightsAdvice
 	case reply.SQLState() == "42703": // undefined_column

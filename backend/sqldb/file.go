@@ -18,12 +18,14 @@ var (
 type sqliteFile struct {
 	generation int
 	path       string
-	info       fs.FileInfo // nil if the driver's files are not the operating system's
+
+	// info is nil if the driver does not store the database in a file of the operating system.
+	info fs.FileInfo
 }
 
-// withFileCheck calls work. On SQLite, it fails unless conn uses the same file that a new
-// connection would open. An open file stays usable after it is deleted or replaced, so a holder
-// would renew its lock in a file that nobody else reads.
+// withFileCheck calls work. On SQLite, it returns an error unless conn uses the same file that a
+// new connection would open. An open file stays usable after it is deleted or replaced. So without
+// this check, a holder could renew its lock in a file that nobody else reads.
 func (p *pool) withFileCheck(ctx context.Context, conn *sql.Conn, generation int, work func(*sql.Conn) error) error {
 	if p.dialect != SQLite {
 		return work(conn)

@@ -72,8 +72,8 @@ func (l *listeningStore) Watch(ctx context.Context, _, _, waiter string) error {
 	return ctx.Err()
 }
 
-// subscribe returns a channel that is closed when the waiter is notified. It returns nil and no
-// error if that has happened already.
+// subscribe returns a channel that is closed when the waiter is notified. If the waiter has already
+// been notified, it returns a nil channel and no error.
 func (l *listeningStore) subscribe(waiter string) (chan struct{}, error) {
 	generation, _ := l.pool.currentGeneration()
 	l.mu.Lock()

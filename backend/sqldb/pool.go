@@ -17,8 +17,8 @@ import (
 
 const (
 	// abandonedStatementTimeout is how long a statement may keep running after its caller has given
-	// up. Cancelling a statement costs the connection, and the cancel request can crash old
-	// versions of PgBouncer.
+	// up. The statement is not cancelled at once, because cancelling costs the connection, and the
+	// cancel request can crash old versions of PgBouncer.
 	abandonedStatementTimeout = time.Second
 
 	// silenceLimit is how long a statement must have gone unanswered for its time-out to suggest a
@@ -41,9 +41,10 @@ var errClosed = backend.ClientClosed(errors.New("the backend is closed"))
 
 // pool lends the connections of the program's *sql.DB, whose settings it never changes.
 //
-// Connections go stale together: a firewall forgets them, or they stay on a former primary. So at
-// the first sign of that, refresh replaces them all, and increments generation. It closes the idle
-// ones at once, and each of the others when its statement ends.
+// Connections usually go stale together: a firewall forgets them, or they still lead to a former
+// primary. So when one connection seems stale, refresh replaces them all, and increments
+// generation. Idle connections are closed at once, and each busy connection is closed when its
+// statement ends.
 type pool struct {
 	db            *sql.DB
 	dialect       Dialect
@@ -71,9 +72,9 @@ func newPool(db *sql.DB, d Dialect, report func(op string, err error)) *pool {
 	return p
 }
 
-// withConn calls work with a connection. Not every driver returns when ctx ends, so withConn runs
-// work in a goroutine and stops waiting for it then. work must be safe to repeat, and must apply
-// its statementTag argument to any statement that can block.
+// withConn calls work with a connection, and returns when work does or when ctx ends. It runs work
+// in a goroutine, since not every driver returns when ctx ends. work must be safe to repeat, and
+// must apply its statementTag argument to any statement that can block.
 func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *sql.Conn, statementTag) (T, error)) (T, error) {
 	var none, result T
 	slot, generation, err := p.admit(ctx)
@@ -84,7 +85,8 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	leave := sync.OnceFunc(func() { slot.Leave() })
 	abandon := func() {
 		cancel()
-		if p.dialect != MySQL { // on MySQL the statement keeps running: see abandoned.go
+		// Free the slot now, except on MySQL, where the statement keeps running: see abandoned.go.
+		if p.dialect != MySQL {
 			leave()
 		}
 	}
@@ -120,8 +122,9 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	case <-ctx.Done():
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(began) >= silenceLimit {
-		// After a refresh this connection will be discarded anyway. So abandon the statement now,
-		// since the next try may need its slot in the pool.
+		// The connection seems dead, so replace the pool's connections. If that happens, this
+		// connection will be discarded anyway. So abandon its statement now, since the next try may
+		// need the slot in the pool.
 		if p.refresh(generation) {
 			abandon()
 		}
@@ -198,15 +201,16 @@ func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) er
 
 // refresh discards all connections of the given generation, so that new ones are opened. It does
 // nothing if they were discarded already, or if the last refresh was too recent. It reports whether
-// that generation is now over.
+// the generation has been replaced, by this call or an earlier one.
 func (p *pool) refresh(generation int) bool {
-	// Keep SQLite's connections. They have no network that could fail, and may carry settings that
-	// the program has made.
+	// Never replace SQLite's connections. They use no network that could fail, and may carry
+	// settings that the program has made.
 	return p.dialect != SQLite && p.retire(generation, minRefreshInterval)
 }
 
-// retire discards all connections of the given generation, if it is still the current one and is at
-// least age old. It reports whether that generation is now over.
+// retire discards all connections of the given generation, if that generation is still current and
+// began at least age ago. It reports whether the generation has been replaced, by this call or an
+// earlier one.
 func (p *pool) retire(generation int, age time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -222,17 +226,20 @@ func (p *pool) retire(generation int, age time.Duration) bool {
 	return generation != p.generation
 }
 
-// drain closes the idle connections, and then the channel.
+// drain closes the idle connections, and then closes drained.
 func (p *pool) drain(drained chan<- struct{}) {
 	resume := sync.OnceFunc(func() { close(drained) })
 	defer resume()
-	defer time.AfterFunc(abandonedStatementTimeout, resume).Stop() // a driver may ignore its context
+	// Let statements resume after a time limit in any case, since a driver may ignore its context
+	// and block.
+	defer time.AfterFunc(abandonedStatementTimeout, resume).Stop()
 	var wg sync.WaitGroup
 	for range p.db.Stats().Idle {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), pingTimeout)
 			defer cancel()
-			// Package database/sql itself closes a connection whose ping fails.
+			// Take an idle connection and close it. If its ping fails, database/sql closes it for
+			// us.
 			if conn, err := p.db.Conn(ctx); err == nil {
 				discardConn(conn)
 			}
@@ -241,7 +248,8 @@ func (p *pool) drain(drained chan<- struct{}) {
 	wg.Wait()
 }
 
-// startGoroutine runs f in a goroutine that close waits for, unless the pool is closed.
+// startGoroutine runs f in a goroutine, which close will wait for. If the pool is already closed,
+// it returns false without running f.
 func (p *pool) startGoroutine(f func()) bool {
 	if !p.running.Begin() {
 		return false

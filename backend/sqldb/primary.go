@@ -14,14 +14,16 @@ var errReadOnly = errors.New("the server is read-only")
 // was found writable.
 const writableCheckMaxAge = time.Second
 
-// primaryCheck rejects writes to a MySQL server that has read_only set, which MySQL still allows
-// for an administrator. It also rejects connections without autocommit. A nil primaryCheck checks
-// nothing: the other databases refuse such writes themselves, and always commit.
+// primaryCheck rejects writes to a MySQL server that has read_only set, since MySQL itself lets an
+// administrator write there. It also rejects connections without autocommit. A nil primaryCheck
+// checks nothing: the other databases refuse such writes themselves, and always commit.
 //
-// The two variables can't be tested in the write's own statement. With binlog_format=STATEMENT a
-// replica would evaluate them again, and skip the write.
+// The write's own statement can't test read_only and autocommit. With binlog_format=STATEMENT a
+// replica would evaluate the test again, and skip the write.
 type primaryCheck struct {
-	writableAt atomic.Pointer[time.Time] // nil if the last answer was read-only
+	// writableAt is when the server was last found writable. It is nil if the last check found the
+	// server read-only.
+	writableAt atomic.Pointer[time.Time]
 }
 
 // observeWritability notes a value of @@read_only, and reports whether it means that the server is

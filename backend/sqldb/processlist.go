@@ -17,31 +17,35 @@ type mysqlThread struct {
 	state, statement sql.NullString
 }
 
-// preCommitWaitStates has the thread states, in lower case, in which a write waits for a lock and
-// has not begun to commit. A write that waits for a row keeps its working state, such as
-// "updating".
+// preCommitWaitStates lists the thread states, in lower case, in which a write waits for a lock and
+// has not begun to commit. It includes states such as "updating", since a thread's state does not
+// change while it waits for a row lock.
 var preCommitWaitStates = []string{
 	"update", "updating", "searching rows for update",
 	"waiting for table metadata lock", "waiting for schema metadata lock", "waiting for table level lock", "waiting for table flush",
 	"waiting for global read lock", "waiting for commit lock", "waiting for backup lock",
 }
 
-// isSafeToKill reports whether killing the statement would undo it. Killing a write that has begun
-// to commit only ends its wait for a semi-synchronous replica. Other clients could then read data
-// that a failover may still lose. The thread states during a commit differ between servers, so a
-// write is killed only in a state that is known to precede the commit.
+// isSafeToKill reports whether killing the statement would undo it. A write is killed only in a
+// thread state that is known to precede the commit, since the states during a commit differ between
+// servers.
+//
+// Killing a write that has begun to commit would not undo it, but only end its wait for a
+// semi-synchronous replica. Other clients could then read data that a failover may still lose.
 func (t *mysqlThread) isSafeToKill() bool {
 	verb, _ := cutVerb(t.statement.String)
 	return strings.EqualFold(verb, "SELECT") || slices.Contains(preCommitWaitStates, strings.ToLower(t.state.String))
 }
 
-// findThread returns the thread that runs the statement with the tag, or nil. The list in
-// information_schema would not do: MySQL fails to read it while a statement has binary data.
+// findThread returns the thread that runs the statement with the tag, or nil. It uses SHOW
+// PROCESSLIST, since MySQL fails to read the process list in information_schema while any statement
+// contains binary data.
 func findThread(ctx context.Context, conn *sql.Conn, t statementTag) (*mysqlThread, error) {
 	isTagged := func(row mysqlThread) bool { return t.isAppliedTo(row.statement.String) }
 	threads, err := listThreads(ctx, conn, "SHOW PROCESSLIST")
 	if !slices.ContainsFunc(threads, isTagged) && slices.ContainsFunc(threads, tagMayBeTruncated) {
-		// The full list can be large, since it has the program's own statements too.
+		// Ask for the full list only if the tag may have been cut off. That list can be large,
+		// since it contains the program's own statements too.
 		threads, err = listThreads(ctx, conn, "SHOW FULL PROCESSLIST")
 	}
 	if i := slices.IndexFunc(threads, isTagged); i >= 0 {
@@ -86,9 +90,9 @@ func listThreads(ctx context.Context, conn *sql.Conn, show string) (threads []my
 	return threads, rows.Err()
 }
 
-// isAppliedTo reports whether the tag was applied to the statement. A driver may have put its own
-// comments before or behind the verb. A tag further back does not count, since a monitor's
-// statement may quote ours.
+// isAppliedTo reports whether the statement text has this tag among the comments right after its
+// verb. A driver may have added its own comments before or after the verb. A tag later in the text
+// does not count, since a monitoring query may quote our statement.
 func (t statementTag) isAppliedTo(text string) bool {
 	_, rest := cutVerb(text)
 	for isComment := true; isComment; rest, isComment = cutComment(rest) {
@@ -108,7 +112,8 @@ func tagMayBeTruncated(row mysqlThread) bool {
 	return endsInComments && len(row.statement.String) >= processListTextLimit
 }
 
-// cutVerb returns the first word of a statement that is not in a comment, and the text behind it.
+// cutVerb skips a statement's leading comments, and returns its first word and the text after that
+// word.
 func cutVerb(text string) (verb, rest string) {
 	text = skipComments(text)
 	rest = strings.TrimLeftFunc(text, unicode.IsLetter)

@@ -14,7 +14,7 @@ import (
 // can choose pgx's mode.
 type route struct {
 	binding argBinding
-	pooled  bool  // other clients are known to use the same connections of the server
+	pooled  bool  // a pooler is known to share the server's connections with other clients
 	options []any // arguments for the driver, before the parameters
 }
 
@@ -43,8 +43,8 @@ func (s *store) routeOf(ctx context.Context, conn *sql.Conn) (*route, error) {
 	return r, nil
 }
 
-// detectRoute finds the route to PostgreSQL. It recognizes a pooler by the made-up process ID that
-// a pooler sends at the login.
+// detectRoute finds out whether conn reaches PostgreSQL directly or through a pooler. It recognizes
+// a pooler by the made-up process ID that the pooler sends at login.
 func detectRoute(ctx context.Context, conn *sql.Conn) (*route, error) {
 	r := &route{binding: bindInline}
 	var greeted int64
@@ -66,7 +66,9 @@ func detectRoute(ctx context.Context, conn *sql.Conn) (*route, error) {
 	}
 	r.pooled = actual != greeted
 	if !r.pooled {
-		r.options = nil // every mode is safe, and prepared statements are faster
+		// Keep pgx's configured mode. Without a pooler every mode is safe, and prepared statements
+		// are faster.
+		r.options = nil
 	}
 	return r, nil
 }

@@ -29,7 +29,8 @@ const (
 // allows.
 const mayBeOwnedSQL = `(l.record LIKE '%"owner"%' OR l.record NOT LIKE '{"format":1,%}')`
 
-// Page reads in the order of the names. A cursor is the lowest name of its page.
+// Page returns one page of records, sorted by name. A cursor is the lowest name that its page can
+// contain.
 func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 	page, err := s.page(ctx, q)
 	if s.notCreatedYet(err) {
@@ -111,8 +112,8 @@ func (s *store) scanNamedEntry(rows *sql.Rows) (namedEntry, error) {
 // matches no listed version.
 func (s *store) DeleteBatch(ctx context.Context, versions map[string]string) (deleted int, _ error) {
 	for keys := range slices.Chunk(slices.Sorted(maps.Keys(versions)), deleteBatchSize) {
-		// Drivers keep each statement text prepared. To have few distinct texts, pad the list by
-		// repeating the last key.
+		// Pad the list to a multiple of 32 by repeating the last key. That limits the number of
+		// distinct statement texts, each of which the driver keeps prepared.
 		n := (len(keys) + 31) / 32 * 32
 		args := make([]any, 2*n)
 		for i := range n {

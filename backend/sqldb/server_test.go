@@ -68,7 +68,7 @@ func (s *fakeServer) setBehavior(b connBehavior) {
 	}
 }
 
-// countConns returns the number of connections that were made, and of those that are open.
+// countConns returns how many connections were ever made, and how many are still open.
 func (s *fakeServer) countConns() (made, open int) {
 	synctest.Wait()
 	s.mu.Lock()

@@ -92,11 +92,12 @@ type Options struct {
 
 // ListenFunc opens a connection of its own, executes LISTEN on channel, and calls notify with the
 // payload of each notification. It closes the connection and returns when ctx ends or the
-// connection fails. database/sql has no such call, so the program writes it for its driver.
+// connection fails. database/sql has no such call, so the program writes the function for its
+// driver.
 //
-// The backend calls it when it first has a waiter, and again some seconds after a failure. It
-// checks that notifications arrive, and polls while they don't. Connect directly to PostgreSQL:
-// they don't arrive through a pooler in transaction mode.
+// The backend calls the function when the first caller waits, and again some seconds after a
+// failure. The backend checks that notifications arrive, and polls while they don't. Connect
+// directly to PostgreSQL, since notifications don't pass through a pooler in transaction mode.
 type ListenFunc func(ctx context.Context, channel string, notify func(payload string)) error
 
 // New returns a backend that keeps its locks in db. It sends nothing; call [cas.Backend.Check] to

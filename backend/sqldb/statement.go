@@ -47,12 +47,14 @@ func (b argBinding) render(text, table string, args []any) (string, []any) {
 	if b == bindInline {
 		args = nil
 	}
-	// Insert the table's name last, since the name of its schema may contain any character.
+	// Insert the table's name after binding the arguments, since the schema's name may contain any
+	// character, including a question mark.
 	return strings.ReplaceAll(out.String()+text, tablePlaceholder, table), args
 }
 
-// postgresLiteral returns an expression of PostgreSQL that means the same as arg in a parameter.
-// Hex needs no escapes, so no setting or encoding can turn a value into SQL.
+// postgresLiteral returns a PostgreSQL expression for the value of arg, to use in place of a
+// parameter. It writes bytes and strings in hex, which needs no escapes, so no setting or encoding
+// can allow an SQL injection.
 func postgresLiteral(arg any) string {
 	switch arg := arg.(type) {
 	case []byte:
@@ -65,8 +67,11 @@ func postgresLiteral(arg any) string {
 
 // execResult is the result of a statement that writes.
 type execResult struct {
-	rows      int64 // the number of rows changed
-	sentAgain bool  // an earlier copy may have taken effect before its connection broke
+	rows int64 // the number of rows changed
+
+	// sentAgain is true if the statement was repeated. The earlier attempt may have taken effect
+	// before its connection broke.
+	sentAgain bool
 }
 
 // exec sends a statement that writes. text and args are as for render.
@@ -85,13 +90,14 @@ func (s *store) execOnTable(ctx context.Context, table, text string, args []any)
 			}
 			return result.RowsAffected()
 		})
-		broken = broken || errors.Is(err, driver.ErrBadConn) // the pool tries another connection
+		// After ErrBadConn, the pool sends the statement again on another connection.
+		broken = broken || errors.Is(err, driver.ErrBadConn)
 		return execResult{rows, broken}, err
 	})
 }
 
-// query sends a statement that reads, and returns what read makes of each row. text and args are
-// as for render. read may still be running when query returns an error.
+// query runs a statement that reads, calls read for each row, and returns the results. See render
+// for text and args. If query returns an error, read may still be running.
 func query[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), text string, args ...any) ([]T, error) {
 	return withTableName(ctx, s, func(table string) ([]T, error) { return queryTable(ctx, s, read, table, text, args) })
 }
@@ -130,7 +136,8 @@ func runStatement[T any](ctx context.Context, s *store, statement func(context.C
 		if err == nil {
 			return result, nil
 		}
-		if collided != nil && errors.Is(err, ctx.Err()) { // the retries have used up the time
+		// The context ended during the retries, so report the conflict that caused them.
+		if collided != nil && errors.Is(err, ctx.Err()) {
 			return result, backend.Unavailable(collided)
 		}
 		if c := s.dialect.classify(err); c != classTxnConflict {

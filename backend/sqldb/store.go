@@ -105,7 +105,8 @@ func (s *store) read(ctx context.Context, key string) (readResult, error) {
 func (s *store) notCreatedYet(err error) bool { return !s.noCreate && errors.Is(err, ErrNoTable) }
 
 func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
-	// Versions are random, since a counter would start again after a deletion.
+	// Use a random version. A counter would restart when the row is deleted, and so repeat old
+	// versions.
 	next := rand.Text()
 	var record any = string(data)
 	if s.dialect == MySQL {
@@ -132,7 +133,8 @@ func (s *store) insert(ctx context.Context, args ...any) error {
 	if !s.notCreatedYet(err) {
 		return err
 	}
-	// PostgreSQL may refuse a CREATE that races with another. The table exists then.
+	// Create the table, and repeat the INSERT even if the CREATE fails. PostgreSQL may refuse a
+	// CREATE that races with another one, and in that case the table exists.
 	createErr := s.createTable(ctx)
 	err = s.changeRow(ctx, text, args...)
 	if createErr != nil && (errors.Is(err, ErrNoTable) || ctx.Err() != nil) {
@@ -170,9 +172,11 @@ func (s *store) update(ctx context.Context, waiter string, args ...any) error {
 
 const commitDurablySQL = "set_config('synchronous_commit', 'on', true)"
 
-// returningClause returns the RETURNING clause of a write for the given columns or function calls,
-// or "" if there are none. Without synchronous_commit a crash of PostgreSQL would lose a lock that
-// was granted, so the clause turns that setting on for the write's own transaction.
+// returningClause returns a write's RETURNING clause for the given columns or function calls, or ""
+// if no clause is needed.
+//
+// If a read has found synchronous_commit turned off, the clause also turns it on for the write's
+// own transaction. Otherwise a crash of PostgreSQL could lose a granted lock.
 func (s *store) returningClause(calls ...string) string {
 	if s.sawAsyncCommit.Load() {
 		calls = append(calls, commitDurablySQL)

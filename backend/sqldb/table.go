@@ -16,9 +16,9 @@ import (
 
 // table is the table of locks.
 //
-// On PostgreSQL a name without a schema means what search_path says, and behind a pooler another
-// client's SET changes that from one statement to the next. So the schema is looked up once, and
-// every statement names it.
+// PostgreSQL resolves a table name without a schema through search_path. Behind a pooler, another
+// client's SET can change that path between two statements. So the store looks the schema up once,
+// and names it in every statement.
 type table struct {
 	name              string // the name from Options.Table
 	quoted            string
@@ -26,8 +26,8 @@ type table struct {
 	schema            atomic.Pointer[string] // nil until the table was found or created
 }
 
-// tableNamePattern matches the valid names of tables. It avoids counted repetition, which would
-// slow the start of every program.
+// tableNamePattern matches valid table names. It has no counted repetition such as {0,62}, since
+// compiling that would slow the start of every program.
 var tableNamePattern = regexp.MustCompile(`^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$`)
 
 func newTable(d Dialect, name string) (*table, error) {
@@ -50,7 +50,8 @@ func (t *table) inSchema(schema string) string {
 	return `"` + strings.ReplaceAll(schema, `"`, `""`) + `".` + t.quoted
 }
 
-// withTableName calls send with the table's name as SQL. Without a table, the error is ErrNoTable.
+// withTableName calls send with the table's name, quoted for SQL. If the table does not exist, it
+// returns ErrNoTable.
 func withTableName[T any](ctx context.Context, s *store, send func(table string) (T, error)) (none T, _ error) {
 	t := s.table
 	if !t.needsSchemaLookup {
@@ -128,8 +129,8 @@ func (s *store) locateTable(ctx context.Context) (schema string, exists bool, _ 
 }
 
 // defaultRole returns the role that ALTER ROLE or ALTER DATABASE gives each connection of this
-// login. It is empty if there is none, or if the catalog is closed to the user. pg_settings does
-// not list the role.
+// login. It returns "" if there is no such role, or if the user may not read the catalog. It reads
+// pg_db_role_setting, since pg_settings does not list the role.
 func (s *store) defaultRole(ctx context.Context) (string, error) {
 	roles, err := queryTable(ctx, s, func(rows *sql.Rows) (role string, err error) {
 		err = rows.Scan(&role)
@@ -172,8 +173,8 @@ func (r catalogRow) defaultPathAs(role string) []string {
 	return parseSearchPath(r.defaultPath, role)
 }
 
-// chooseSchema decides where the table is, or else where to create it. known is the schema in
-// which it was found before, if any.
+// chooseSchema returns the schema that has the table, or else the schema in which to create it.
+// known is the schema in which the table was found before, if any.
 func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, exists bool, _ error) {
 	var current, present, byDefault string
 	// byOtherRole is the schema that the default path leads to if $user is another role of this
@@ -182,7 +183,7 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 	// astray means that the current schema is not in the default path. Other connections would not
 	// find a table that is created there.
 	var astray bool
-	var unambiguous bool // the present path chooses no table, and there is only one
+	var unambiguous bool // the present path is empty, and only one table has this name
 	// hidden means that a table of this name exists, but a SET has emptied the path. Any such table
 	// may be the right one.
 	var hidden bool
@@ -204,7 +205,8 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 		byDefault = findIn(path)
 		byOtherRole = cmp.Or(findIn(rows[0].defaultPathAs(rows[0].login)), findIn(rows[0].defaultPathAs(rows[0].role)))
 		wasSet := rows[0].path != rows[0].defaultPath
-		// SET ROLE can change the current schema too, since the path may contain $user.
+		// Check this even if the path was not changed by a SET. The path may contain $user, so SET
+		// ROLE can change the current schema too.
 		astray = current != "" && !slices.Contains(path, current)
 		unambiguous = rows[0].pathIsEmpty() && rows[0].tables == 1
 		hidden = wasSet && rows[0].pathIsEmpty() && rows[0].tables > 0
@@ -221,8 +223,9 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 		return known, false, nil
 	case byDefault != "" && unambiguous:
 		return byDefault, true, nil
-	// Only the default path finds a table. Don't guess: a tenant may have changed the path on
-	// purpose, or a pooler may have passed on another client's SET.
+	// The default search_path finds a table, but the present path does not. Return an error rather
+	// than guess: a tenant may have changed the path on purpose, or a pooler may have passed on
+	// another client's SET.
 	case byDefault != "" || byOtherRole != "":
 		return "", false, fmt.Errorf("%w in the schema %q; set Options.Table to schema.name", ErrSearchPath, cmp.Or(byDefault, byOtherRole))
 	case hidden:

@@ -30,10 +30,10 @@ const (
 	enableEviction = "CONFIG SET maxmemory 100mb maxmemory-policy allkeys-lru"
 	requireAppUser = "ACL SETUSER app on >secret ~* &* +@all\nACL SETUSER default -evalsha -eval"
 
-	// promoteToPrimary triggers a quarantine, during which the server grants no locks. After a
-	// promotion the quarantine begins with the first attempt to lock. Starting a new server would
-	// be unreliable: its quarantine begins at once, and may be over before a slow machine has
-	// started dmutex.
+	// promoteToPrimary triggers a quarantine, during which the server grants no locks. The tests
+	// use a promotion because its quarantine begins only with the first attempt to lock. A new
+	// server's quarantine begins when the server starts, and might be over before a slow machine
+	// has started dmutex.
 	promoteToPrimary = "REPLICAOF NO ONE"
 )
 

@@ -14,8 +14,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// shortKillAfterFlag keeps a late renewal from stopping a job that has a short TTL. A renewal is
-// due after a third of the TTL, so with this flag and --ttl 2s it may be more than a second late.
+// shortKillAfterFlag keeps dmutex from stopping a job with a short TTL just because a renewal is
+// late. A renewal is due after a third of the TTL. With this flag and --ttl 2s, the job survives a
+// renewal that is more than a second late.
 const shortKillAfterFlag = "--kill-after=50ms"
 
 func TestQuickJobDoesNotRunAgainOnAHostWhoseClockIsLate(t *testing.T) {
@@ -46,7 +47,8 @@ func TestQuickJobDoesNotRunAgainOnAHostWhoseClockIsLate(t *testing.T) {
 	}
 }
 
-// If the lock lasted for the rest of its term, it would block the job's next run.
+// The lock of a stopped job must be free when --min-hold ends. If it lasted for the rest of its
+// term, it would block the job's next run.
 func TestLockOfAStoppedJobIsFreeWhenMinHoldEnds(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -55,7 +57,8 @@ func TestLockOfAStoppedJobIsFreeWhenMinHoldEnds(t *testing.T) {
 	startDmutex(t, runArgs(flags, "-n", "a", "--", "true")...).wantExit(0, "")
 }
 
-// If dmutex kept running, a systemd timer would skip its runs for all of --min-hold.
+// dmutex must exit if it loses the lock during --min-hold. If it kept running, a systemd timer
+// would skip its runs for all of --min-hold.
 func TestDmutexExitsWhenMinHoldHasEndedEarly(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -112,7 +115,8 @@ func TestLockLastsAsLongAsTheJob(t *testing.T) {
 	p.awaitExitCode()
 }
 
-// If dmutex did not wait, a restart at the wrong moment would make all hosts skip a job.
+// dmutex waits for a server that is restarting. Otherwise a restart at the wrong moment would make
+// all hosts skip a job.
 func TestServerThatRestartsIsWaitedFor(t *testing.T) {
 	t.Parallel()
 	redistest.NeedsControl(t, redistest.Flavours()[0])

@@ -32,7 +32,8 @@ func TestMain(m *testing.M) {
 }
 
 func runWithDmutexLink(m *testing.M) int {
-	// Handle SIGHUP. Otherwise, under nohup, the programs that the tests start would ignore it too.
+	// Install a handler for SIGHUP. Under nohup this process starts with SIGHUP ignored, and the
+	// programs that the tests start would inherit that.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	dir, err := os.MkdirTemp("", "dmutex")
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// fakeHost simulates a machine by the environment that cron gives a job, which also selects the
-// config file.
+// fakeHost simulates a machine. env is the environment that the machine's cron gives a job, and it
+// also selects the config file.
 type fakeHost struct{ env []string }
 
 // startCronLine runs a line of a crontab on a host.
@@ -65,9 +65,9 @@ func TestCronJobRunsOnOneOfThreeHosts(t *testing.T) {
 		}
 		hosts = append(hosts, fakeHost{[]string{"HOST=" + dir + name, "LOGNAME=" + name, "SHELL=/bin/sh", "PATH=/usr/bin:/bin"}})
 	}
-	// tick starts the job on every host, as cron would. A host may start arbitrarily late, so
-	// --min-hold outlasts the test. A finished job therefore keeps its lock, and the next tick
-	// needs another lock name.
+	// tick starts the job on every host, as cron would. --min-hold is longer than the whole test,
+	// so that a host finds the lock held however late it starts. A finished job therefore keeps its
+	// lock, and the next tick needs another lock name.
 	tick := func(lock, job string) (all []*process) {
 		t.Helper()
 		if err := os.WriteFile(runs, nil, 0o600); err != nil {
@@ -139,7 +139,8 @@ func TestErrorOnAFreshQuorumSuggestsDeclareNew(t *testing.T) {
 	startDmutex(t, runArgs(backendFlags(servers...), "--patience", "0", "a", "--", "true")...).wantExit(0, "")
 }
 
-// newQuorum returns three servers that grant locks at once.
+// newQuorum starts three servers and declares them new, so that they grant locks without a
+// quarantine.
 func newQuorum(t *testing.T) []*redistest.Server {
 	t.Helper()
 	f := redistest.Flavours()[0]

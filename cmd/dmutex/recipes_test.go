@@ -72,8 +72,8 @@ func (o operatorShell) mustRun(script string) string {
 var recipeKinds = []struct {
 	name    string
 	pattern string // a regular expression whose group captures the recipe
-	// atLeast is the minimum number of matches, so that a new layout of the help can't hide
-	// recipes.
+	// atLeast is the minimum number of matches. Without it, a change to the help's layout could
+	// make pattern miss recipes while the test still passes.
 	atLeast int
 	script  func(o operatorShell, recipe string) string
 }{

@@ -35,7 +35,8 @@ func testFileLocksWith(t *testing.T, commit string) {
 	}
 	old := filepath.Join(t.TempDir(), "dmutex")
 	build := exec.Command("go", "build", "-C", strings.TrimSpace(string(checkout))+"/cmd/dmutex", "-buildvcs=false", "-o", old)
-	// The checkout's own go.work, if it has one, names the other modules of that commit.
+	// Clear GOWORK, so that the build uses the checkout's own go.work, if any, which names the
+	// other modules of that commit.
 	build.Env = append(os.Environ(), "GOWORK=")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

@@ -121,8 +121,8 @@ func TestExitCodes(t *testing.T) {
 }
 
 // wantWaitTimesOut checks that a wait for the lock "a" ends silently, with the exit code for a held
-// lock. If the wait ends before the server's first answer, dmutex rightly reports that instead, so
-// the check is repeated with a longer wait.
+// lock. If the wait ends before the server's first answer, dmutex rightly reports an unreachable
+// server instead. wantWaitTimesOut then tries again with a longer wait.
 func wantWaitTimesOut(t *testing.T, flags []string, wait time.Duration) {
 	t.Helper()
 	for ; ; wait *= 4 {
@@ -162,8 +162,8 @@ func TestSignalEndsTheWait(t *testing.T) {
 	awaitFile(t, begun)
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
 		waiter := startDmutex(t, runArgs(backendFlags(s), "--verbose", "a", "--", "echo", "ran")...)
-		// After this pause the process probably waits. If it is still starting, the outcome is the
-		// same.
+		// Give dmutex time to start waiting for the lock. If the signal arrives while dmutex is
+		// still starting, the outcome is the same.
 		time.Sleep(200 * time.Millisecond)
 		waiter.signal(sig)
 		if got := waiter.awaitExitCode(); got != 128+int(sig) && waiter.ProcessState.Sys().(syscall.WaitStatus).Signal() != sig {
@@ -184,7 +184,8 @@ func TestJobEnvironmentDescribesItsLock(t *testing.T) {
 		if len(f) != 3 || f[0] != "a b" {
 			t.Fatalf("it knows %q", f)
 		}
-		earliest, latest := began.Unix()+29, time.Now().Unix()+30 // the term, less the drift
+		// The lock expires after its TTL of 30 s, minus a margin for clock drift.
+		earliest, latest := began.Unix()+29, time.Now().Unix()+30
 		if expires, err := strconv.ParseInt(f[2], 10, 64); err != nil || expires < earliest || expires > latest {
 			t.Errorf("the lock expires at %q, want %d to %d", f[2], earliest, latest)
 		}

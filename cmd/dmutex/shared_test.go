@@ -46,8 +46,8 @@ func TestReadersShareALock(t *testing.T) {
 }
 
 // New readers sometimes pause, to leave a gap for writers that they can't see. That gap must not
-// make a reader with -n or -w fail. The test is sensitive to stalls, since a reader in this process
-// extends the gap by only a second at a time.
+// make a reader with -n or -w fail. A stall of the machine can end the gap early and disturb the
+// test, since the test's own reader extends the gap by only a second at a time.
 func TestReadersWithAWaitLimitSucceedDuringAGapForWriters(t *testing.T) {
 	if ranInSubprocess(t) {
 		return
@@ -58,8 +58,9 @@ func TestReadersWithAWaitLimitSucceedDuringAGapForWriters(t *testing.T) {
 	if _, err := b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "me", TTL: time.Hour, Reader: true}); err != nil {
 		t.Fatal(err)
 	}
-	// Pretend that readers have overlapped for 16 hours. If they can't watch the file, they then
-	// have to leave a gap for writers for another hour.
+	// Pretend that readers have held the lock without a break for 16 hours. If readers can't watch
+	// the lock file for writers, new readers then have to stay out for another hour, to leave a gap
+	// for writers.
 	files, _ := filepath.Glob(filepath.Join(dir, "*.reader0"))
 	if len(files) != 1 {
 		t.Fatalf("got the files %q, want one for the reader", files)
@@ -69,7 +70,8 @@ func TestReadersWithAWaitLimitSucceedDuringAGapForWriters(t *testing.T) {
 		t.Fatal(err)
 	}
 	flags := []string{"--backend", "file://" + dir, "-s"}
-	// Imitate a waiting dmutex of a version that has no shared locks. The second reader notices it.
+	// Open the lock file repeatedly, as a waiting dmutex of a version without shared locks does.
+	// The second reader notices these attempts.
 	go func() {
 		for ; t.Context().Err() == nil; time.Sleep(20 * time.Millisecond) {
 			if f, err := os.OpenFile(strings.TrimSuffix(files[0], ".v1.reader0"), os.O_RDWR, 0); err == nil {
@@ -77,7 +79,8 @@ func TestReadersWithAWaitLimitSucceedDuringAGapForWriters(t *testing.T) {
 			}
 		}
 	}()
-	// This Acquire is refused if the reader can't watch the file.
+	// Ignore the result: on a system where readers can't watch the lock file, this Acquire is
+	// refused.
 	_, _ = b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "second", TTL: time.Hour, Reader: true})
 	await(t, "gap", func() bool {
 		gaps, _ := filepath.Glob(filepath.Join(dir, "*.gap"))
@@ -104,7 +107,8 @@ func TestNestedReadersNeverWaitForThemselves(t *testing.T) {
 	startWithEnv(t, env, "run", "-s", "a", "--", dmutexPath, "run", "a", "--", "true").wantExit(75, "would wait for itself")
 	startWithEnv(t, env, "run", "a", "--", dmutexPath, "run", "-s", "a", "--", "true").wantExit(75, "would wait for itself")
 
-	// A writer comes between the outer reader and an inner one.
+	// A writer starts to wait after the outer reader has got the lock, and before a nested reader
+	// asks for it.
 	begun := filepath.Join(t.TempDir(), "begun")
 	outer := startWithEnv(t, env, "run", "-s", "a", "--", "sh", "-c", "echo >"+begun+"; while "+dmutexPath+" run -s a -- true; do :; done")
 	awaitFile(t, begun)

@@ -72,8 +72,9 @@ func TestSemaphoreSlotBehavesLikeAnOrdinaryLock(t *testing.T) {
 	wantLines(t, outputOf(t, append(backendFlags(s), "revoke", "a")...), "a  free, but slots of that name are held")
 }
 
-// Status must find a parked slot (one kept without a process) whatever its number, since holders
-// start their search at a random slot, and no process announces a parked one.
+// Status must find a parked slot (one kept without a process) whatever its number. Any slot may be
+// parked, since holders start their search at a random slot, and no process announces a parked
+// slot.
 func TestStatusMentionsAnySlotThatIsParked(t *testing.T) {
 	t.Parallel()
 	for _, flags := range [][]string{backendFlags(startRedis(t)), {"--backend", "sqlite:" + filepath.Join(t.TempDir(), "locks.db")}} {

@@ -11,14 +11,14 @@ import (
 	"time"
 )
 
-// stallThreshold is the shortest pause of the machine that can fail a test whose term is two
-// seconds.
+// stallThreshold is the shortest stall of the machine that can make a test with a two-second TTL
+// fail.
 const stallThreshold = 400 * time.Millisecond
 
 var notCheckedLine = regexp.MustCompile(`(?m)not checked.*$`)
 
-// progressLines matches the lines of go test -v that say nothing about a failure, and would make it
-// hard to find.
+// progressLines matches the progress lines of go test -v, which say nothing about a failure and
+// would bury the lines that do.
 var progressLines = regexp.MustCompile(`(?m)^(=== | *--- PASS: ).*\n`)
 
 // ranInSubprocess runs the calling test in a subprocess, in parallel with other tests, and repeats

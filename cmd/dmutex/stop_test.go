@@ -104,7 +104,8 @@ func TestSignalsReachTheWholeGroup(t *testing.T) {
 		t.Run(sig.String(), func(t *testing.T) {
 			t.Parallel()
 			file := filepath.Join(t.TempDir(), "pid")
-			// A shell without job control makes its background processes ignore SIGINT and SIGQUIT.
+			// The background process installs its own handler with perl, since a shell without job
+			// control makes background processes ignore SIGINT and SIGQUIT.
 			inner := fmt.Sprintf(`exec perl -e "\$SIG{%s} = sub { exit 0 }; \$| = 1; print \"\$\$\n\"; sleep 600" >%s.child`, signalName(sig), file)
 			p := startDmutex(t, runArgs(backendFlags(s), sig.String(), "--", "sh", "-c", fmt.Sprintf("trap 'exit 9' %s; %s & echo $$ >%s; wait", signalName(sig), inner, file))...)
 			pids := awaitShellPIDs(t, file)

@@ -94,7 +94,8 @@ func (s *terminalShell) typeKeys(keys string) {
 	}
 }
 
-// awaitText waits until the terminal shows a text, and returns and forgets everything before it.
+// awaitText waits until the terminal shows text, and returns the output before text. Later calls
+// see only the output after text.
 func (s *terminalShell) awaitText(text string) (before string) {
 	s.t.Helper()
 	await(s.t, fmt.Sprintf("%q on the terminal", text), func() bool {
@@ -130,8 +131,8 @@ func awaitContinued(t *testing.T, pid string) {
 }
 
 // awaitSeparateProcessGroups waits until each dmutex ancestor of the job has left the job's process
-// group, as it does right after the start and after fg. Until then the job may get the signal for
-// Ctrl-C or Ctrl-Z twice.
+// group. dmutex leaves that group right after it starts the job, and again after fg. Until then the
+// job may get the signal for Ctrl-C or Ctrl-Z twice.
 func awaitSeparateProcessGroups(t *testing.T, job string) {
 	t.Helper()
 	const group, session = 2, 3
@@ -215,7 +216,7 @@ func TestStoppedCommandLosesTheLock(t *testing.T) {
 	sh.awaitText("begun")
 	sh.typeKeys(ctrlZ)
 	sh.awaitText("Stopped")
-	// This run succeeds once the term is over.
+	// This run gets the lock once the lease of the suspended run has expired.
 	startDmutex(t, runArgs(backendFlags(s), "a", "--", "true")...).wantExit(0, "")
 	sh.typeKeys("fg; echo co''de $?\n")
 	sh.awaitText("fg; echo")
@@ -254,7 +255,8 @@ func TestJobInAPipelineGetsCtrlZAndOneCtrlC(t *testing.T) {
 	t.Parallel()
 	sh := startShell(t)
 	sh.typeKeys("export DMUTEX_BACKEND=redis://" + startRedis(t).Addr + "\n")
-	// Many programs abort without cleaning up if they get a second SIGINT.
+	// The job counts its SIGINTs. One Ctrl-C must cause exactly one, since many programs abort
+	// without cleaning up if they get a second SIGINT.
 	sh.typeKeys(`dmutex run a -- perl -e '$|=1; $SIG{INT}=sub{$n++}; print "be"."gun $$.\n"; $_=<STDIN>; print "it is $_"; ` +
 		`select(undef,undef,undef,.05) until $n; select(undef,undef,undef,.5); print "got $n times\n"' | (trap "" INT; cat)` + "\n")
 	job := sh.awaitPIDAfter("begun ")
@@ -391,8 +393,8 @@ func TestCtrlCAndCtrlZReachACommandInItsOwnProcessGroup(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sh := startShellWithFileLocks(t)
-			// The handler may run after Ctrl-C has ended cat. A write to the pipe would then end
-			// the job with SIGPIPE.
+			// The signal handler prints to stderr, since it may run after Ctrl-C has ended cat. A
+			// write to stdout, which is the pipe to cat, would then end the job with SIGPIPE.
 			const job = `perl -e '$|=1; $SIG{WINCH}=sub{print STDERR "passed on\n"}; print "begun $$.\n"; sleep 600 while 1'`
 			sh.typeKeys(writeBashScript(t, "dmutex run a -- timeout 600 "+job+rest+"; echo went on") + "\n")
 			pid := sh.awaitPIDAfter("begun ")
@@ -464,8 +466,8 @@ func TestCtrlZSuspendsACommandThatHandlesIt(t *testing.T) {
 	sh.awaitText("continued")
 }
 
-// dmutex must not stop itself when another process pauses the job. Nothing would continue dmutex,
-// and its lock would end.
+// dmutex must not stop itself when another process pauses the job. If it did, nothing would resume
+// dmutex, and its lock would expire.
 func TestExternalStopIsNotMistakenForCtrlZ(t *testing.T) {
 	t.Parallel()
 	sh := startShellWithFileLocks(t)
@@ -474,8 +476,8 @@ func TestExternalStopIsNotMistakenForCtrlZ(t *testing.T) {
 	sh.awaitText("code 7")
 }
 
-// After fg the shell continues a pipeline directly, so the next Ctrl-Z may come before dmutex has
-// run again. It must still suspend the job.
+// On fg the shell itself resumes the processes of a pipeline, so the next Ctrl-Z may arrive before
+// dmutex has been scheduled again. That Ctrl-Z must still suspend the job.
 func TestCtrlZWorksRightAfterFg(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -503,8 +505,8 @@ func TestCtrlZWorksRightAfterFg(t *testing.T) {
 	}
 }
 
-// The signals go to dmutex alone, and no shell continues the job. So dmutex must continue it, even
-// though the job's process group is in the foreground.
+// The test sends SIGTSTP and SIGCONT to dmutex alone, so no shell resumes the job. dmutex must
+// resume the job itself, even though the job's process group is in the foreground.
 func TestSignalsToDmutexPauseAJobInAPipeline(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -105,7 +105,7 @@ func (l *Link) admit(next chunk) (pass bool, s *delayedRequest) {
 	return true, nil
 }
 
-// send passes a chunk to the server. If that fails, forwardAnswers notices it too.
+// send passes a chunk to the server. It ignores a failure, which forwardAnswers also notices.
 func (k chunk) send() {
 	c := k.conn
 	if k.data == nil {
@@ -178,7 +178,7 @@ func (c *conn) forwardAnswers() {
 			}
 		}
 		if pass && n > 0 {
-			c.client.Write(buf[:n]) // if the client has hung up, forwardRequests tells the server
+			c.client.Write(buf[:n]) // ignore errors: forwardRequests handles a client's hang-up
 		}
 		if err != nil {
 			if pass {
@@ -190,7 +190,7 @@ func (c *conn) forwardAnswers() {
 }
 
 // receive decides whether the server's data, or the end of its connection, reaches the client, and
-// how much later. It counts the answers for the faults that wait for one.
+// with what delay. It also counts answers, since some faults are triggered by an answer.
 func (c *conn) receive(data bool) (pass bool, wait time.Duration) {
 	l := c.link
 	l.mu.Lock()

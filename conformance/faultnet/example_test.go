@@ -40,7 +40,7 @@ func harness(addr string) conformance.Harness {
 func Example() {
 	h := harness("127.0.0.1:6379")
 	fmt.Println("late requests:", h.Faults.DelayAfter != nil)
-	fmt.Println("crashes:", h.Faults.Crash != nil) // only you can kill and restart your server
+	fmt.Println("crashes:", h.Faults.Crash != nil) // faultnet can't kill and restart your server
 	// Output:
 	// late requests: true
 	// crashes: false

@@ -23,9 +23,9 @@ import (
 // Harness returns a harness with New, Peer and the faults of the network. It calls open for each
 // client. All clients must use the same store.
 //
-// open makes all of the client's connections through link, registers what has to be closed with
-// t.Cleanup, and returns a pointer or another comparable value. The caller may replace New and Peer
-// by functions that put layers with an Unwrap method over their results.
+// open must make all of the client's connections through link, register its cleanup with t.Cleanup,
+// and return a pointer or another comparable value. The caller may replace New and Peer with
+// functions that wrap the clients in layers, if each layer has an Unwrap method.
 func Harness(open func(t testing.TB, link *Link) backend.Backend) conformance.Harness {
 	n := &network{open: open, clients: make(map[backend.Backend]*Link)}
 	return conformance.Harness{

@@ -53,8 +53,8 @@ func newLink(t testing.TB) *Link {
 }
 
 // DialContext connects to a server through the link, for a client library that takes a dial
-// function. The network may be "unix" too. A server that can't be reached shows as a connection
-// that is reset.
+// function. The network may be "unix" too. If the server can't be reached, the dial still succeeds,
+// and the connection is then reset.
 func (l *Link) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	proxy, err := l.proxy(serverAddr{network, address})
 	if err != nil {
@@ -202,7 +202,7 @@ func (l *Link) hold() (deliver func()) {
 		var last chunk
 		for next, ok := l.nextHeld(); ok; next, ok = l.nextHeld() {
 			if last.data != nil && last.conn != next.conn {
-				last.conn.awaitAnswer(heldAnswerTimeout) // only an answer proves delivery
+				last.conn.awaitAnswer(heldAnswerTimeout) // its answer proves that last has arrived
 			}
 			next.send()
 			last = next
@@ -210,11 +210,11 @@ func (l *Link) hold() (deliver func()) {
 	})
 }
 
-// heldAnswerTimeout limits the wait for a reply before another connection's request is delivered.
+// heldAnswerTimeout is the longest wait for a held request's reply before the next is delivered.
 const heldAnswerTimeout = 50 * time.Millisecond
 
 // nextHeld returns the next held-back chunk. If none is left, or another Hold or Pause is active,
-// it decrements activeHolds and returns false. Until then, new chunks queue behind the old ones.
+// it ends this hold and returns false. While a hold lasts, new chunks queue behind the old ones.
 func (l *Link) nextHeld() (chunk, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

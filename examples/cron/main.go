@@ -13,8 +13,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// MinHold keeps the job locked until hosts with late clocks have tried to start it too. If a host
-// dies during the job, no other host runs the job until the TTL has passed.
+// MinHold keeps the lock after the job ends, so that a host whose clock is behind does not run the
+// same job again. If a host dies during the job, no other host runs the job until the TTL has
+// passed.
 var options = mutex.LockOptions{MinHold: 500 * time.Millisecond, TTL: 2 * time.Second}
 
 func main() { hosts.Main(cron, nil) }

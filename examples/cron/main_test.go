@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/examples/internal/hosts"
 )
 
-// Three hosts start the job in each second, and one of them does it.
+// Every second, three hosts try to run the job, and only one host runs it.
 func TestOneHostRunsEachJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer

@@ -42,7 +42,7 @@ func main() {
 	}
 }
 
-// run locks on the servers, or in memory if there are none.
+// run runs the example with locks on the given servers, or in memory if servers is empty.
 func run(ctx context.Context, out io.Writer, servers string, isNew bool) (err error) {
 	if servers == "" {
 		return showLayers(ctx, out, memory.New(nil))

@@ -22,7 +22,7 @@ func main() { hosts.Main(serve, &mutex.Options{TTL: 2 * time.Second}) }
 func accept(ctx context.Context, h *hosts.Host, order string) error {
 	return h.Locks.Mutex(order).TryDo(ctx, func(ctx context.Context) error {
 		if next, err := nextOrder(); next != order {
-			return err // it was shipped just now
+			return err // another host shipped the order meanwhile, or nextOrder failed
 		}
 		text, _, err := mutex.FromContext(ctx).Export(ctx, 5*time.Second)
 		if err != nil {

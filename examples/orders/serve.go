@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// serve stands in for the consumer of a queue, which calls ship, and a web server, which calls
-// accept. An order that was not shipped is asked for again.
+// serve simulates both a queue consumer, which calls ship, and a web server, which calls accept. It
+// calls accept for the same order again until that order has been shipped.
 func serve(ctx context.Context, h *hosts.Host) error {
 	for range hosts.Every(ctx, 250*time.Millisecond) {
 		messages, err := receiveMessages()

@@ -43,7 +43,7 @@ func main() {
 	}
 }
 
-// run runs the example on the servers, or in memory if there are none.
+// run runs the example with locks on the given servers, or in memory if servers is empty.
 func run(ctx context.Context, out io.Writer, servers string, isNew bool) (err error) {
 	if servers == "" {
 		return runWorkers(ctx, out, memory.New(nil))
@@ -60,7 +60,7 @@ func runWorkers(ctx context.Context, out io.Writer, b backend.Backend) error {
 	var c counter
 	log := &timeline{out: out, begin: time.Now()}
 	ann, err1 := newWorker("ann", true, b, &c, log)
-	bob, err2 := newWorker("bob", false, b, &c, log) // bob will stall, so he renews nothing
+	bob, err2 := newWorker("bob", false, b, &c, log) // no renewals, so his stall loses the lock
 	cid, err3 := newWorker("cid", true, b, &c, log)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
@@ -82,7 +82,7 @@ func runWorkers(ctx context.Context, out io.Writer, b backend.Backend) error {
 			others.Go(func() { w.err = w.work(ctx, nil) })
 		}
 		time.Sleep(stallTime)
-		others.Wait() // a slow machine may take longer
+		others.Wait() // on a slow machine, ann and cid may need more than stallTime
 	})
 	others.Wait()
 	if err := errors.Join(err, ann.err, cid.err); err != nil {

@@ -45,7 +45,8 @@ func balanceOf(account string) (int, error) {
 	return balance, nil
 }
 
-// recordTransfer adds a transfer in one write, so a host that dies has done all of it or nothing.
+// recordTransfer appends a transfer to the ledger in a single write, so a host that dies can't
+// leave half a transfer.
 func recordTransfer(from, to string, amount int) error {
 	f, err := os.OpenFile(ledgerFile(), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {

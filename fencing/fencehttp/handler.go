@@ -12,12 +12,12 @@ import (
 
 // Options tune a Handler. Nil and the zero value are good defaults.
 type Options struct {
-	// MaxBody bounds the body of a fenced request, in bytes; a larger one is
-	// refused with 413. Zero means 1 MiB. Bodies are read before the gate is
-	// entered, so that a client that stalls does not keep others out.
+	// MaxBody limits the size of a fenced request's body, in bytes. A larger body is refused with
+	// 413. Zero means 1 MiB. The handler reads the whole body before it enters the gate, so that a
+	// stalled client does not block other requests.
 	//
-	// If it is negative, bodies are not bounded, and the next handler reads them
-	// inside the gate. The server then needs a ReadTimeout.
+	// If MaxBody is negative, there is no limit, and the next handler reads the body inside the
+	// gate. The server then needs a ReadTimeout.
 	MaxBody int64
 }
 

@@ -1,6 +1,6 @@
-// Package bypass deals with optional calls that skip a wrapper (a layer) and go straight to the
-// backend below it. It helps backend.Resolve to detect such calls, and to tell a session when one
-// has done harm.
+// Package bypass deals with calls of optional methods that skip a wrapper (a layer) and go straight
+// to the backend below it. It helps backend.Resolve to detect such calls, and to tell a session
+// when such a call has done harm.
 package bypass
 
 import (
@@ -9,20 +9,20 @@ import (
 	"reflect"
 )
 
-// Safe, as the first field of a struct, declares that calls may skip the struct without harm, and
+// Safe marks a struct whose first field it is. It declares that calls may skip the struct, and
 // that the struct calls the layers below it through a backend.Stack. It is a field and not a
 // method, so a type that embeds such a struct does not inherit the declaration.
 type Safe struct{}
 
-// IsSafe reports whether the type of v declares itself Safe.
+// IsSafe reports whether v is a struct, or a pointer to a struct, whose first field has type Safe.
 func IsSafe(v any) bool {
 	s := reflect.Indirect(reflect.ValueOf(v))
 	return s.Kind() == reflect.Struct && s.NumField() > 0 && s.Field(0).Type() == reflect.TypeFor[Safe]()
 }
 
-// Inherited reports whether v embeds a type that implements T. Reflection can't tell whether v
-// overrides the promoted methods. from is the embedded value, or nil if that value is nil or
-// unexported.
+// Inherited reports whether v embeds a type that implements T. It returns true even if v overrides
+// the promoted methods, since reflection can't detect that. from is the embedded value, or nil if
+// that value is nil or unexported.
 func Inherited[T any](v any) (from any, ok bool) {
 	s, t := reflect.Indirect(reflect.ValueOf(v)), reflect.TypeFor[T]()
 	if s.Kind() != reflect.Struct {
@@ -34,7 +34,9 @@ func Inherited[T any](v any) (from any, ok bool) {
 		}
 		field, err := s.FieldByIndexErr(f.Index)
 		if field.Kind() == reflect.Struct && field.CanAddr() {
-			field = field.Addr() // a copy would lack the pointer's methods, and race with them
+			// Use a pointer: a copy of the struct would lack the pointer methods, and making the
+			// copy would race with calls of those methods.
+			field = field.Addr()
 		}
 		if err == nil && field.CanInterface() && !field.IsZero() {
 			return field.Interface(), true
@@ -50,14 +52,15 @@ var ErrBypassed = errors.New("the call bypassed a layer")
 type reportKey struct{}
 type trustKey struct{}
 
-// Trust returns a context that turns off the checks for calls that bypass a layer, so that the
-// checks hide no fault from the conformance suite.
+// Trust returns a context that turns off the detection of calls that bypass a layer. The
+// conformance suite uses it, since that detection could otherwise hide a fault from the suite.
 func Trust(ctx context.Context) context.Context { return context.WithValue(ctx, trustKey{}, true) }
 
 // Trusted reports whether ctx comes from Trust.
 func Trusted(ctx context.Context) bool { return ctx.Value(trustKey{}) != nil }
 
-// WithReport returns a context on which Report calls f, even from below layers and quorums.
+// WithReport returns a context that carries f. Report calls f when it gets that context, even in a
+// backend that is wrapped in layers or a quorum.
 func WithReport(ctx context.Context, f func(key string, err error)) context.Context {
 	return context.WithValue(ctx, reportKey{}, f)
 }

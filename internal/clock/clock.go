@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// minSuspension is the shortest suspension that counts. The rounding in backend.Drift covers
-// shorter ones.
+// minSuspension is the shortest suspension of the machine that a Clock detects. The rounding in
+// backend.Drift leaves enough margin for shorter suspensions.
 const minSuspension = time.Millisecond
 
-// Clock gives times as durations since New: a time.Time is three times as large, and slower to
-// compare. Only differences between its readings mean anything.
+// Clock represents times as durations since New, because a time.Time is three times as large and
+// slower to compare. Only differences between a Clock's readings are meaningful.
 type Clock struct {
 	base          time.Time
 	baseUnixNano  int64
@@ -22,7 +22,7 @@ type Clock struct {
 	mu         sync.Mutex // held while changing the fields below
 	cacheValid atomic.Bool
 	ahead      atomic.Int64 // WallAhead at the last call of readSuspended
-	suspended  atomic.Int64 // the result of that call
+	suspended  atomic.Int64 // the result of the last call of readSuspended
 }
 
 // New starts a clock.
@@ -39,8 +39,8 @@ type Moment struct {
 	Suspended time.Duration // the total time for which the machine has been suspended
 }
 
-// After returns the monotonic time at which d has passed since m, counting the time for which the
-// machine was suspended between m and now. A suspension makes the result earlier.
+// After returns the monotonic time at which d will have passed since m. The monotonic clock stops
+// while the machine is suspended, so After subtracts any suspension between m and now.
 func (m Moment) After(d time.Duration, now Moment) time.Duration {
 	if slept := now.Suspended - m.Suspended; slept >= minSuspension {
 		return m.At + d - slept
@@ -67,9 +67,9 @@ func (c *Clock) WallAhead(now time.Time) time.Duration {
 	return time.Duration(now.UnixNano()-c.baseUnixNano) - now.Sub(c.base)
 }
 
-// suspendedFor returns the suspended time, given how far the wall clock is ahead. Reading the boot
-// clock takes several system calls. Only a suspension or a clock step changes the offset between
-// the wall and monotonic clocks, so it is read only then.
+// suspendedFor returns how long the machine has been suspended. ahead is the wall clock's lead over
+// the monotonic clock, which changes only with a suspension or a clock step. Reading the boot clock
+// takes several system calls, so the result is cached until ahead changes.
 func (c *Clock) suspendedFor(ahead time.Duration) time.Duration {
 	if moved := ahead - time.Duration(c.ahead.Load()); !c.cacheValid.Load() || moved.Abs() >= minSuspension {
 		c.mu.Lock()

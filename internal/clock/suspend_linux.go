@@ -14,8 +14,9 @@ const (
 // suspendedSinceBoot returns CLOCK_BOOTTIME − CLOCK_MONOTONIC: the time that the machine has been
 // suspended since it was booted (clock_gettime(2)).
 //
-// A thread may be preempted between two readings. So each try reads the boot clock between two
-// readings of the monotonic clock, and the try in which those two are closest is used.
+// If the thread is preempted between reading the two clocks, the difference is wrong. So it tries
+// several times, reading the monotonic clock both before and after the boot clock, and uses the try
+// that took the least time.
 func suspendedSinceBoot(time.Duration) time.Duration {
 	var best time.Duration
 	for try, narrow := 0, time.Duration(0); try < 10; try++ {

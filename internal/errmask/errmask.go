@@ -1,4 +1,5 @@
-// Package errmask hides causes of an error that its receiver would misread.
+// Package errmask hides selected wrapped errors from errors.Is, where a caller would misinterpret
+// them.
 package errmask
 
 import (
@@ -7,7 +8,8 @@ import (
 	"slices"
 )
 
-// Errors returns an error that matches all that err matches, except the targets.
+// Errors wraps err so that errors.Is no longer finds the targets in it, but still finds everything
+// else.
 func Errors(err error, targets ...error) error { return &maskedError{err, targets} }
 
 // Context masks context errors in err, so that the time-out of a library or a backend is not

@@ -1,6 +1,6 @@
-// Package errtext removes keys and addresses from the text of a cause, for an outer error that
-// already names the key or the server. It works on texts, since any layer may have wrapped the
-// cause with fmt.Errorf.
+// Package errtext removes keys and addresses from the message of a wrapped error, when the outer
+// error already names the key or the server. It edits strings instead of error values, since any
+// layer may have wrapped the error with fmt.Errorf.
 package errtext
 
 import (
@@ -11,16 +11,17 @@ import (
 )
 
 var (
-	// callPrefix matches the beginning of a backend.Error or a backend.QuorumError. It also matches
-	// a word before it, which shows that the verb is a part of somebody else's sentence.
+	// callPrefix matches the beginning of the text of a backend.Error or a backend.QuorumError. Its
+	// first group captures the end of any word just before the verb. Such a word means that the
+	// verb belongs to some other error's sentence.
 	callPrefix = regexp.MustCompile(`(\w[ -])?\b(?:lock|unlock|acquire|wait|renew|park|release) ("(?:[^"\\]|\\.)*")(?:: | on )`)
 
 	// socketPrefix matches the beginning of a net.OpError.
 	socketPrefix = regexp.MustCompile(`\b((?:dial|read|write) (?:tcp[46]?|unix)) (?:\S*->)?(\S+): `)
 )
 
-// WithoutKey removes the verb and the key from each message in text that is about key. It keeps the
-// node's name.
+// WithoutKey removes prefixes such as `acquire "key": ` from the error messages in text, if they
+// name the given key. It keeps the name of a node that follows such a prefix.
 func WithoutKey(text, key string) string {
 	quoted := strconv.Quote(key)
 	if !strings.Contains(text, quoted) {

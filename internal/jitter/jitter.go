@@ -1,6 +1,6 @@
-// Package jitter derives random durations from the owner of an attempt, which is random itself. The
-// owners are thus an attempt's only source of randomness, and a simulation that chooses them can
-// replay it.
+// Package jitter derives pseudo-random durations from an attempt's Owner, which is itself a random
+// string. An attempt thus has no other source of randomness, so a simulation can replay the attempt
+// exactly by choosing the same owners.
 package jitter
 
 import (

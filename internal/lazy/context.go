@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// Context behaves like an ordinary context, which it creates when Done is called or when it finds
-// that it has ended. If it has ended for several reasons by then, Err returns any one of them.
+// Context behaves like a standard context, but creates the underlying context only when Done is
+// called, or when a method finds that the Context has ended. If the Context has ended for several
+// reasons by then, Err may report any of them.
 type Context struct {
 	parent   context.Context
 	deadline time.Time // zero if only the parent's deadline applies
@@ -74,7 +75,8 @@ func (c *Context) Err() error {
 	return c.ordinaryLocked().Err()
 }
 
-// Value asks the ordinary context, since context.Cause finds the cause through Value.
+// Value delegates to c.ordinary once that exists, and to the parent until then. context.Cause calls
+// Value, and would otherwise miss the cause that c.ordinary holds.
 func (c *Context) Value(key any) any {
 	c.mu.Lock()
 	made := c.ordinary
@@ -85,7 +87,8 @@ func (c *Context) Value(key any) any {
 	return c.parent.Value(key)
 }
 
-// String keeps loggers and mocks that print a context from reading its fields without the mutex.
+// String returns a fixed text. Without it, a logger or mock that prints c would read c's fields
+// without holding the mutex.
 func (c *Context) String() string { return "lazy.Context" }
 
 // ordinaryLocked returns the ordinary context, and creates it if necessary. c.mu must be held.

@@ -17,9 +17,9 @@ func withoutValues(ctx context.Context) context.Context {
 	}
 }
 
-// Keep wraps child so that Is reports it as lazy if parent is lazy. child must differ from parent
-// only by added values. Without Keep, context.WithValue hides that a context is lazy, which costs
-// some speed.
+// Keep wraps child so that Is returns true for the result if it does for parent. child must be
+// parent with only values added. Without Keep, Is returns false after a context.WithValue, which
+// costs some speed.
 func Keep(parent, child context.Context) context.Context {
 	if !Is(parent) || child == parent {
 		return child
@@ -34,5 +34,6 @@ type valuesContext struct {
 
 func (k *valuesContext) EndsWith() context.Context { return k.parent }
 
-// String keeps loggers and mocks that print a context from reading its fields.
+// String returns a fixed text. Without it, a logger or mock that prints k would read k's fields by
+// reflection.
 func (k *valuesContext) String() string { return "lazy.Context" }

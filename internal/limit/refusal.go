@@ -14,8 +14,8 @@ var ErrBusy = errors.New("not sent, since earlier requests are still waiting for
 // errStoreBehind is the form of ErrBusy for a store that is still answering.
 const errStoreBehind = busyError("not sent, since the store is behind with the requests of this process")
 
-// ErrWindowFull is the ErrBusy that is returned when the store is still answering, and the user can
-// raise the limit with mutex.Options.MaxInFlight.
+// ErrWindowFull is the form of ErrBusy for a full window while the store is still answering. Its
+// text names mutex.Options.MaxInFlight, with which the user can raise the limit.
 var ErrWindowFull = fmt.Errorf("%w (see mutex.Options.MaxInFlight)", errStoreBehind)
 
 // busyError is ErrBusy with a text that says what was observed.
@@ -32,8 +32,8 @@ func (l *Limiter) Refusal() error {
 	defer l.mu.Unlock()
 	silence := l.silenceLocked()
 	switch {
-	// Callers of a limiter made by Fixed need not call Answered, so the lack of answers says
-	// nothing about the store.
+	// Don't blame the store if a limiter made by Fixed has seen no answer: its callers need not
+	// call Answered.
 	case l.limitsConnections() && l.lastAnswer.IsZero():
 		return ErrBusy
 	case silence > MaxPeriod:

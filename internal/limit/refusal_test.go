@@ -25,7 +25,7 @@ func TestRefusalBlamesABacklogOnlyWhileAnswersArrive(t *testing.T) {
 			wantText(behind.Error())
 			slot.Leave()
 
-			time.Sleep(time.Hour) // idle time does not count as silence
+			time.Sleep(time.Hour) // time without requests does not count as the store's silence
 			slot, _ = l.Enter(t.Context(), Ordinary)
 			wantText(ErrBusy.Error())
 			time.Sleep(3 * time.Second)

@@ -12,12 +12,13 @@ import (
 type Setting struct {
 	window int
 
-	// Each node of a quorum needs its own window, or a silent node would take the slots of the
-	// others.
+	// Each adaptive limiter gets its own replacement, so that each node of a quorum has its own
+	// window. With a shared window, an unresponsive node would use up the other nodes' slots.
 	replacements sync.Map // maps each adaptive *Limiter to the *Limiter that replaces it
 }
 
-// NewSetting interprets mutex.Options.MaxInFlight.
+// NewSetting converts mutex.Options.MaxInFlight to a Setting. Zero gives nil, which keeps the
+// adaptive limit, and a negative value means no limit.
 func NewSetting(maxInFlight int) *Setting {
 	switch {
 	case maxInFlight == 0:
@@ -28,8 +29,8 @@ func NewSetting(maxInFlight int) *Setting {
 	return &Setting{window: maxInFlight}
 }
 
-// Apply returns the limiter to use in place of adaptive. It differs only in that its window never
-// changes.
+// Apply returns the limiter to use instead of adaptive: a limiter with the same options, but with
+// the fixed window of s. If s is nil, Apply returns adaptive itself.
 func (s *Setting) Apply(adaptive *Limiter) *Limiter {
 	if s == nil {
 		return adaptive
@@ -44,7 +45,7 @@ func (s *Setting) Apply(adaptive *Limiter) *Limiter {
 
 type settingKey struct{}
 
-// WithSetting returns a context for the calls of a session that has s.
+// WithSetting returns a context that carries s, for use in a session's calls.
 func WithSetting(ctx context.Context, s *Setting) context.Context {
 	return context.WithValue(ctx, settingKey{}, s)
 }

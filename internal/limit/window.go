@@ -20,14 +20,14 @@ const (
 // is also the maximum number of renewals in flight to a store that does not answer.
 const openRenewalSlots = 2 * minOpenWindow
 
-// The times of an adaptive window, in periods.
+// These are the time limits of an adaptive window, measured in periods.
 const (
 	// periodsUntilLate is the number of periods without an answer after which a renewal counts as
 	// late, or the store as unresponsive. A store that is known to be slow gets extra time.
 	periodsUntilLate = 2
 
-	// maxStoreDelayPeriods caps window.storeDelayPeriods, and with it the extra time that a slow
-	// store gets, so that a late renewal can still be retried.
+	// maxStoreDelayPeriods caps window.storeDelayPeriods, and so the extra time that a slow store
+	// gets. Without the cap, a renewal could count as late only when no time is left to retry it.
 	maxStoreDelayPeriods = 3
 
 	// calmPeriodsToReopen is the number of periods without a queued request after which a closed
@@ -75,8 +75,8 @@ const (
 	// answers them quickly.
 	stateOnTrial
 
-	// stateClosed keeps the window narrow. It follows stateOnTrial if the store answered those few
-	// requests quickly, which shows that our own backlog made the renewal late.
+	// stateClosed keeps the window narrow. It follows stateOnTrial if the store answered the
+	// trial's requests quickly, which shows that our own backlog had made the renewal late.
 	stateClosed
 )
 
@@ -98,20 +98,21 @@ type window struct {
 
 	lastAnswerPeriod int
 
-	// silent is set when requests stop counting because the store answers nothing. The next answer
-	// clears it.
+	// silent is set when the store has stopped answering, and its overdue requests no longer count
+	// against the window. The next answer clears it.
 	silent bool
 
 	state          windowState
-	lastBusyPeriod int // the last period with a late renewal, or a request that was held back
+	lastBusyPeriod int // the last period in which a renewal was late or a request was queued
 
 	// storeDelayPeriods is the store's latency without a backlog, in whole periods. It is usually
 	// zero.
 	storeDelayPeriods int
 }
 
-// size returns the usual size of the window. Answers widen it, however long they took, so that it
-// does not cap the throughput of a store that has room.
+// size returns the window's size, before sizeFor adjusts it for a class. Recent answers widen the
+// window, even slow answers, so that the window does not cap the throughput of a store with spare
+// capacity.
 func (w *window) size() int {
 	switch w.state {
 	case stateOnTrial:
@@ -136,9 +137,9 @@ func (w *window) sizeFor(c Class) int {
 }
 
 // hasEnoughPolls reports whether further polls would only lengthen the backlog of an overloaded
-// store. A narrowed window that is half full already keeps the store busy, and acquiring a free
-// lock then takes half as long as with a full window. A few polls are always allowed, so that other
-// requests can't starve them.
+// store. That is so once a narrowed window is half full, which already keeps the store busy. If
+// polls filled the whole window, acquiring a free lock would take twice as long. A few polls are
+// always allowed, so that other requests can't starve polling.
 func (w *window) hasEnoughPolls() bool {
 	isHalfFull := w.countedRequests.total() >= max(w.size(), minOpenWindow)/2
 	return w.state == stateClosed && isHalfFull && w.countedRequests[Poll] >= minClosedWindow
@@ -147,8 +148,8 @@ func (w *window) hasEnoughPolls() bool {
 // add counts a request that is sent now. inFlight is the number of requests in flight, including
 // this request.
 func (w *window) add(c Class, inFlight int) *cohort {
-	// The limit is doubled because renewals have a separate window, in addition to the window for
-	// other requests.
+	// A closed window allows twice minClosedWindow requests in flight, because renewals have their
+	// own slots in addition to the slots for other requests.
 	crowded := inFlight > 2*minClosedWindow
 	newest := w.cohortWithRoom(crowded)
 	newest.requests[c]++
@@ -156,7 +157,8 @@ func (w *window) add(c Class, inFlight int) *cohort {
 	return newest
 }
 
-// cohortWithRoom returns the newest cohort, or begins one.
+// cohortWithRoom returns the cohort for a new request. It reuses the newest cohort if that is from
+// this period, is not full, and has sentUnderLoad == crowded. Otherwise it starts a new cohort.
 func (w *window) cohortWithRoom(crowded bool) *cohort {
 	if n := len(w.cohorts); n > 0 {
 		newest := w.cohorts[n-1]
@@ -179,16 +181,18 @@ func (w *window) remove(c Class, from *cohort) {
 }
 
 // noteAnswer records that the store has answered a request of the cohort, which may end
-// stateOnTrial. It also stops counting the requests of older cohorts. A later request has overtaken
-// them, so they are hung or on slow keys, and not in a queue that would delay a renewal.
+// stateOnTrial. It also stops counting older cohorts against the window. The answered request has
+// overtaken those older requests, so they must be hung or on slow keys. They are not in a queue
+// that would delay a renewal.
 func (w *window) noteAnswer(c Class, of *cohort) {
 	took := w.wholePeriodsSince(of.period)
 	if c == Renewal {
 		// Lower the estimate of the store's latency to this renewal's duration. The duration is
 		// rounded up, so that one lucky answer does not reset the estimate.
 		w.storeDelayPeriods = min(w.storeDelayPeriods, w.period-of.period)
-		// Count the time in which the store answered nothing as the store's own latency, since it
-		// was not working off a backlog then.
+		// Raise the estimate to the time for which this renewal waited while the store answered
+		// nothing. That wait was the store's own latency, since a store with a backlog keeps
+		// answering.
 		w.noteStoreDelay(min(took, w.wholePeriodsSince(w.lastAnswerPeriod)))
 	}
 	switch {
@@ -197,8 +201,8 @@ func (w *window) noteAnswer(c Class, of *cohort) {
 		w.noteStoreDelay(took)
 	case of.isProbe && w.state == stateOnTrial:
 		w.state = stateClosed
-		// Forget the answers to the backlog, or they would widen the window and bring the backlog
-		// back.
+		// Reset the count, which includes the many answers to backlogged requests. Otherwise those
+		// answers would widen the window, and the backlog would return.
 		w.recentAnswers = 0
 	}
 
@@ -279,12 +283,12 @@ func (w *window) endPeriod(holdsBack bool) {
 	}
 }
 
-// wholePeriodsSince returns the number of periods that lie between the given one and the current
-// one.
+// wholePeriodsSince returns the number of periods between the given period and the current period,
+// counting neither.
 func (w *window) wholePeriodsSince(period int) int { return max(w.period-period-1, 0) }
 
-// keepsAnswering reports whether the store has answered in the last period, as one that works off a
-// backlog does.
+// keepsAnswering reports whether the store has answered in the current or the previous period. A
+// store that is merely working through a backlog does so.
 func (w *window) keepsAnswering() bool { return w.wholePeriodsSince(w.lastAnswerPeriod) == 0 }
 
 // isLate reports whether a request that has waited since the given period is overdue.
@@ -298,8 +302,8 @@ func (w *window) hasLateRenewal(c *cohort) bool {
 	return c.sentUnderLoad && c.requests[Renewal] > 0 && w.isLate(c.period)
 }
 
-// isSlowUnderLightLoad reports whether a request of the cohort has taken a whole period, with few
-// others in its way.
+// isSlowUnderLightLoad reports whether a request of the cohort has been in flight for a whole
+// period, although few other requests were in flight when it was sent.
 func (w *window) isSlowUnderLightLoad(c *cohort) bool {
 	return !c.sentUnderLoad && c.requests.total() > 0 && w.wholePeriodsSince(c.period) > 0
 }

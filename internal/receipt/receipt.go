@@ -38,15 +38,18 @@ func (r *Receipt) Value(k any) any {
 // EndsWith returns the parent context, which decides when r ends. It lets lazy.Is see through r.
 func (r *Receipt) EndsWith() context.Context { return r.Context }
 
-// String keeps loggers and mocks that print a context from reading its fields.
+// String returns a fixed text. Without it, a logger or mock that prints the context would read the
+// Receipt's fields by reflection.
 func (r *Receipt) String() string { return "receipt.Receipt" }
 
-// Gone reports whether a backend was called exactly once, and found the lease gone. That is a loss
-// if the lease was granted, and no earlier Release can have freed it.
+// Gone reports whether the backend's Release was called exactly once, and found the lease already
+// gone. The caller may treat that as a lost lock only if it knows both that the lease was granted
+// and that no earlier Release freed it.
 func (r *Receipt) Gone() bool { return r.gone.Load() && r.calls.Load() == 1 }
 
-// Begin counts a call of Release. A backend calls it before it sends anything. The result is nil
-// if the caller wants no receipt, or if the call is not the first.
+// Begin counts a call of Release, and returns the Receipt in ctx. A backend calls Begin before it
+// sends anything. The result is nil if ctx has no Receipt, or if Begin was already called for that
+// Receipt.
 func Begin(ctx context.Context) *Receipt {
 	r, ok := ctx.Value(contextKey{}).(*Receipt)
 	if !ok || r.calls.Add(1) > 1 {
@@ -55,8 +58,9 @@ func Begin(ctx context.Context) *Receipt {
 	return r
 }
 
-// NoteGone records that the store did not have the lease, and that no request of this call can have
-// freed it, not even a copy that a client library has sent by itself. r may be nil.
+// NoteGone records that the store did not have the lease. Call it only if this Release is certain
+// not to have freed the lease itself, even through a client library's automatic retry. r may be
+// nil.
 func (r *Receipt) NoteGone() {
 	if r != nil {
 		r.gone.Store(true)

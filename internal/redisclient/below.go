@@ -9,14 +9,16 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// maxDepth ends the search in a wrapper that embeds itself.
+// maxDepth limits how deep Below searches, so that a wrapper that embeds itself causes no endless
+// loop.
 const maxDepth = 16
 
-// Below returns the *Client, *ClusterClient, *Ring or *AutoPipeliner of go-redis that client is, or
-// that it embeds at any depth. It returns nil if there is none, or more than one.
+// Below unwraps client to a go-redis *Client, *ClusterClient, *Ring or *AutoPipeliner: either
+// client itself, or a value embedded in it at any depth. It returns nil if there is no such value,
+// or more than one.
 //
-// It calls no method of client, since a mock may not expect that. A wrapper can override any method
-// and send elsewhere, so the result must never decide who holds a lock.
+// Below calls no method of client, since a mock may not expect the call. A wrapper can override any
+// method and send commands to another server, so never use the result to decide who holds a lock.
 func Below(client goredis.Scripter) goredis.UniversalClient {
 	v := reflect.ValueOf(client)
 	for range maxDepth {
@@ -38,15 +40,16 @@ func Below(client goredis.Scripter) goredis.UniversalClient {
 	return nil
 }
 
-// asGoRedisClient returns nil unless v is a client that go-redis has made. A mock may embed a nil
-// or zero one.
+// asGoRedisClient returns v if it is a client made by a go-redis constructor, and otherwise nil.
+// That excludes the nil or zero-valued client that a mock may embed.
 func asGoRedisClient(v reflect.Value) goredis.UniversalClient {
 	if v.Kind() != reflect.Pointer || v.IsNil() || !v.CanInterface() {
 		return nil
 	}
 	switch c := v.Interface().(type) {
 	case *goredis.Client, *goredis.ClusterClient, *goredis.Ring, *goredis.AutoPipeliner:
-		// Read only one field, since others change while the client is in use.
+		// Reject a zero-valued client. Check only its first field, since other fields change while
+		// the client is in use.
 		if !v.Elem().Field(0).IsZero() {
 			return c.(goredis.UniversalClient)
 		}
@@ -70,9 +73,9 @@ func embeddedClient(wrapper reflect.Value) (found reflect.Value) {
 	return found
 }
 
-// Address returns the Options.Addr of the *Client below an AutoPipeliner, or false if a cluster is
-// below it. It sends nothing: a *Client begins a transaction without keys locally, and a cluster
-// refuses one.
+// Address returns the Options.Addr of the *Client that an AutoPipeliner wraps, or false if it wraps
+// a cluster client. It finds out by calling Watch without keys, which sends no request: a *Client
+// starts such a transaction locally, and a cluster client refuses it.
 func Address(piped *goredis.AutoPipeliner) (addr string, single bool) {
 	_ = piped.Watch(context.Background(), func(tx *goredis.Tx) error {
 		addr, _, _ = strings.Cut(strings.TrimPrefix(tx.String(), "Redis<"), " db:")

@@ -1,12 +1,13 @@
-// Package repair lets a backend ask a session to repeat a Park, which keeps a key locked without
-// renewals, or to end it.
+// Package repair lets a backend ask a session to repeat a Park, or to release the parked lease.
+// (Park keeps a key locked without renewals.)
 //
-// A single server keeps a parked lease without help, so the session normally forgets it. But a node
-// of a quorum may restart without its data, and gets the lease back only from another Park. The
-// request travels in the context, so it passes every layer, even a layer that hides what it wraps.
+// A single server keeps a parked lease without help, so the session normally forgets the lease. But
+// a node of a quorum may restart without its data, and gets the lease back only from another Park.
+// The backend asks through the context, which passes every layer, even a layer that hides the
+// backend that it wraps.
 //
 // Backends use backend.RepeatPark and ReleaseAfterPark. Published modules import this package, so
-// its names have to stay.
+// its exported names must not change.
 package repair
 
 import (

@@ -21,7 +21,8 @@ func For(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Later returns d, or one nanosecond if d is not positive. Use it for a timer that may be due at
-// once. In a testing/synctest bubble, Go 1.26 runs such timers on their callers' threads with a
-// shared race detector context, and crashes when two run at the same time (golang/go#78156).
+// Later returns d, or one nanosecond if d is not positive. Pass a timer's duration through Later if
+// it may be zero or negative, to avoid a bug in Go 1.26 (golang/go#78156). In a testing/synctest
+// bubble, a timer that is due at once runs on its caller's thread with a shared race detector
+// context, and the runtime crashes if two such timers run at the same time.
 func Later(d time.Duration) time.Duration { return max(d, 1) }

@@ -12,12 +12,12 @@ import (
 	"sync/atomic"
 )
 
-// The limits of one Budget. Package telemetry documents them, and promises fewer than 400 spans for
-// a call.
+// These are the limits of one Budget. Package telemetry documents them, and promises fewer than 400
+// spans for a call.
 //
 // A Lock has two spans for each key, and so makes at most 2*MaxKeys + MaxCalls + MaxWaits +
-// MaxFailures = 216. An Unlock makes at most MaxKeys + MaxCalls + MaxFailures = 168. A Do is both,
-// so the sum has to keep the promise.
+// MaxFailures = 216. An Unlock makes at most MaxKeys + MaxCalls + MaxFailures = 168. A Do includes
+// a Lock and an Unlock, so the sum of those two numbers must stay below 400.
 const (
 	MaxKeys     = 32  // keys or slots that have spans of their own
 	MaxCalls    = 128 // calls of the backend and of a quorum's nodes
@@ -66,8 +66,8 @@ func Of(ctx context.Context) (context.Context, *Budget) {
 	return With(ctx, b), b
 }
 
-// Share returns a context under which all work has one Budget. That is the Budget of ctx, if it has
-// one.
+// Share returns a context that has a Budget, so that all work under it shares that Budget. It keeps
+// ctx's Budget if there is one, and otherwise adds a new Budget.
 func Share(ctx context.Context) context.Context {
 	ctx, _ = Of(ctx)
 	return ctx

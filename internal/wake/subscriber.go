@@ -51,22 +51,23 @@ type Config struct {
 	// ends with Inbox is an inbox too.
 	Inbox string
 
-	// Undelivered, if set, gets the messages of the inbox whose waiter has left.
+	// Undelivered, if set, is called with each inbox message that is addressed to a waiter that has
+	// left.
 	Undelivered func(Message)
 
 	// Go starts a goroutine. The owner of the Subscriber waits for that goroutine to end.
 	Go func(func())
 
 	// ClosedConns returns how many connections the Redis client has closed. When the number
-	// changes, another server may answer at the address, so the subscription is renewed.
+	// changes, the Subscriber subscribes again, since the address may now lead to another server.
 	ClosedConns func() uint32
 
 	// Heartbeat is the interval between checks of the connection. Zero means 3 s.
 	Heartbeat time.Duration
 
 	// SpareBeats is the number of heartbeats for which a healthy connection stays open after its
-	// last channel was dropped. It is ignored the first time that the Subscriber runs, since the
-	// Subscriber may belong to a backend that is used once and never closed.
+	// last channel was dropped. It applies only from the Subscriber's second run on. Otherwise a
+	// backend that is used once and never closed would keep an idle connection open for that long.
 	SpareBeats int
 }
 
@@ -122,9 +123,9 @@ func (s *Subscriber) run() {
 	end()
 }
 
-// serve uses one connection until it is not needed, or until it has to be replaced. The returned
-// end closes it. serve closes the previous connection, with endLast, only after the new connection
-// has subscribed. Otherwise messages would be lost in between.
+// serve runs one connection until that connection is no longer needed or has to be replaced. The
+// returned function end closes it. serve calls endLast, which closes the previous connection, only
+// after subscribing on the new connection, so that no message is lost in between.
 func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	connections := s.ClosedConns()
@@ -160,7 +161,8 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 		case <-tick.C:
 			silent := !heard.Swap(false)
 			unanswered := pinged && silent
-			// If a connection was closed, another server may answer at the address by now.
+			// Treat our connection as stale also if the client has closed any connection meanwhile,
+			// since the address may now lead to another server.
 			stale := unanswered || s.ClosedConns() != connections
 			idle := s.dropIdle()
 			unusedBeats++
@@ -185,9 +187,9 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 	}
 }
 
-// receive delivers what arrives, until ctx ends or the client is closed. go-redis connects and
-// subscribes again by itself. The confirmations wake all waiters then, since they may have missed
-// messages.
+// receive delivers incoming messages until ctx ends or the client is closed. After a connection
+// failure, go-redis reconnects and resubscribes by itself. The server's confirmations of those
+// subscriptions then wake all waiters, which may have missed messages.
 func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard, broken *atomic.Bool) {
 	const first = 50 * time.Millisecond
 	for pause := first; ctx.Err() == nil; {
@@ -248,7 +250,8 @@ func (s *Subscriber) deliver(received any) {
 	}
 }
 
-// confirm wakes the waiters of a channel, since they may have missed messages before.
+// confirm marks a channel's subscription as live. It wakes the channel's waiters, since they may
+// have missed messages before the server confirmed the subscription.
 func (s *Subscriber) confirm(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -258,8 +261,8 @@ func (s *Subscriber) confirm(name string) {
 	}
 }
 
-// routeMessage passes m to its waiters. It returns false for a message of the inbox whose waiter
-// has left.
+// routeMessage passes m to its waiters. It returns false if m came on the inbox channel, and is
+// addressed to a waiter that has left.
 func (s *Subscriber) routeMessage(m Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -319,9 +322,10 @@ func (s *Subscriber) maxIdleHeartbeats() int {
 	return s.SpareBeats
 }
 
-// stopNow stops the Subscriber after go-redis has reported a closed client. It wakes the waiters,
-// whose next requests get that error too. The next waiter starts the Subscriber again, since
-// go-redis gives the same error when it has only replaced its client for a sentinel.
+// stopNow stops the Subscriber after go-redis has returned ErrClosed. It wakes the waiters, so that
+// their next requests get ErrClosed too. The stop is not final, since go-redis also returns
+// ErrClosed when it has merely replaced its client for a sentinel. So the next waiter starts the
+// Subscriber again.
 func (s *Subscriber) stopNow() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -348,7 +352,8 @@ func (s *Subscriber) stopIfUnused() bool {
 	return !s.running
 }
 
-// Waiters returns how many waiters a channel has, and whether they get its messages now.
+// Waiters returns the number of waiters on the named channel, and whether they currently receive
+// the channel's messages.
 func (s *Subscriber) Waiters(name string) (n int, live bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// Waiter waits for messages. Its methods are for one goroutine.
+// Waiter waits for messages. It is not safe for concurrent use.
 type Waiter struct {
 	s        *Subscriber
 	address  string
@@ -41,7 +41,7 @@ func (s *Subscriber) Listen(ctx context.Context, address string, channels ...str
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w.messages = nil // the caller is about to read the state anyway
+	w.messages = nil // discard earlier messages: the caller reads the current state next
 	select {
 	case <-w.woken:
 	default:
@@ -80,15 +80,17 @@ func (s *Subscriber) join(address string, channels []string) (*Waiter, error) {
 	return w, nil
 }
 
-// Live reports whether the waiter gets all messages from now on.
+// Live reports whether all of the waiter's subscriptions are confirmed and working, so that it
+// receives every message published from now on.
 func (w *Waiter) Live() bool {
 	w.s.mu.Lock()
 	defer w.s.mu.Unlock()
 	return !slices.ContainsFunc(w.channels, func(c *channel) bool { return !c.live })
 }
 
-// Wait returns the messages since the last call. It returns none after d, or when messages
-// may have been lost. After Close it fails with goredis.ErrClosed.
+// Wait waits for messages, and returns those that have arrived since the last call. The result may
+// be empty: Wait also returns when d has passed, and when messages may have been lost. After Close
+// it fails with goredis.ErrClosed.
 func (w *Waiter) Wait(ctx context.Context, d time.Duration) ([]Message, error) {
 	timer := time.NewTimer(sleep.Later(d))
 	defer timer.Stop()
@@ -117,7 +119,8 @@ func (w *Waiter) enqueue(m Message) {
 	w.wake()
 }
 
-// wake ends the waiter's Wait, or the next one.
+// wake makes the waiter's current Wait return. If no Wait is running, the next Wait returns at
+// once.
 func (w *Waiter) wake() {
 	select {
 	case w.woken <- struct{}{}:

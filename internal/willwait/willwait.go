@@ -1,9 +1,9 @@
 // Package willwait tells a backend that the caller of an Acquire will call Wait if it is refused.
 //
 // Taking a read lock means writing to the store, which can take seconds if many readers compete.
-// TryRLock has to spend that time in Acquire. RLock can spend it in Wait, which uses up none of the
-// TTL, can outlive the caller's deadline, and is not mistaken for an outage. Backends use
-// backend.WillWait.
+// For TryRLock, the backend has to do that write in Acquire. For RLock, it can leave the write to
+// Wait. That is better: time in Wait uses up none of the TTL, the work can outlive the caller's
+// deadline, and a slow Wait is not mistaken for an outage. Backends use backend.WillWait.
 package willwait
 
 import (

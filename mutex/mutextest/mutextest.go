@@ -23,7 +23,7 @@ type Store struct {
 	locks *memory.Backend
 
 	mu        sync.Mutex
-	outages   int             // calls of Down that have not ended
+	outages   int             // the number of outages from Down that have not ended
 	uptime    context.Context // ends when an outage begins
 	endUptime context.CancelFunc
 }
@@ -45,7 +45,7 @@ func (s *Store) Session(o *mutex.Options) *mutex.Session {
 	}
 	s.t.Cleanup(func() {
 		ended, cancel := context.WithCancel(context.Background())
-		cancel()                 // Close need not wait for a MinHold
+		cancel()                 // with an ended context, Close does not wait for a MinHold
 		_ = session.Close(ended) // ignore the error, since nobody uses the store any more
 	})
 	return session

@@ -76,7 +76,7 @@ func TestFaultsReachTheProgram(t *testing.T) {
 	}
 }
 
-// failureRecorder is a test that notes its failure instead of failing.
+// failureRecorder is a testing.TB that records a failure instead of failing the test.
 type failureRecorder struct {
 	testing.TB
 	failure string

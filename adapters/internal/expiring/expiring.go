@@ -30,8 +30,9 @@ const shortestPause = time.Millisecond
 // NoPauses allows one try.
 func NoPauses() (time.Duration, bool) { return 0, false }
 
-// Lock locks all keys. If they are held or the store is unavailable, it waits for the sum of the
-// pauses, in one call of the session, so that it keeps its place in the queue.
+// Lock locks all keys. If they are held or the store is unavailable, it waits at most for the sum
+// of the pauses that next returns. It spends that time in a single call of the session, so that the
+// caller keeps its place in the queue.
 func (s *Source) Lock(ctx context.Context, keys []string, expiry time.Duration, next Pauses) (*Lock, error) {
 	switch {
 	case s.Session == nil:
@@ -51,7 +52,8 @@ func (s *Source) Lock(ctx context.Context, keys []string, expiry time.Duration, 
 }
 
 func (s *Source) group(keys []string, expiry time.Duration) *mutex.Group {
-	// No MaxHold is needed, since the expiry already frees the lock of a holder that hangs.
+	// A lock that expires needs no MaxHold, since the expiry frees it if its holder hangs. A
+	// renewing lock does not expire, so it keeps the session's MaxHold.
 	maxHold := mutex.Unlimited
 	if s.Renew {
 		maxHold = s.Session.MaxHold()

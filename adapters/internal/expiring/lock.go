@@ -13,8 +13,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Lock is a hold with an expiry. The session renews it with a TTL that the store allows, and a
-// timer unlocks it, so any expiry works on any store. Its methods may be called concurrently.
+// Lock is a hold with an expiry. The session keeps renewing the hold with a TTL that the store
+// allows, and a timer unlocks the hold at the expiry. So any expiry works on any store. Lock's
+// methods may be called concurrently.
 type Lock struct {
 	keys  []string
 	holds *mutex.Holds
@@ -33,8 +34,8 @@ func newLock(s *mutex.Session, keys []string, holds *mutex.Holds) *Lock {
 	l := &Lock{keys: keys, holds: holds}
 
 	// The APIs of the original libraries can't signal a lost lock, so send the loss to
-	// Options.Report. Then unlock the lost hold, which the session expects and the program may
-	// never do.
+	// Options.Report. Then unlock the lost hold: the session expects an Unlock even after a loss,
+	// and the program may never call it.
 	lasting, cancel := holds.Context(context.Background())
 	context.AfterFunc(lasting, func() {
 		cancel()
@@ -54,8 +55,8 @@ func (l *Lock) expireAfter(expiry time.Duration) {
 	l.timer = time.AfterFunc(sleep.Later(expiry), l.expire)
 }
 
-// expire cancels the lock's contexts with a LostError, and then unlocks. It cancels first because
-// the session would treat the unlock as a normal release, not as a loss.
+// expire cancels the lock's contexts with a LostError, and then unlocks. If it unlocked first, the
+// session would end the contexts as after a normal release, and the holder would not see the loss.
 func (l *Lock) expire() {
 	l.mu.Lock()
 	l.expiryErr = &mutex.LostError{Key: l.keys[0], Reason: mutex.Expired}

@@ -10,7 +10,7 @@ import (
 // ReleaseTime is the minimum time that a release gets to finish, as in mutex.Hold.Unlock.
 const ReleaseTime = time.Second
 
-// ForRelease returns a context that ends when ctx has ended and ReleaseTime has passed.
+// ForRelease returns a context that ends when ctx ends, but no sooner than ReleaseTime from now.
 func ForRelease(ctx context.Context) (context.Context, context.CancelFunc) {
 	earliest := time.Now().Add(ReleaseTime)
 	detached := context.WithoutCancel(ctx)
@@ -29,7 +29,8 @@ func ForRelease(ctx context.Context) (context.Context, context.CancelFunc) {
 		release, cancel = context.WithCancel(detached)
 	}
 	stop := context.AfterFunc(ctx, func() {
-		// If a deadline has ended ctx, release has the same deadline and reports it.
+		// Pass on only a cancellation. If ctx has reached its deadline, release ends by itself with
+		// DeadlineExceeded, since it has the same deadline.
 		if ctx.Err() == context.Canceled {
 			sleep.For(release, time.Until(earliest))
 			cancel()

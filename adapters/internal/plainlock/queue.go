@@ -11,10 +11,10 @@ import (
 // no long-lived object to keep it in. It is empty while nobody waits.
 var waiterQueues = queueTable{byKey: make(map[string][]*queue)}
 
-// queueTable decides which waiter makes an early try, that is, a try before its pause is over. Only
-// one waiter can win, and the tries of all the others would delay the holder's requests in the
-// client's pool. So a key has one early try at a time, and that try counts for all waiters that
-// need at least the same keys.
+// queueTable decides which waiter makes an early try, that is, a try before its pause is over. It
+// allows one early try per key at a time: only one waiter can win, and more tries would delay the
+// holder's requests in the client's pool. If the try is refused, that refusal also stands for every
+// other waiter that needs all of the same keys.
 type queueTable struct {
 	mu    sync.Mutex          // also guards all queues and members
 	byKey map[string][]*queue // a queue for each list of clients
@@ -25,7 +25,7 @@ type hint uint8
 
 const (
 	noHint         hint = iota
-	hintSubscribed      // a release may have come before the subscription
+	hintSubscribed      // just subscribed, so an earlier release may have been missed
 	hintReleased
 )
 
@@ -98,7 +98,8 @@ func (t *queueTable) setReady(m *queueMember, ready bool) {
 }
 
 // endPause records that m has stopped sleeping, because it has won the lock or its next regular try
-// is due. It drops the hints that this makes redundant.
+// is due. If m has won, endPause drops the hints of all members of m's queues. Otherwise it drops
+// the hints of the members for which m's next try also counts.
 func (t *queueTable) endPause(m *queueMember, won bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -128,7 +129,7 @@ func (t *queueTable) leave(m *queueMember) {
 	m.endTurn()
 }
 
-// remove ends an empty queue. t.mu is held.
+// remove stops the watch of an empty queue, and deletes the queue from the table. t.mu is held.
 func (t *queueTable) remove(q *queue) {
 	q.watch.stop()
 	t.byKey[q.key] = removeElement(t.byKey[q.key], q)

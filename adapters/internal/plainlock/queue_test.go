@@ -42,7 +42,8 @@ func newWaiterGroup(t *testing.T) *waiterGroup {
 	return &waiterGroup{t: t, server: server, client: client}
 }
 
-// add starts a waiter, and waits out the tries that its subscriptions trigger.
+// add starts a waiter. The waiter's new subscriptions trigger early tries, and add waits until
+// those have ended.
 func (c *waiterGroup) add(name string, keys ...string) context.CancelFunc {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	go func() {

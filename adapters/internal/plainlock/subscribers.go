@@ -11,8 +11,9 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
-// subscribers is global because the original libraries have no object to keep it in: programs call
-// New for each lock, and close nothing. It is empty while nobody waits.
+// subscribers is global because the APIs of the original libraries have no long-lived object to
+// keep it in: programs call New for each lock, and close nothing. The table is empty while nobody
+// waits.
 var subscribers = subscriberTable{byClient: make(map[goredis.UniversalClient]*sharedSubscriber)}
 
 // idleConnTimeout is how long a connection stays open after its last waiter has left. It is long
@@ -68,10 +69,10 @@ func Announces(server goredis.Scripter, key string) bool {
 	return clientForSubscribing(server, key) != nil
 }
 
-// clientForSubscribing returns the client on which to subscribe to releases of key, or nil. The
-// result is always a go-redis client, never the program's mock or wrapper, which does not expect
-// calls that the original library never made. It is nil for a cluster, which forwards each message
-// to all nodes.
+// clientForSubscribing returns the client on which to subscribe to releases of key, or nil. It
+// never returns the program's mock or wrapper, only a real go-redis client, since a mock or wrapper
+// does not expect calls that the original library never made. It returns nil for a cluster, since a
+// cluster forwards each message to all nodes.
 func clientForSubscribing(server goredis.Scripter, key string) goredis.UniversalClient {
 	switch c := redisclient.Below(server).(type) {
 	case *goredis.Client:
@@ -80,7 +81,7 @@ func clientForSubscribing(server goredis.Scripter, key string) goredis.Universal
 		if _, single := redisclient.Address(c); single {
 			return c
 		}
-	case *goredis.Ring: // its servers don't forward messages to each other
+	case *goredis.Ring: // use the key's shard, since shards don't forward messages to each other
 		if shard, err := c.GetShardClientForKey(key); err == nil {
 			return shard
 		}

@@ -27,7 +27,8 @@ func Attempt(r Reporter, err error) {
 	}
 }
 
-// Failure reports err, unless it is nil or the program has ended the hold by closing its session.
+// Failure reports err to r. It ignores a nil error, and a loss that the program caused itself by
+// closing its session.
 func Failure(r Reporter, err error) {
 	if lost, ok := errors.AsType[*mutex.LostError](err); err == nil || ok && lost.Reason == mutex.Closed {
 		return

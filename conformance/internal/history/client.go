@@ -13,7 +13,7 @@ type Client struct {
 	h    *History
 }
 
-// Record returns b as a client whose calls go into the history under a name.
+// Record wraps b in a client that records its calls in h, labelled with name.
 func (h *History) Record(name string, b backend.Backend) *Client { return &Client{b, name, h} }
 
 func (r *Client) Unwrap() backend.Backend { return r.Backend }

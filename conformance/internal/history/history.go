@@ -124,8 +124,8 @@ func (h *History) PendingVerb() string {
 	return ""
 }
 
-// LockError returns the first error that would have failed a Lock and came before any fault, or
-// nil. It ignores a call that outlasted its term, since a backend may refuse an expired grant.
+// LockError returns the first error that would make Lock fail before any fault was injected, or
+// nil. It ignores a call that outlasted its TTL, since a backend may refuse an expired grant.
 func (h *History) LockError() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()

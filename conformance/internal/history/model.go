@@ -59,7 +59,7 @@ func (h *History) Explain(unfenced bool) (*Violation, bool) {
 	}, true
 }
 
-// firstUnexplainedCall returns the earliest-ending call that the longest valid order leaves out.
+// firstUnexplainedCall returns the first call to end that the longest linearization lacks.
 func firstUnexplainedCall(ops []porcupine.Operation, orders [][][]int) *Call {
 	var longest []int
 	for _, o := range orders[0] {
@@ -81,8 +81,8 @@ func firstUnexplainedCall(ops []porcupine.Operation, orders [][][]int) *Call {
 }
 
 // operations builds the linearizability checker's input: the calls of each owner that saw a grant,
-// and the expiries of unreleased leases. An unseen grant only blocks others for a while, which
-// breaks no rule. Event numbers are doubled, so that a lease can expire between two events.
+// and the expiries of unreleased leases. It omits other owners, whose unseen grants only block the
+// key for a while, as is allowed. Event numbers are doubled, so expiries fit between events.
 func (h *History) operations() (ops []porcupine.Operation) {
 	told := make(map[string]bool)
 	for _, c := range h.calls {
@@ -100,7 +100,7 @@ func (h *History) operations() (ops []porcupine.Operation) {
 			continue
 		case c.isOutcomeUnknown():
 			op.Return = math.MaxInt64
-			if bits < 64 { // the order of any further calls is not checked
+			if bits < 64 { // only the first 64 such calls get a bit, and have their order checked
 				s.bit = 1 << bits
 				bits++
 			}
@@ -113,7 +113,7 @@ func (h *History) operations() (ops []porcupine.Operation) {
 }
 
 // expiryOperations returns an operation for each possible expiry. Any lease may expire after its
-// last term. If a grant was no longer valid when it arrived, it may also expire between terms.
+// last term. A lease whose grant arrived too late to be valid may also expire between terms.
 func (h *History) expiryOperations(told map[string]bool) (ops []porcupine.Operation) {
 	released := make(map[string]int)
 	from := make(map[string]int) // the first event at which each owner's lease may expire
@@ -151,7 +151,7 @@ func (h *History) expiryOperations(told map[string]bool) (ops []porcupine.Operat
 }
 
 // latestExpiry returns the last moment at which the owner's lease may expire before its next term.
-// That is before the start of its next renewal in calls, or by the end of its next grant.
+// If a renewal comes next in calls, that is just before it began; if a grant, when it ended.
 func latestExpiry(owner string, calls []*Call) int64 {
 	for _, c := range calls {
 		switch {
@@ -233,7 +233,7 @@ func (s modelStep) statesAfterAcquire(now keyState, mine, free, unfenced bool) [
 	case got < floor:
 		return nil
 	case mine && now.token > 0 && floor <= now.token && got != now.token:
-		return nil // a floor may be exceeded, but a plain repeat must keep the token
+		return nil // a repeated Acquire may change the token only if it asks for a larger one
 	case (free || now.token == 0) && got <= now.maxToken:
 		return nil
 	}

@@ -54,7 +54,7 @@ func (h *History) holds() []*hold {
 		case c.verb == "renew" && c.ended > 0 && c.err == nil:
 			a.extend(c.asked)
 		case c.verb == "release" && a.releaseEvent == 0 && !c.isInvalid(),
-			// ErrHeld ends the grant too.
+			// A hold also ends if its own owner's Acquire or Wait gets ErrHeld.
 			c.isAcquireOrWait() && a.releaseEvent == 0 && errors.Is(c.err, backend.ErrHeld):
 			a.releaseEvent = c.began
 		}
@@ -64,7 +64,7 @@ func (h *History) holds() []*hold {
 }
 
 // mayBeNewHold reports whether a repeated grant may be a new hold, with other holders in between.
-// That is so if it arrived after the hold a had expired, and its token is zero or has increased.
+// The grant must have arrived after the earlier hold a expired, and have a zero or larger token.
 func (h *History) mayBeNewHold(grant *Call, a *hold) bool {
 	lapsed := !h.timeOf(grant.ended).Before(a.until)
 	return lapsed && (grant.got.Token == 0 || grant.got.Token > a.lastToken)
@@ -97,7 +97,7 @@ func (h *History) Scan(unfenced bool) *Violation {
 
 // findOverlap looks for two owners that held the key at once.
 func (h *History) findOverlap(all []*hold) *Violation {
-	var current []*hold // one writer, or readers
+	var current []*hold // the holds that have not ended: one writer, or any number of readers
 	for _, b := range all {
 		current = slices.DeleteFunc(current, func(a *hold) bool { return !h.beforeEnd(b.grantEvent, a) })
 		if len(current) > 0 && !(b.shared && current[0].shared) {
@@ -146,10 +146,10 @@ func withLargerToken(a, b *hold) *hold {
 	return a
 }
 
-// findTokenViolation looks for two holds that share a token, or a hold whose token is not above the
-// tokens of the holds that had ended, or were granted, before it was asked for.
+// findTokenViolation looks for two holds that share a token, or a token that is too small. A hold's
+// token must exceed those of all holds that were granted or ended before it was requested.
 func findTokenViolation(all []*hold) *Violation {
-	var topGranted, topReleased *hold // the holds with the largest token so far
+	var topGranted, topReleased *hold // the granted and the released hold with the largest token
 	before := make(map[*hold]*hold)   // the value of topGranted when each hold was requested
 	of := make(map[backend.Token]*hold)
 	for _, e := range eventsOf(all) {

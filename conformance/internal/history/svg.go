@@ -15,9 +15,8 @@ const (
 	gutterWidth = 190
 )
 
-// canvas is a picture of a history: a row for each owner, a column for each
-// event, so that what happened in a microsecond and what took a second can both
-// be read.
+// canvas is a picture of a history, with a row for each owner and a column for each event. Columns
+// are evenly spaced, so events are readable whether a microsecond or a second apart.
 type canvas struct {
 	*History
 	v             *Violation

@@ -67,8 +67,8 @@ func (h *History) relevantOwners(v *Violation) map[string]bool {
 // blames reports whether c is the call with the impossible answer.
 func (v *Violation) blames(c *Call) bool { return v != nil && v.call != nil && v.call.began == c.began }
 
-// ownerLabels gives each owner a letter, in the order of their first calls: owners are
-// secrets, and long.
+// ownerLabels gives each owner a letter, in the order of their first calls. The output shows these
+// letters because the Owner strings are secret and long.
 func (h *History) ownerLabels() map[string]string {
 	names := make(map[string]string)
 	for _, c := range h.calls {

@@ -36,7 +36,7 @@ func catchDeadlock(link *Link, check func() error) error {
 	}
 }
 
-// upToCrowdSize yields the numbers below CrowdSize. It stops early if the layer throttles calls.
+// upToCrowdSize yields 0 to CrowdSize-1, within a time limit in case the layer throttles calls.
 func upToCrowdSize(yield func(int) bool) {
 	began := time.Now()
 	for n := range CrowdSize {

@@ -105,7 +105,7 @@ func acquiringCall(t *trial, take func(context.Context, backend.Lease) (backend.
 func acquireCall(t *trial) preparedCall {
 	return acquiringCall(t, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		_, err := t.b.Acquire(ctx, want)
-		return want, err // a nil error means a grant, whatever lease comes with it
+		return want, err // return want, so that a nil error always counts as a grant, not a hint
 	})
 }
 

@@ -19,7 +19,7 @@ type Fault struct {
 	Detail  string
 }
 
-// Run checks a layer, and returns at most one fault per method. refused lists keys it must deny.
+// Run returns at most one fault per method of the layer. The layer must deny the keys in refused.
 func Run(layer backend.Middleware, refused []string) []Fault {
 	var faults []Fault
 	for _, m := range checkedMethods {
@@ -44,7 +44,7 @@ const WithoutReceipt = "Unlock and Do return nil if the store has lost the key s
 type methodChecks struct {
 	name          string
 	checks        []checkFunc
-	call          func(*trial) preparedCall // repeated under faults; nil if it changes no lock
+	call          func(*trial) preparedCall // the call to test under faults; nil if no lock changes
 	costIfMissing string                    // what a user loses without the method
 }
 

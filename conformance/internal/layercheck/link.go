@@ -14,7 +14,7 @@ import (
 // callHandler handles a call on its way from a layer to the store, to simulate a fault.
 type callHandler func(context.Context, backend.Call) (backend.Reply, error)
 
-// Link lies between a layer and the memory backend, where a network would.
+// Link stands in for the network between a layer and the memory backend, and can inject faults.
 type Link struct {
 	fault atomic.Pointer[callHandler] // nil if calls pass normally
 	used  atomic.Bool                 // each call sets it
@@ -31,7 +31,7 @@ func (l *Link) To(store backend.Backend) backend.Backend {
 	}})(store)
 }
 
-// LoseReply loses the next reply. lost reports whether there was one.
+// LoseReply drops the next reply. lost reports whether a reply was dropped.
 func (l *Link) LoseReply() (lost func() bool) {
 	lose, lost := loseFirstReply()
 	l.injectFault(lose)
@@ -44,7 +44,7 @@ func (l *Link) Disconnect() (reconnect func()) { return l.injectFault(failEveryC
 // Deny fails each call with a permanent error until allow is called.
 func (l *Link) Deny() (allow func()) { return l.injectFault(failEveryCall(errDenied)) }
 
-// Pause answers no call until resume is called.
+// Pause leaves all calls unanswered until resume is called.
 func (l *Link) Pause() (resume func()) {
 	over := make(chan struct{})
 	restore := l.injectFault(neverAnswer(over, func() {}))
@@ -84,7 +84,7 @@ func denyFirstCall() callHandler {
 	}
 }
 
-// shortOutage fails calls for longer than a few quick retries take, but not for ever.
+// shortOutage fails calls for 100 ms or 10 calls, which is enough to outlast a few quick retries.
 func shortOutage() callHandler {
 	const refusals, length = 10, 100 * time.Millisecond
 	var calls atomic.Int32
@@ -111,7 +111,7 @@ func loseFirstReply() (r callHandler, lost func() bool) {
 	}, done.Load
 }
 
-// neverAnswer calls arrived for each call, then blocks it until its context ends or over is closed.
+// neverAnswer blocks each call until its context ends or over is closed. It runs arrived() first.
 func neverAnswer(over <-chan struct{}, arrived func()) callHandler {
 	return func(ctx context.Context, _ backend.Call) (backend.Reply, error) {
 		arrived()

@@ -57,7 +57,7 @@ func checkRefusal(t *trial) error {
 	return t.checkTakesFreeKey(t.peer.Acquire, nil)
 }
 
-// checkNoRetryAfterErrHeld checks that a refusal is final, since retrying would use up the TTL.
+// checkNoRetryAfterErrHeld checks that a layer doesn't retry on ErrHeld, which uses up the TTL.
 func checkNoRetryAfterErrHeld(t *trial) error {
 	var refused, repeated atomic.Bool
 	defer t.link.injectFault(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
@@ -74,7 +74,7 @@ func checkNoRetryAfterErrHeld(t *trial) error {
 	return require(!repeated.Load(), nil, "it asks again after ErrHeld, so TryLock waits, and a grant may come when its term is over")
 }
 
-// checkReaders checks that readers exclude a writer, and each other unless their grants are shared.
+// checkReaders checks that a reader never overlaps a writer, nor a reader unless both are Shared.
 func checkReaders(t *trial) error {
 	read := func(b backend.Backend, key string) (backend.Lease, error) {
 		want := newLease(key)
@@ -116,7 +116,7 @@ func checkKeysDistinct(t *trial) error {
 	return nil
 }
 
-// checkEveryRenewal checks that each renewal reaches the store, and that none brings a lease back.
+// checkEveryRenewal checks that each Renew reaches the store, and never revives an ended lease.
 func checkEveryRenewal(t *trial) error {
 	var arrived atomic.Bool
 	defer t.link.injectFault(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
@@ -173,7 +173,7 @@ func checkWait(t *trial) error {
 	}
 	refused := t.refusedKeys
 	if !backend.Resolve(t.peer).MayWaitFirst() {
-		refused = nil // Wait need not refuse them, since callers try Acquire first
+		refused = nil // Wait need not deny the refused keys, since callers try Acquire first
 	}
 	err := t.checkTakesFreeKey(w.Wait, refused)
 	if _, own := t.peer.(backend.Waiter); err == nil && !own && !bypass.IsSafe(t.peer) {
@@ -187,7 +187,7 @@ func checkBatch(t *trial) error {
 		return errors.ErrUnsupported
 	}
 	return t.checkTakesFreeKey(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-		first := newLease(otherKey) // some layers look only at the first key
+		first := newLease(otherKey) // a decoy, to catch layers that look only at the first key
 		results, err := t.peer.(backend.Batcher).AcquireBatch(ctx, []backend.Lease{first, want})
 		if err != nil {
 			return backend.Lease{}, err

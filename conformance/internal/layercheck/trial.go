@@ -46,7 +46,7 @@ func runCheck(layer backend.Middleware, link *Link, refused []string, check chec
 		return fmt.Errorf("a grant of %q has key %q and term %v, and the store has %q", heldKey, t.held.Key, t.held.TTL, locks)
 	}
 	t.storedKey = locks[0]
-	defer func() { _ = t.b.Release(ctx, t.held) }() // the layer may keep state for the lease
+	defer func() { _ = t.b.Release(ctx, t.held) }() // lets the layer drop its state for the lease
 	return check(t)
 }
 
@@ -69,7 +69,7 @@ func (t *trial) inspectStore() backend.Inspection {
 	return seen
 }
 
-// releaseWorks reports whether releasing t.held works. Callers leave a failure to checkRelease.
+// releaseWorks releases t.held, and reports whether that worked. checkRelease reports failures.
 func (t *trial) releaseWorks() bool {
 	return t.b.Release(t.ctx, t.held) == nil && !t.inspectStore().Held
 }

@@ -77,7 +77,7 @@ func (l *Log) Add(at time.Time, describe func() string) {
 	l.calls = append(l.calls, loggedCall{at, describe})
 }
 
-// Keep saves the result of look, a part of the last answer, so that Review can detect a change.
+// Keep saves what look returns now: a part of the last answer. Review checks it for changes.
 func (l *Log) Keep(what string, look func() string) {
 	l.kept = append(l.kept, keptValue{len(l.calls), what, look(), look})
 }
@@ -89,7 +89,7 @@ func (l *Log) KeepError(err error) {
 	}
 }
 
-// Review checks that no value saved by Keep has changed. If one has, it sets l.Fault if unset.
+// Review sets l.Fault if a value saved by Keep has changed. It never replaces an earlier fault.
 func (l *Log) Review() {
 	for _, k := range l.kept {
 		if now := k.current(); now != k.original && l.Fault == nil {

@@ -37,8 +37,8 @@ func (s Search[S]) Run(ctx context.Context, n int) (judged int, _ *Failure[S]) {
 	return s.firstFailure(ctx, n, s.Generate, func(*Fault) bool { return true })
 }
 
-// Shrink removes steps and their options for as long as the same law is broken, or until ctx ends.
-// It returns f itself if the fault does not show again.
+// Shrink removes steps and options from f while the shorter sequence still breaks the same law. It
+// stops early if ctx ends. It returns f itself if no shorter sequence reproduces the fault.
 func (s Search[S]) Shrink(ctx context.Context, f *Failure[S]) *Failure[S] {
 	law := f.Log.Fault.Law
 	for {

@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/model"
 )
 
-// searchOverInts is a search whose sequences break law 1 at an odd number that follows a 3, and law
-// 2 at a 9 that is their first step.
+// searchOverInts returns a search whose steps are ints. A sequence breaks law 1 if an odd number
+// follows a 3, and law 2 if its first step is 9.
 func searchOverInts(sequences ...[]int) model.Search[int] {
 	return model.Search[int]{
 		Workers:  1,

@@ -42,7 +42,7 @@ func Without[S comparable](step S, edits ...func(*S)) (variants []S) {
 const callTimeout = 10 * time.Second
 
 // CallContext returns a context with the values of ctx, but not its cancellation. The caller
-// cancels it after the call, which exposes a backend whose background work depends on it.
+// cancels the new context after the call, to expose a backend that uses it for background work.
 func CallContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 }

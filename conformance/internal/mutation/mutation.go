@@ -1,5 +1,5 @@
-// Package mutation makes small changes to Go source by fixed rules. Its test measures how many of
-// those mutants the suite notices, which scores the suite on mistakes that nobody picked.
+// Package mutation makes small changes (mutants) to Go source by fixed rules. Its test counts the
+// mutants that the suite detects, to score the suite on bugs that were not chosen by hand.
 package mutation
 
 import (
@@ -47,8 +47,8 @@ func (f *File) between(from, to token.Pos) string { return f.source[f.offset(fro
 
 func (f *File) text(n ast.Node) string { return f.between(n.Pos(), n.End()) }
 
-// Mutants returns the mutants of the methods of the named types. Each has a valid syntax. But the
-// rules know no types, so many of the mutants don't compile.
+// Mutants returns the mutants of the methods of the named types. Each mutant is syntactically
+// valid, but many don't compile, since the mutation rules ignore types.
 func (f *File) Mutants(receivers ...string) (all []Mutant) {
 	count := make(map[string]int)
 	for _, d := range f.syntax.Decls {
@@ -97,9 +97,9 @@ func firstLine(text string) string {
 	return strings.TrimSuffix(line, " {")
 }
 
-// Weave returns the file with all mutants in it. The string variable that selector names chooses
-// one of them by its name at run time. The compiler reports the errors of mutants[i] in a file that
-// is named mutant<i>.
+// Weave returns the file's source with all mutants in it. selector is the name of a string
+// variable: at run time, the mutant whose Name equals its value is active. The compiler reports the
+// errors of mutants[i] under the file name mutant<i>.
 func (f *File) Weave(mutants []Mutant, selector string) string {
 	var woven strings.Builder
 	done := 0

@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// subject is an example of the manual whose methods are mutated.
+// subject is a code example from the manual. The test mutates its methods.
 type subject struct {
 	name      string // names its files in testdata: NAME_test.go.txt and NAME-harmless.txt
 	file      string
@@ -126,8 +126,8 @@ func (s subject) build(t *testing.T) (binary string, mutants []mutation.Mutant) 
 	return "", nil
 }
 
-// harmlessMutants returns the reason for each mutant that keeps the contract, by its name. In the
-// file, a line that begins with # is the reason for the lines below it.
+// harmlessMutants maps the name of each mutant that keeps the contract to why it is harmless. In
+// the testdata file, a line that begins with # gives the reason for the names below it.
 func (s subject) harmlessMutants(t *testing.T) map[string]string {
 	t.Helper()
 	reasons := make(map[string]string)

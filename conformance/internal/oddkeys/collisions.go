@@ -8,15 +8,15 @@ import (
 	"strconv"
 )
 
-// Collision is two different texts to which a hash function gives one value.
+// Collision is a pair of different texts that have the same hash.
 type Collision struct {
 	Hash string
 	A, B string
 }
 
-// knownPairs are hash collisions that survive any common suffix, since these hashes keep no state
-// besides their value. The pairs for CRCs, checksums and polynomials also survive any prefix that a
-// backend adds.
+// knownPairs are pairs of texts with equal hashes. They still collide if both get the same suffix,
+// since these hashes keep no state besides their value. The pairs for CRCs, checksums and
+// polynomials also still collide if a backend adds a prefix.
 var knownPairs = []Collision{
 	{"CRC-32", "plumless", "buckeroo"},
 	{"CRC-32C", "mgdchjo", "ndcbdie"},
@@ -41,7 +41,7 @@ func KnownCollisions(unique string) []Collision {
 }
 
 // Collisions returns the known collisions, and collisions of cryptographic hashes cut to 32 bits.
-// It finds the latter anew, in about 30 ms, since a fixed pair would not collide with unique added.
+// Each call searches for the latter (about 30 ms), since adding unique would break a fixed pair.
 func Collisions(unique string) []Collision {
 	return append(KnownCollisions(unique),
 		findCollision("the first 32 bits of SHA-256", unique, func(b []byte) [4]byte { sum := sha256.Sum256(b); return [4]byte(sum[:]) }),
@@ -50,8 +50,8 @@ func Collisions(unique string) []Collision {
 	)
 }
 
-// findCollision appends numbers to prefix until two of the texts have one hash. By the birthday
-// bound, that takes about 100,000 numbers.
+// findCollision appends numbers to prefix until two of the resulting texts have the same hash. By
+// the birthday bound, that takes about 100,000 numbers.
 func findCollision(name, prefix string, hash func([]byte) [4]byte) Collision {
 	type try struct{ sum, number uint32 }
 	tried := make([]try, 1<<17) // a hash table that overwrites on conflict; faster than a map

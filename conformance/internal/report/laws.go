@@ -7,7 +7,7 @@ type law struct {
 	// whyNoCases is set if no case can check the law, and says what enforces it instead.
 	whyNoCases string
 
-	// feature is the optional feature without which a backend does not offer the law.
+	// feature names the optional feature that a backend needs for this law to apply.
 	feature string
 
 	// blindSpot describes a violation of the law that no harness can detect.

@@ -92,19 +92,19 @@ type Observations struct {
 	Works        string        // a feature that works, although the harness does not claim it
 	Advice       string        // a likely mistake of the harness
 	Warning      string        // behaviour that the contract advises against
-	WouldPass    string        // a breach of its law that the case could not have found, and why
+	WouldPass    string        // a violation of the case's law that would go undetected, and why
 	HandOver     time.Duration // the time from a Release to the waiter's grant, if measured
 	Progress     *LoadFigures
 	Term, Park   time.Duration // the longest term and park that were seen to last
 	Size         Size
-	LockError    string // the text of an error that came without a fault, and would end a Lock
+	LockError    string // an error that would make Lock fail, although no fault was injected
 	ExceedsFloor bool   // a grant had a larger token than its floor required
 	TwoClients   bool   // the case had a second client of the store
 	LostKey      string // how a Release reports a key that the store has lost
 }
 
-// forLaw returns the case's outcome for the given law, or nil if it has none. If the case failed
-// because of a different law, it ended early, so its own law counts as not checked.
+// forLaw returns the case's outcome for the given law, or nil if the case says nothing about it. A
+// case that broke another law ended early, so the law that it tests counts as not checked.
 func (o *Outcome) forLaw(law int) *Outcome {
 	switch {
 	case o.Result == Broken && o.Broke == law, o.Result != Broken && o.Law == law:

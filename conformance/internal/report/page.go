@@ -42,7 +42,7 @@ func (r *Report) String() string {
 		subject += " on " + r.Store
 	}
 	headline := "conformance of " + subject + ": " + r.headline()
-	if len(headline) > pageWidth { // keep the verdict in one piece
+	if len(headline) > pageWidth { // break the line before the verdict rather than inside it
 		headline = strings.Replace(headline, ": ", ":\n", 1)
 	}
 	p.writeRow("", headline)

@@ -43,9 +43,9 @@ type Report struct {
 	Verdict    string       `json:"verdict"`              // kept, broken or incomplete
 	Incomplete string       `json:"incomplete,omitempty"` // the reason why too little was checked
 	Lacks      []string     `json:"features_not_offered"`
-	Needs      []string     `json:"harness_needs"` // the fields with which more would be checked
+	Needs      []string     `json:"harness_needs"` // harness fields that would enable more checks
 	Laws       []lawVerdict `json:"laws"`
-	Unclaimed  []string     `json:"unclaimed"` // working features that the harness disclaims
+	Unclaimed  []string     `json:"unclaimed"` // features that work, but the harness says don't
 	Warnings   []string     `json:"warnings"`  // behaviour that the contract advises against
 	Badge      string       `json:"badge"`     // a Markdown line; empty if broken or unchecked
 
@@ -55,7 +55,7 @@ type Report struct {
 	LongestPark float64 `json:"longest_park"` // like LongestTerm, for a park
 	LostKey     string  `json:"lost_key"`     // how Release reports a lost key, if checked
 
-	TwoClients bool `json:"two_clients"` // false: one client played all parts
+	TwoClients bool `json:"two_clients"` // false if the run used only one client
 	Size       Size `json:"size"`
 
 	Progress []LoadFigures `json:"progress,omitempty"`

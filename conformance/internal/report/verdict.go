@@ -14,7 +14,7 @@ const (
 	verdictNotOffered = "not offered" // used only for a law
 	verdictNotChecked = "not checked" // used only for a law
 	verdictElsewhere  = "elsewhere"   // used only for a law
-	verdictInPart     = "in part"     // laws in the text report only; the JSON says kept
+	verdictInPart     = "in part"     // for a law in the text report; the JSON says "kept" instead
 	verdictIncomplete = "incomplete"  // used only for the whole run
 )
 
@@ -125,7 +125,7 @@ func (v *lawVerdict) result(l law) Result {
 	return Held
 }
 
-// reasons says why cases were not checked or, if none was missed, why cases did not apply.
+// reasons says why cases were not checked. If all were, it says why cases were not applicable.
 func (v *lawVerdict) reasons() string {
 	explained := NotChecked
 	if v.uncheckedCases() == 0 {

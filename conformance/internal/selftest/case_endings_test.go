@@ -45,8 +45,8 @@ func TestSharedGoroutinesAreNoLeak(t *testing.T) {
 	}
 }
 
-// A client that ends before its case is closed like a test: its context is cancelled, then its
-// cleanups run once each in reverse order, even if one of them calls Goexit.
+// A client that is closed before its case ends is cleaned up like a test. Its context is cancelled
+// first. Then its cleanups run once each in reverse order, even if one of them calls Goexit.
 func TestShortLivedClientsRunCleanupsInReverseOrder(t *testing.T) {
 	var mu sync.Mutex
 	closed := make(map[testing.TB][]int)

@@ -17,7 +17,7 @@ import (
 func newMemory(testing.TB) backend.Backend { return memory.New(nil) }
 
 func TestMemory(t *testing.T) {
-	// The tests of backend/redis run the suite in real time at every level.
+	// Run only in long mode: backend/redis runs the suite in real time at every effort level.
 	effort.Long(t, "the suite on the memory backend in real time")
 	suite.Run(t, suite.Harness{New: newMemory})
 }

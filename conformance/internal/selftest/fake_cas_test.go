@@ -57,10 +57,10 @@ func (s *casStore) withLock(f func()) {
 	f()
 }
 
-// sameRequestKey is a context key that exempts all but a batch's first key from added latency.
+// sameRequestKey marks the context for a batch's keys after the first, so they add no latency.
 type sameRequestKey struct{}
 
-// send simulates a request, in which the server runs do.
+// send simulates a request to the server. The function do is the server's part of it.
 func (s *casStore) send(ctx context.Context, method string, do func()) error {
 	if s.mistake == casMistake(method+" ignores its context") {
 		ctx = context.Background()
@@ -253,7 +253,7 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 		}
 	}
 	defer s.beginWrite(key, version, data)()
-	if s.mistake == "holds a mutex during Scan" { // synctest hangs on a sleep under a mutex
+	if s.mistake == "holds a mutex during Scan" { // skip send: its sleep under a mutex would hang
 		s.withLock(write)
 	} else if err := s.send(ctx, "Swap", write); err != nil {
 		return "", err

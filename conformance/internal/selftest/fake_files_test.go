@@ -21,8 +21,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// fileStore keeps each record in a file. Unlike the simulated stores, its calls take real time in a
-// bubble.
+// fileStore keeps each record in a file. Unlike the simulated stores' calls, its calls take real
+// time even in a synctest bubble.
 type fileStore struct{ dir string }
 
 func (s fileStore) path(key string) string {

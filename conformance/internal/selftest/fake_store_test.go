@@ -37,7 +37,7 @@ type simDefect struct {
 	failsRepeatRelease bool // a Release of a free key returns ErrLost
 	ignoresOwner       bool // Renew and Release look only at the key
 	expiresOnClockStep bool // a lease ends if the clock steps by more than its term
-	pauseStopsExpiry   bool // leases that should end during a pause go on
+	pauseStopsExpiry   bool // leases that should expire during a pause of the store don't
 	crashLosesLeases   bool
 	crashResetsTokens  bool
 	crashRevivesLeases bool // released leases come back
@@ -47,7 +47,7 @@ type simDefect struct {
 	noTombstones       bool
 	fewTombstones      bool // only a Release that finds no grant leaves a tombstone
 	lateTombstones     bool // a key's first Acquire ignores tombstones
-	waitsForMinority   bool // a failed minority stops the store
+	waitsForMinority   bool // the store stops answering if a minority of its nodes fails
 	healRevivesLeases  bool
 
 	maxRowAge time.Duration // a row expires this long after its grant

@@ -15,7 +15,7 @@ import (
 
 // twoStepFlaw selects the bugs of a twoStepBackend. The zero value has none.
 type twoStepFlaw struct {
-	releaseSkipsWrite   bool // a Release that finds nothing of its owner does not write
+	releaseSkipsWrite   bool // Release skips its write if the record does not have its owner
 	blindRenew          bool // Renew writes without checking the version
 	errHeldOnLostWrite  bool // an unanswered write is reported as ErrHeld
 	recomputesTimeLeft  bool // the time left is computed after the reply, and written back
@@ -105,7 +105,7 @@ func (b *twoStepBackend) updateRecord(ctx context.Context, op string, l backend.
 		}
 		switch {
 		case err == nil:
-			b.isExpired(l.Key, r, *read) // records when this client first saw the new term
+			b.isExpired(l.Key, r, *read) // only to record when this client first saw the new term
 			return backend.WrapError(ctx, op, l.Key, "", answer)
 		case b.flaw.errHeldOnLostWrite && op == "acquire":
 			return backend.ErrHeld
@@ -204,7 +204,7 @@ func (b *twoStepBackend) Park(ctx context.Context, held backend.Lease, d time.Du
 	return b.extendIfOwner(ctx, "park", held, d)
 }
 
-// Release always writes: the new version makes a late write of the owner fail.
+// Release writes even if there is nothing to free: the new version fails the owner's late writes.
 func (b *twoStepBackend) Release(ctx context.Context, held backend.Lease) error {
 	return b.updateRecord(ctx, "release", held, func(r *versionedRow, _ time.Time) (bool, error) {
 		if r.owner != held.Owner {
@@ -278,7 +278,7 @@ func TestObservedExpiryPassesOnlyIfTheHarnessSaysSo(t *testing.T) {
 	if !effort.IsLong() {
 		ids = []string{"renew/after-another", "term/again", "late/renew", "crash/client", "release/after-expiry"}
 	}
-	// Four seconds is longer than the suite waits for a free key.
+	// Also try a TTL of 4 s, which is longer than the suite waits for a key to become free.
 	for _, term := range []time.Duration{0, 4 * time.Second} {
 		h.Term = term
 		for _, id := range ids {

@@ -163,7 +163,7 @@ var layerMistakes = []struct {
 	}, backendtest.Acquire)},
 }
 
-// concurrencyLimit lets n calls of each group pass at a time.
+// concurrencyLimit returns a layer that allows at most n concurrent calls in each group.
 func concurrencyLimit(n int, group func(backend.Call) string) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		var groups sync.Map

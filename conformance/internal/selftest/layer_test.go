@@ -41,7 +41,7 @@ func inTenant(l backend.Lease) backend.Lease {
 	return l
 }
 
-// overridableLayer is a complete layer in which a test replaces methods. Batches bypass them.
+// overridableLayer is a complete layer with replaceable methods. Batches skip the replacements.
 type overridableLayer struct {
 	*backend.Stack
 	backend.Waiter
@@ -117,7 +117,7 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 	var instances int
 	for name, c := range map[string]struct {
 		layer   backend.Middleware
-		want    string // the methods, with a dash before those that are missing
+		want    string // the methods that must be reported; a leading dash means "as missing"
 		refused []string
 	}{
 		"Prefix":  {layer: backend.Prefix("app/")},

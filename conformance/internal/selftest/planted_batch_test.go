@@ -125,7 +125,7 @@ func rewritesBatchLeases(spoil func(l *backend.Lease, first backend.Lease)) func
 	}
 }
 
-// failsWholeBatchOn fails the whole batch if the error of one lease matches which.
+// failsWholeBatchOn fails the whole batch if the predicate accepts the error of any one lease.
 func failsWholeBatchOn(which func(error) bool) func(*faultyBackend) {
 	return func(f *faultyBackend) {
 		batch := f.batch
@@ -201,7 +201,7 @@ func batchDefect(batch func(*simConn) batchFunc) *simDefect {
 	return &simDefect{client: func(c *simConn) backend.Backend { return &badBatcher{c, batch(c)} }}
 }
 
-// A Delay fault may hit any next request. The case must delay the batch, not the handshake.
+// Delay may catch whatever request is next. The case must make that the batch, not the handshake.
 func TestBatchCaseDelaysTheBatchAndNotTheHandshake(t *testing.T) {
 	d := batchDefect(func(c *simConn) batchFunc {
 		connected := false

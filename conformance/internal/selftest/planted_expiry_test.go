@@ -40,8 +40,8 @@ func (f *faultyBackend) addLatency() {
 	f.renew, f.release = over(renew), over(release)
 }
 
-// holderAfterRace simulates a check-then-act race. If l holds its key, it waits a round trip and
-// returns the lease of any owner that has taken the key meanwhile. Otherwise it returns l.
+// holderAfterRace simulates a check-then-act race. If lease l holds its key, the method sleeps for
+// a round trip. It returns the lease of an owner that took the key during the sleep, or else l.
 func (f *faultyBackend) holderAfterRace(ctx context.Context, l backend.Lease) backend.Lease {
 	seen, err := f.Backend.Inspect(ctx, l.Key)
 	if err != nil || !seen.Held || f.latestGrant(l.Key).Owner != l.Owner {
@@ -267,7 +267,7 @@ func init() {
 	guestHarnesses["ignores the clock"] = deaf
 }
 
-// The report must name the bugs that the run could have missed. That takes a run of all cases.
+// The report must name the bugs that the run could have missed. Checking that needs a full run.
 func TestReportListsBugsThatItCouldHaveMissed(t *testing.T) {
 	effort.Full(t, "the suite's report")
 	const (
@@ -364,7 +364,7 @@ func TestClockCaseAcceptsAStoreWithLateExpiry(t *testing.T) {
 	h.Late = 2 * time.Second
 	move := h.Faults.MoveClock
 	h.Faults.MoveClock = func(t testing.TB, b backend.Backend, by time.Duration) {
-		if by > 0 && by < time.Hour { // the store notices only at its next sweep
+		if by > 0 && by < time.Hour { // delay the move, as if the store noticed at its next sweep
 			time.AfterFunc(h.Late, func() { move(t, b, by) })
 			return
 		}

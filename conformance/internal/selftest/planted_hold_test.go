@@ -59,7 +59,7 @@ var holdFaults = []plantedFault{
 	{fault: "a look and then a grant", id: "exclusion/simultaneous", plant: func(f *faultyBackend) {
 		f.onRefusal(func(_ context.Context, want backend.Lease, err error) (backend.Lease, error) {
 			if time.Since(f.latestGrant(want.Key).Start) < time.Millisecond {
-				return f.fakeGrant(want) // the key was still free when this caller checked
+				return f.fakeGrant(want) // as if the key was still free when this caller checked
 			}
 			return backend.Lease{}, err
 		})

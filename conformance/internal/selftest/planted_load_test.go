@@ -31,7 +31,7 @@ func (f *faultyBackend) renewsInTwoSteps() (between func() bool) {
 	return func() bool { return renewing.Load() > 0 }
 }
 
-// evictBeyond simulates a cache of n keys. On overflow, it passes the oldest key's lease to full.
+// evictBeyond simulates a cache of n keys. On overflow, it calls full with the oldest lease.
 func (f *faultyBackend) evictBeyond(n int, full func(ctx context.Context, oldest backend.Lease)) {
 	var mu sync.Mutex
 	var order []backend.Lease
@@ -126,7 +126,7 @@ var loadFaults = []plantedFault{
 	}},
 }
 
-// limitsLeases refuses new leases with err while n are held. It counts the leases in held.
+// limitsLeases refuses new leases with err while n are held. It keeps the current count in *held.
 func limitsLeases(n int64, err error, held *atomic.Int64) func(*faultyBackend) {
 	return func(f *faultyBackend) {
 		var holders sync.Map

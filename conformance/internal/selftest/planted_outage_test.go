@@ -147,7 +147,7 @@ var outageFaults = []plantedFault{
 		c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := c.Link.Acquire(ctx, l)
 			if ctx.Err() != nil {
-				c.store.lockRow(l.Key, time.Hour) // no COMMIT comes; the connection must time out
+				c.store.lockRow(l.Key, time.Hour) // no COMMIT comes, so the row stays locked
 			}
 			return got, err
 		})

@@ -214,7 +214,7 @@ var listFaults = []plantedFault{
 	{fault: "a List of the descriptions, which outlive the holds", id: "list/ended", plant: func(f *faultyBackend) {
 		var described []backend.Listing
 		f.describe = func(ctx context.Context, held backend.Lease, by backend.Holder) error {
-			if held.TTL < time.Second { // Release would remove a long lease's description
+			if held.TTL < time.Second { // skip long leases: Release would remove their description
 				described = append(described, backend.Listing{Key: held.Key})
 			}
 			return f.Backend.Describe(ctx, held, by)

@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// onRenewLost replaces each ErrLost of Renew by the result of then.
+// onRenewLost makes Renew return the given function's result instead of ErrLost.
 func (f *faultyBackend) onRenewLost(then func(context.Context, backend.Lease, error) error) {
 	renew := f.renew
 	f.renew = func(ctx context.Context, l backend.Lease) error {

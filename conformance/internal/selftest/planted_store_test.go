@@ -59,13 +59,13 @@ var storeMistakes = map[string][]casMistake{
 	"store/scan-all":       {"Scan reads one page", "Page counts an offset", "Page has cursors of one client", "Page has long cursors"},
 }
 
-// recordRun runs a case in a bubble of its own.
+// recordRun runs a case in its own synctest bubble, and returns the recorded result.
 func recordRun(t *testing.T, run func(testing.TB)) *recorder {
 	r := new(recorder)
 	synctest.Test(t, func(t *testing.T) {
 		r.TB = t
 		ended := make(chan struct{})
-		go func() { // Skip ends this goroutine
+		go func() { // use a separate goroutine, since Skip exits the goroutine that calls it
 			defer close(ended)
 			run(r)
 		}()

@@ -54,7 +54,7 @@ func faultyHarness(fault func(*faultyBackend)) suite.Harness {
 		}
 		return f
 	}
-	// The bubbles are made by recordCase.
+	// recordCase creates the synctest bubbles itself, and does not call Around.
 	return suite.Harness{Around: synctest.Test, New: open, Wakes: true}
 }
 

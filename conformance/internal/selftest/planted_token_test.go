@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// useTokenCounter takes tokens from a counter in f.seen, which a fault can corrupt.
+// useTokenCounter takes tokens from the counters in f.savedTokens, which a fault can corrupt.
 func (f *faultyBackend) useTokenCounter() {
 	f.rewriteTokens(func(want, _ backend.Lease) backend.Token {
 		if holder := f.latestGrant(want.Key); holder.Owner == want.Owner {
@@ -20,7 +20,7 @@ func (f *faultyBackend) useTokenCounter() {
 	})
 }
 
-// onRepeatedAcquire replaces what Acquire does for the holder.
+// onRepeatedAcquire replaces Acquire for calls by the owner that got the key's latest grant.
 func (f *faultyBackend) onRepeatedAcquire(then func(ctx context.Context, want, holder backend.Lease) (backend.Lease, error)) {
 	acquire := f.acquire
 	f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

@@ -131,7 +131,7 @@ var waitFaults = []plantedFault{
 	}},
 	{fault: "a queue entry that outlives its waiter", id: "line/cancelled-head", plant: func(f *faultyBackend) {
 		leakQueueEntry(f, func(l backend.Lease) backend.Lease {
-			l.Owner += "'" // hide the entry from the Release
+			l.Owner += "'" // queue under another owner, so that Release doesn't remove the entry
 			return l
 		})
 	}},

@@ -66,7 +66,7 @@ func neverExpires(f *faultyBackend) {
 	})
 }
 
-// refusalRenewsHolder starts the holder's term anew with each refusal.
+// refusalRenewsHolder plants a bug: each refused Acquire renews the current holder's lease.
 func refusalRenewsHolder(f *faultyBackend) {
 	var holders sync.Map
 	f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -289,7 +289,7 @@ func TestOutputEndsWithTheVerdict(t *testing.T) {
 	}
 }
 
-// With -json, a skipped case must log its reason: tools show it alone, and testrun groups by it.
+// With -json, each skipped case must log its own reason, which tools show and testrun groups by.
 func TestSkippedCaseGivesItsReasonInJSON(t *testing.T) {
 	cmd := exec.Command(os.Args[0], "-test.run=^TestGuest$/^crash$/^holds$", "-test.v=test2json")
 	cmd.Env = append(os.Environ(), guestEnv+"=sound")

@@ -21,7 +21,7 @@ func failsFirstRefusal(err error) func(*faultyBackend) {
 	}
 }
 
-// exceedsFloors raises a token further than it has to.
+// exceedsFloors makes an Acquire that raises the token grant more than the requested floor.
 func exceedsFloors(f *faultyBackend) {
 	f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		if want.Token > f.latestGrant(want.Key).Token {

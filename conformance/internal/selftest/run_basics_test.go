@@ -194,7 +194,7 @@ func queuesReadersAsWriters(f *faultyBackend) {
 	}
 }
 
-// subtleMistakes are bugs that fail several cases. Only one of those failures explains the cause.
+// subtleMistakes are bugs that each make several cases fail, of which only one names the cause.
 var subtleMistakes = map[string]struct {
 	plant     func(*faultyBackend)
 	run, says string

@@ -17,7 +17,7 @@ import (
 var misconfiguredHarnesses = map[string]struct {
 	h     suite.Harness
 	says  string
-	fails bool                 // the run fails without the field, instead of checking less
+	fails bool                 // the missing field makes the run fail, rather than just check less
 	mend  func(*suite.Harness) // fixes h; nil if another test runs the fixed harness
 }{
 	"Unfenced": {

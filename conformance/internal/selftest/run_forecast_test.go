@@ -84,7 +84,7 @@ func timeOfCase(t *testing.T, h suite.Harness, id string) time.Duration {
 	return took
 }
 
-// runAndTimeCase runs a case in simulated real time, and returns its duration. It must not fail.
+// runAndTimeCase times a case, which must not fail, on a fake clock that the suite takes as real.
 func runAndTimeCase(t *testing.T, h suite.Harness, id string) (took time.Duration, r *recorder) {
 	r = recordRun(t, func(t testing.TB) {
 		disguiseFakeClock()

@@ -20,7 +20,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// refusingHarness makes Acquire call before and return ErrHeld, for the given number of trials.
+// refusingHarness makes Acquire run before() and return ErrHeld, in the given number of trials.
 func refusingHarness(trials int, before func()) suite.Harness {
 	made := 0
 	return faultyHarness(func(f *faultyBackend) {
@@ -175,7 +175,7 @@ func TestEveryCaseAllowsForStalls(t *testing.T) {
 
 // stopProcess stalls this process for a fifth of a second.
 func stopProcess() {
-	// The test notices if this command fails.
+	// Ignore the error: if the process is not stopped, the calling test fails.
 	_ = exec.Command("sh", "-c", fmt.Sprintf("kill -STOP %d; sleep 0.2; kill -CONT %[1]d", os.Getpid())).Run()
 }
 

@@ -82,7 +82,7 @@ func TestSlowLoadIsNotAbandoned(t *testing.T) {
 	const limit = 2 * time.Second
 	if os.Getenv(hangEnv) != "" {
 		const pause = limit / 20
-		realTime := time.Tick(pause) // made outside the bubbles
+		realTime := time.Tick(pause) // ticks in real time, as it is made outside synctest bubbles
 		var calls atomic.Int64
 		slow := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			if time.Duration(calls.Add(1))*pause < 2*limit {

@@ -12,14 +12,14 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// doubleReleaseLayer sends a Release again if the first copy has worked, as after a slow answer.
+// doubleReleaseLayer resends each successful Release, as a client does if the answer is slow.
 type doubleReleaseLayer struct{ *backend.Stack }
 
 func (b doubleReleaseLayer) Release(ctx context.Context, held backend.Lease) error {
 	if err := b.Stack.Release(ctx, held); err != nil {
 		return err
 	}
-	time.Sleep(time.Microsecond) // a waiter takes the key
+	time.Sleep(time.Microsecond) // give a waiter time to take the key
 	if err := b.Stack.Release(context.WithoutCancel(ctx), held); err != nil {
 		return backend.Repeated(err)
 	}

@@ -1,7 +1,7 @@
-// Package stall tells a failure of a backend from a stall of the machine.
+// Package stall distinguishes a failure of a backend from a stall of the machine.
 //
-// A stall can make a sound backend miss any limit. So each trial of a conformance case watches for
-// stalls, and a failure that follows one counts only if the case keeps failing.
+// A stall can make a correct backend miss any time limit. So each trial of a conformance case
+// watches for stalls, and a failure after a stall counts only if the case keeps failing.
 package stall
 
 import (
@@ -12,11 +12,11 @@ import (
 const (
 	maxTrials = 3
 
-	// MinorStall is the shortest stall after which a failed case is rerun. No time-out is shorter.
+	// MinorStall is the shortest stall that gets a failed case rerun. No case's timeout is shorter.
 	MinorStall = 50 * time.Millisecond
 
-	// majorStall is the shortest stall that may explain a failure in every trial. The cases' limits
-	// are several times as long, so a machine that is merely busy hides no fault.
+	// majorStall is the shortest stall that excuses a case that has failed all its trials. The
+	// cases' time limits are several times as long, so a machine that is merely busy hides no bug.
 	majorStall = time.Second
 
 	// PromptCallLimit is a time within which a prompt call returns, even on a very busy machine.
@@ -33,7 +33,7 @@ const (
 	TimeIsUp                      // the case is not checked
 )
 
-// ExcuseFor decides whether a case that failed its nth trial (from 1) fails, reruns or is skipped.
+// ExcuseFor decides what follows a case's failed trial number n (from 1): failure, rerun or skip.
 // stall is the longest stall in this trial, and earlier is the longest in the previous trials.
 func ExcuseFor(n int, stall, earlier time.Duration) Excuse {
 	switch {
@@ -88,8 +88,8 @@ func Watch() (longest func() time.Duration, stop func()) {
 	}
 }
 
-// Eventually polls ok until it is true or bound has passed. It adds up the pauses that it asked
-// for, not the elapsed time, so a stall of the machine costs only one pause.
+// Eventually polls until ok returns true or bound has passed. It counts the requested sleep times
+// rather than elapsed time, so that a stall of the machine can't use up bound.
 func Eventually(bound time.Duration, ok func() bool) bool {
 	pause := time.Millisecond
 	for slept := time.Duration(0); slept < bound; slept += pause {

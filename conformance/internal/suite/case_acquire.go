@@ -34,7 +34,7 @@ func acquireGrant(t *trial) {
 			t.Errorf("granted token %d with Unfenced = %v", got.Token, t.unfenced)
 		}
 		err := t.tryRelease(t.b, got)
-		// The term can run out if the machine stalls.
+		// Accept ErrLost if the lease has expired, which can happen if the machine stalls.
 		ranOut := errors.Is(err, backend.ErrLost) && !time.Now().Before(got.Until())
 		if err != nil && !ranOut {
 			t.Fatalf("Release by the holder: %v, want nil", err)
@@ -66,7 +66,7 @@ func acquireStart(t *trial) {
 func acquireRepeat(t *trial) {
 	want := t.newLease(longTTL)
 	first := t.mustAcquire(t.b, want)
-	want.Owner = first.Owner // a quorum's split vote changes the owner
+	want.Owner = first.Owner // mustAcquire retries with a new owner after a quorum's split vote
 	for range 3 {
 		switch again, err := t.tryAcquire(t.b, want); {
 		case err != nil:
@@ -101,7 +101,7 @@ func acquireRepeatNeverShortens(t *trial) {
 	first := t.mustAcquire(t.b, want)
 	want.TTL = 50 * time.Millisecond
 	again, err := t.tryAcquire(t.b, want)
-	// The answer may come too late for the short term. What matters is the lease on the server.
+	// Ignore an error: the reply may take longer than the short TTL. Only the stored lease matters.
 	if err == nil && again.Token != first.Token {
 		t.Errorf("repeated with a shorter term: token %d, want %d as the first time", again.Token, first.Token)
 	}

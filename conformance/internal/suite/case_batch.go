@@ -167,7 +167,7 @@ func batchCancel(t *trial) {
 func batchProbe(t *trial) {
 	keys := make([]string, backend.MaxProbe)
 	for i := range keys {
-		keys[i] = fmt.Sprintf("{%s}%d", t.key, i) // a store with shards can keep them together
+		keys[i] = fmt.Sprintf("{%s}%d", t.key, i) // the {tag} lets a store put them on one shard
 	}
 	last := len(keys) - 1
 	heldAre := func(held ...int) func([]backend.Stamp) bool {
@@ -266,7 +266,7 @@ func batchOvertaken(t *trial) {
 	defer cancel()
 	_, err := t.batches.send(ctx, wants)
 
-	// A backend whose Release waits until the batch has arrived is correct too.
+	// Limit the time for these Releases: a correct Release may block until the batch has arrived.
 	patient, cancel := context.WithTimeout(t.ctx, wakeUpTimeout)
 	defer cancel()
 	unreleased := slices.Clone(wants)

@@ -58,8 +58,8 @@ func (h *busyHolder) write(round int) {
 	}
 }
 
-// cycleOtherKey locks and unlocks another key, since a store may keep several keys in one file or
-// table.
+// cycleOtherKey locks and unlocks another key. That can disturb the held key, since a store may
+// keep several keys in one file or table.
 func (h *busyHolder) cycleOtherKey() {
 	t := h.t
 	h.otherKeyCycles++
@@ -71,7 +71,7 @@ func (h *busyHolder) cycleOtherKey() {
 	}
 }
 
-// countRead counts a read and returns true if it was answered within the holder's validity.
+// countRead reports whether a read was answered while the lease was valid, and if so counts it.
 func (h *busyHolder) countRead(err error) bool {
 	if h.stopIfOverloaded(err) || !time.Now().Before(h.held.Until()) {
 		return false

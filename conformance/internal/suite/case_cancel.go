@@ -88,13 +88,13 @@ func cancelRace(t *trial) {
 		t.undo(t.b, want)
 		t.wantKeyFree()
 	}
-	// Check that no request was still in flight.
+	// Wait and check again, in case a request was still in flight and locks the key late.
 	time.Sleep(50 * time.Millisecond)
 	t.wantKeyFree()
 }
 
-// cancelAbandoned checks that the keys of cancelled Acquires expire. It cancels at varying points
-// in the call. A key must stay locked to fail the case, since a request may arrive late.
+// cancelAbandoned cancels Acquires at varying points, and checks that their keys expire. A late
+// request may lock a key briefly, so the case fails only if a key stays locked.
 func cancelAbandoned(t *trial) {
 	abandoned := t.batches.newLeases(16)
 	grantTime := promptCallLimit
@@ -127,7 +127,7 @@ func cancelAcquireAt(t *trial, want backend.Lease, at time.Time) {
 		if t.virtual || time.Until(at) > time.Millisecond {
 			sleepUntil(at)
 		}
-		for time.Now().Before(at) { // a real timer is too coarse for a store on the same machine
+		for time.Now().Before(at) { // spin: a real timer is too coarse for a store on this machine
 			runtime.Gosched()
 		}
 	})

@@ -16,11 +16,11 @@ var churnChecks = []check{
 	{"churn/cancels", lawPromptCancel, "A client still works after hundreds of its calls were cancelled in flight.", needNothing, churnCancels},
 }
 
-// churnTimeLimit limits the writes to one key.
+// churnTimeLimit is the longest time that a case spends writing to one key.
 const churnTimeLimit = 2 * time.Second
 
 func churnHolds(t *trial) {
-	l := newLoad(t, largeLoadSize/2, churnTimeLimit) // a hold is two writes
+	l := newLoad(t, largeLoadSize/2, churnTimeLimit) // half, since each hold takes two writes
 	clients := []backend.Backend{t.b, t.peer}
 	var last backend.Token
 	for round, ok := l.next(); ok; round, ok = l.next() {
@@ -64,7 +64,7 @@ func churnRenewals(t *trial) {
 		}
 	}
 	l.finish()
-	if l.stopped.Load() { // the lease may have run out meanwhile
+	if l.stopped.Load() { // skip the final check: the lease may have expired since the load stopped
 		return
 	}
 	t.wantStillHeld(held)
@@ -80,7 +80,7 @@ func churnRenewals(t *trial) {
 const (
 	cancelKeyCount = 16 // few, since a store may be full after hundreds
 
-	// These extra renewals keep cancelled calls to a third, so that no circuit breaker opens.
+	// With these extra renewals only a third of all calls are cancelled: no circuit breaker opens.
 	uncancelledRenewals = 4
 )
 
@@ -140,7 +140,7 @@ func churnCancels(t *trial) {
 	if cancelled == 0 {
 		t.seen.WouldPass = "a pool that loses the connection of a cancelled call, since no call was cut off in flight"
 	}
-	// A client may need time to recover, since a circuit breaker takes time-outs for an outage.
+	// Give the client time to recover: a circuit breaker may mistake the timeouts for an outage.
 	if err := t.faults.awaitClient(t.b); err != nil {
 		t.Fatalf("after %d calls were cancelled in flight, their client does not work again within %v: %v", cancelled, t.faults.recoveryLimit(), err)
 	}

@@ -49,7 +49,7 @@ func cutOffDuring(t *trial, verb string, answers int, wait time.Duration) bool {
 	t.mustRelease(b, t.mustAcquire(b, other)) // warm the client up
 	want := t.newLease(t.shortTTL)
 	if verb != "Acquire" {
-		_, _ = t.tryAcquire(b, want) // after a stall, the term may be over already
+		_, _ = t.tryAcquire(b, want) // ignore errors: a stall may have used up the short TTL
 	}
 	t.faults.record(fmt.Sprintf("the victim is cut off after %d answers", answers))
 	cut := t.h.Faults.CutOff(t.TB, unrecorded(b), answers)
@@ -112,13 +112,13 @@ func crashHolds(t *trial) {
 	t.wantKeyFree()
 }
 
-// crashReleased lets a crash undo a Release, but checks that the key is free after its TTL.
+// crashReleased checks that a released key is free after its TTL, even if a crash undid Release.
 func crashReleased(t *trial) {
 	held, err := t.tryAcquire(t.b, t.newLease(t.shortTTL))
 	if err == nil {
 		err = t.tryRelease(t.b, held)
 	}
-	// A stall can cause ErrLost or an unknown outcome.
+	// Accept ErrLost or an unknown outcome, since a stall of the machine can cause either.
 	if err != nil && !errors.Is(err, backend.ErrLost) && !t.isOutcomeUnknown(err) {
 		t.Fatalf("Acquire and Release of a free key: %v, want nil", err)
 	}

@@ -21,8 +21,8 @@ func deniedUnmarked(t *trial) {
 			continue
 		}
 		err := deniedCall(t, call)
-		// A client may treat a denial as an outage at first, since some servers deny everything
-		// while they start.
+		// Retry while the error is ErrUnavailable. A client may treat a denial as an outage at
+		// first, since some servers deny everything while they start.
 		for end := time.Now().Add(recoveryTimeout); errors.Is(err, backend.ErrUnavailable) && time.Now().Before(end); {
 			time.Sleep(10 * briefWait)
 			err = deniedCall(t, call)
@@ -36,7 +36,7 @@ func deniedUnmarked(t *trial) {
 	}
 }
 
-// deniedCall makes a call with a deadline, since a layer may keep repeating it.
+// deniedCall makes a call with a deadline, since a layer might retry the denied call forever.
 func deniedCall(t *trial, call func(context.Context, backend.Lease) error) error {
 	ctx, cancel := context.WithTimeout(t.ctx, promptCallLimit)
 	defer cancel()

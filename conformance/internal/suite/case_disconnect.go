@@ -24,7 +24,7 @@ func disconnectRecovers(t *trial) {
 	end := time.Now().Add(length)
 	var asked []backend.Lease
 	for len(asked) < layercheck.CrowdSize && time.Now().Before(end) {
-		want := t.newLease(t.shortTTL) // a short lease ends soon if its Release fails
+		want := t.newLease(t.shortTTL) // a short TTL, so that it expires soon if its Release fails
 		asked = append(asked, want)
 		ctx, cancel := context.WithTimeout(t.ctx, briefWait)
 		_ = t.faults.wantReturn("Acquire", func() error { return errorOf(t.b.Acquire(ctx, want)) }, reconnect)

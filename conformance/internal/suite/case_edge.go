@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// These cases test values at the contract's limits. The cases input/…, batch/input and park/input
-// test values just beyond the limits that are constants.
+// These cases test values exactly at the contract's limits. For the limits that are constants, the
+// cases input/…, batch/input and park/input test values just beyond them.
 var edgeChecks = []check{
 	{"edge/term", lawValidity, "Terms up to the backend's largest are granted and renewed, and none overflows into a short one.", runWithinAllowance, edgeTerm},
 	{"edge/term-beyond", lawInput, "A term just above the backend's largest is refused with an InvalidError of TTL, and changes nothing.", runWithinAllowance, edgeTermBeyond},
@@ -19,8 +19,8 @@ var edgeChecks = []check{
 	{"edge/owner", lawInput, "An owner may be very short.", runWithinAllowance, edgeOwner},
 }
 
-// overflowingTerms returns the terms from longTTL to limit that just overflow a signed or unsigned
-// integer of some unit. A store with such an integer makes them tiny, zero or negative.
+// overflowingTerms returns the TTLs between longTTL and limit that just overflow an 8, 16 or 32-bit
+// count of ns, µs, ms or s. A store with such a field makes them tiny, zero or negative.
 func overflowingTerms(limit time.Duration) (all []time.Duration) {
 	for _, unit := range []time.Duration{time.Nanosecond, time.Microsecond, time.Millisecond, time.Second} {
 		for _, bits := range []int{7, 8, 15, 16, 31, 32} {
@@ -48,7 +48,7 @@ func edgeTerm(t *trial) {
 	}
 }
 
-// wantNoOverflow checks that a lease still holds when a term that had wrapped around would be over.
+// wantNoOverflow waits until an overflowed TTL would have expired, and checks the key is held.
 func wantNoOverflow(t *trial, verb string, held backend.Lease) {
 	t.Helper()
 	time.Sleep(backend.MinTTL)
@@ -112,7 +112,7 @@ func newMakesSeparateStores(t *trial) bool {
 	held := t.mustAcquire(t.b, want)
 	defer t.mustRelease(t.b, held)
 	rival := t.newLease(longTTL)
-	got, err := unrecorded(other.b).Acquire(t.ctx, rival) // the history covers only one store
+	got, err := unrecorded(other.b).Acquire(t.ctx, rival) // unrecorded, as it may be another store
 	releaseQuietly(t.ctx, other.b, rival)
 	return err == nil && got.Token < want.Token
 }
@@ -147,8 +147,8 @@ func edgeKey(t *trial) {
 	t.markAllReleased()
 }
 
-// edgeOwner checks that a short owner works. It uses six random letters, since a store that
-// remembers owners might have seen a shorter one before.
+// edgeOwner checks that a short Owner works. It uses six random letters and not fewer, since a
+// shorter Owner might equal an earlier one that the store still remembers.
 func edgeOwner(t *trial) {
 	want := t.newLease(longTTL)
 	want.Owner = want.Owner[:6]

@@ -18,7 +18,7 @@ var errorsChecks = []check{
 type errorSample struct {
 	what   string
 	err    error
-	target error // nil for an InvalidError
+	target error // the sentinel that err must match; nil if err must be an InvalidError
 }
 
 func collectErrors(t *trial) []errorSample {
@@ -43,7 +43,7 @@ func collectErrors(t *trial) []errorSample {
 			l := l
 			l.Owner = t.newLease(longTTL).Owner // each attempt needs a new owner
 			if verb == "Acquire" || verb == "Wait" {
-				l.Token = 0 // a backend without tokens refuses a floor
+				l.Token = 0 // clear it: a backend without tokens would refuse a nonzero Token
 			}
 			err := call(ctx, l)
 			if ctx == t.ctx && t.isOutcomeUnknown(err) {

@@ -23,7 +23,7 @@ func exclusionOneHolder(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.wantErrHeld(t.b)
 	t.wantErrHeld(t.peer)
-	t.wantErrHeld(t.peer) // a refusal must not free the key
+	t.wantErrHeld(t.peer) // ask again, to check that the previous refusal did not free the key
 	t.mustRenew(t.b, held)
 }
 
@@ -124,7 +124,7 @@ func exclusionAbandoned(t *trial) {
 				got, err := t.tryAcquire(b, want)
 				if err != nil {
 					if !errors.Is(err, backend.ErrHeld) {
-						t.undo(b, want) // the answer came too late for so short a term
+						t.undo(b, want) // undo any grant: with so short a TTL, replies can be late
 					}
 					continue
 				}

@@ -11,9 +11,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A backend that reads a lease and then writes it looks right, unless the lease expires between the
-// two steps. These cases fail only for results that no delay can explain. An error of the store
-// just ends their work on that key.
+// A backend that reads a lease and then writes it looks correct, unless the lease expires between
+// the two steps. These cases fail only on results that no delay can explain. If the store returns
+// an error, the case just stops testing that key.
 var expiryChecks = []check{
 	{"expiry/calls", lawOwnership, "A call that meets the end of its lease's term takes nothing from the next holder.", needExpiry | runInBackground, expiryCalls},
 	{"expiry/retaken", lawExclusion, "A key that is taken again after its lease has expired stays locked for the new term.", needExpiry | needVirtualTime, expiryRetaken},
@@ -22,9 +22,9 @@ var expiryChecks = []check{
 // These set the size of the load in the case expiry/calls.
 const (
 	maxRaceLanes       = 64               // a lane is a goroutine with one key at a time
-	raceRounds         = 10               // per lane, after it has found the moment of expiry
+	raceRounds         = 10               // per lane, plus the rounds to find the expiry time
 	raceTimeLimit      = 30 * time.Second // real time; only a slow or late store needs it all
-	minCallsNearExpiry = 5                // a method with fewer counts as unchecked
+	minCallsNearExpiry = 5                // with fewer, a method is reported as not checked
 	maxRivalAttempts   = 32               // per round
 )
 
@@ -82,7 +82,7 @@ func planRaces(t *trial, calls int) *racePlan {
 	a := &racePlan{trial: t, roundTrip: roundTrip(t)}
 	a.term = termFor(t, a.roundTrip)
 	limit := raceTimeLimit
-	if t.virtual { // waiting costs nothing
+	if t.virtual { // virtual time passes instantly, so use most of the trial's time-out
 		limit = t.h.trialTimeout() * 9 / 10
 	}
 	a.rounds, a.period = planRaceRounds(a.term, t.allowedLate, a.roundTrip, limit)
@@ -96,21 +96,21 @@ func planRaces(t *trial, calls int) *racePlan {
 
 // planRaceRounds returns how many races one goroutine runs within limit, and their interval.
 func planRaceRounds(term, late, roundTrip, limit time.Duration) (rounds int, period time.Duration) {
-	// Round the period, so that a store with periodic or whole-second expiry is equally late in
-	// each round.
+	// Round the period up, so that every round meets the store's expiry timer at the same phase. A
+	// store with periodic or whole-second expiry is then equally late in each round.
 	unit := 100 * time.Millisecond
 	if late >= time.Second/2 {
 		unit = time.Second
 	}
 	period = (term + late + 20*roundTrip).Truncate(unit) + unit
-	if roundTrip == 0 { // nothing can come between two steps, so more rounds are useless
+	if roundTrip == 0 { // instant calls leave no gap for a race, so two rounds are enough
 		return 2, period
 	}
 	return min(raceRounds+bits.Len64(uint64(late/roundTrip)), int(limit/period)), period
 }
 
-// runLane repeatedly races a call against a lease's expiry, homing in on the exact moment. It calls
-// later after a call that came in time, and earlier after a call that came too late.
+// runLane repeatedly races a call against a lease's expiry, homing in on the exact moment. If a
+// call beat the expiry, the next call is sent later in the term; otherwise it is sent earlier.
 func (a *racePlan) runLane(l *loadLoop, s *racingCall, first time.Time) {
 	offset := a.allowedLate / 2                  // counted from the end of the term
 	step := a.allowedLate/4 + time.Millisecond/2 // a real timer may be a millisecond late
@@ -139,7 +139,7 @@ func (a *racePlan) runLane(l *loadLoop, s *racingCall, first time.Time) {
 	}
 }
 
-// expiryRace is one round: the holder calls at the end of its term, while a rival keeps asking.
+// expiryRace is one round: the holder makes a call as its term ends, while a rival tries Acquire.
 type expiryRace struct {
 	t         *trial
 	call      leaseCall
@@ -201,9 +201,9 @@ func (d *expiryRace) play(offset time.Duration) {
 	}
 }
 
-// keepAsking repeats the rival's Acquire until it is granted, or refused after the holder's call.
+// keepAsking retries the rival's Acquire until it wins, or once more after the holder's call ends.
 func (d *expiryRace) keepAsking(returned <-chan struct{}) {
-	pause := max(d.roundTrip/8, 50*time.Microsecond) // the minimum keeps a virtual clock moving
+	pause := max(d.roundTrip/8, 50*time.Microsecond) // never 0, or a virtual clock would stop
 	last := false
 	for n := 0; n < maxRivalAttempts && !last && !d.rivalWon() && !d.unanswered; n++ {
 		select {
@@ -275,8 +275,8 @@ func (d *expiryRace) judge() {
 	}
 }
 
-// These set the size of the case expiry/retaken. With many keys, a store's cleanup job, which needs
-// a round trip per expired key, is still running when one of the keys is acquired again.
+// These set the size of the case expiry/retaken. It uses many keys, so that a store's cleanup job,
+// which needs a round trip per expired key, is still running when a key is acquired again.
 const (
 	reacquireKeyCount = 200
 	maxReacquirePause = 6 * time.Second  // the longest gap between two leases of a key
@@ -322,7 +322,7 @@ func expiryRetaken(t *trial) {
 	}
 }
 
-// sleepUntilTick sleeps until about a whole number of seconds after the clients were made, when
+// sleepUntilTick sleeps until the clients' age is about a whole number of seconds, which is when
 // most cleanup jobs run. A job that deletes expired keys in one batch can race with an Acquire only
 // during one round trip, and a random sleep would almost always miss that moment.
 func sleepUntilTick(t *trial, roundTrip time.Duration) {

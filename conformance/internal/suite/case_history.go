@@ -46,7 +46,7 @@ func historyLong(t *trial) {
 	judgeHistory(t)
 }
 
-// wantLinearizable checks that one order of the calls explains all answers of a short history.
+// wantLinearizable checks that some serial order of a short history's calls explains all answers.
 func wantLinearizable(t *trial) {
 	t.Helper()
 	judgeHistory(t)
@@ -68,7 +68,7 @@ func wantLinearizable(t *trial) {
 type randomClient struct {
 	rounds   int // the number of grants to get, if time allows
 	term     time.Duration
-	abandons bool // releases only every other hold
+	abandons bool // lets every second lease expire instead of releasing it
 
 	lossy bool // some replies get lost
 

@@ -46,7 +46,7 @@ func inputKey(t *trial) {
 	t.wantKeyFree()
 }
 
-// wantModifiedLeaseRejected applies spoil to a new and a held lease. Both must then be rejected.
+// wantModifiedLeaseRejected checks that both a new and a held lease are rejected after spoil.
 func wantModifiedLeaseRejected(t *trial, field, value string, spoil func(*backend.Lease)) {
 	t.Helper()
 	bad := t.newLease(longTTL)

@@ -43,7 +43,7 @@ func keysApart(t *trial) {
 		}
 		all = append(all, got)
 	}
-	// A lease that is lost after its term proves nothing.
+	// ErrLost after the end of the term is correct, so it skips the case instead of failing it.
 	judge := func(call string, held backend.Lease, err error) {
 		t.Helper()
 		if errors.Is(err, backend.ErrLost) && held.Ended(time.Now()) {
@@ -83,7 +83,7 @@ func keysCollisions(t *trial) {
 	}
 }
 
-// describeCollision names a refused key, and the other key whose release frees it.
+// describeCollision names a refused key and the held key it collides with, found by releasing each.
 func describeCollision(t *trial, key string, all []backend.Lease) string {
 	name := func(key string) string {
 		if len(key) > 200 {

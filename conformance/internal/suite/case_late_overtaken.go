@@ -29,8 +29,8 @@ func lateOvertaken(t *trial) {
 	}
 	var wg sync.WaitGroup
 	for i, s := range all {
-		// Connect first. A Delay fault may hit any next request, and that must be the Acquire, not
-		// the handshake of a new connection.
+		// Open the connection first. A Delay fault may delay whichever request comes next, and that
+		// request must be the Acquire, not a connection's handshake.
 		t.key = key + "-connect"
 		t.mustRelease(t.b, t.mustAcquire(t.b, t.newLease(longTTL)))
 
@@ -46,7 +46,7 @@ func lateOvertaken(t *trial) {
 		wg.Go(func() { defer close(overtook); releaseBeforeArrival(t, s) })
 		select {
 		case <-overtook:
-		case <-time.After(promptCallLimit): // its Release waits for the late request
+		case <-time.After(promptCallLimit): // the Release is waiting for the delayed request
 		}
 	}
 	wg.Wait()

@@ -15,7 +15,7 @@ import (
 type lateScenario struct {
 	what          string
 	keyWasUsed    bool // another owner has held the key before
-	renew         bool // the verb is a Renew, not an Acquire
+	renew         bool // the delayed call is a Renew, not an Acquire
 	retryOnError  bool // the call is repeated if it fails
 	rivalHoldsKey bool // another owner holds the key when the request arrives
 }
@@ -28,7 +28,7 @@ var lateScenarios = []lateScenario{
 	{what: "a Renew", renew: true, rivalHoldsKey: true},
 }
 
-// lateEveryRequest delays a call's first request, then its second, and so on until none is left.
+// lateEveryRequest reruns each scenario, delaying the call's first request, then its second, etc.
 func lateEveryRequest(t *trial) {
 	reach := maxAnswersPerCall
 	if t.h.Faults.DelayAfter == nil {
@@ -54,8 +54,8 @@ func lateEveryRequest(t *trial) {
 	}
 }
 
-// runLateScenario plays a scenario, and delays the request that follows the given number of
-// answers. It reports whether there was such a request.
+// runLateScenario runs a scenario in which the call gets the given number of replies, and its next
+// request is delayed. It reports whether the call sent such a next request.
 func runLateScenario(t *trial, scene lateScenario, answers int) (hit bool) {
 	t.Helper()
 	if scene.keyWasUsed {
@@ -109,7 +109,7 @@ func runLateScenario(t *trial, scene lateScenario, answers int) (hit bool) {
 	return hit
 }
 
-// delayDuring calls verb, and delays the request that follows the given number of answers.
+// delayDuring calls verb, lets it get the given number of replies, and delays its next request.
 func delayDuring(t *trial, verb func(), l backend.Lease, answers int) (deliver func() bool) {
 	t.faults.recordForOwner(fmt.Sprintf("request %d is late, of", answers+1), l.Owner)
 	switch f := t.h.Faults; {

@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A store may end a lease early because of a limit of its own, such as a largest lease or a table
-// whose rows expire. Short terms don't show that.
+// A store's own limit, such as a maximum TTL or an expiry time for table rows, may end a long lease
+// early. Cases with short terms would not detect that.
 var longestChecks = []check{
 	{"longest/term", lawValidity, "A lease with the backend's largest term lasts to the end of its validity, whichever call began that term.", needExpiry | needTimeJump, longestTerm},
 	{"longest/park", lawValidity, "A key that is parked for MaxPark stays locked that long, so no record expires before.", needParker | needExpiry | needTimeJump, longestPark},

@@ -93,7 +93,7 @@ func lostUnavailable(t *trial) {
 	for verb, call := range verbsOf(t.b) {
 		ctx, cancel := context.WithTimeout(t.ctx, time.Second)
 		err := t.faults.wantReturn(verb, func() error { return call(ctx, leases[verb]) }, reconnect)
-		waitedOut := ctx.Err() != nil && errors.Is(err, ctx.Err()) // a backend may await its server
+		waitedOut := ctx.Err() != nil && errors.Is(err, ctx.Err()) // it may block until ctx ends
 		cancel()
 		switch {
 		case err == nil && verb == "Wait": // Wait may return without a grant
@@ -111,8 +111,8 @@ func lostUnavailable(t *trial) {
 	}
 }
 
-// guessUnavailable skips the case. If a lost reply's error is not ErrUnavailable, it only adds a
-// note, since the error may come from the harness, or the backend may predate ErrUnavailable.
+// guessUnavailable loses a reply, then skips the case. If the error is not ErrUnavailable, that is
+// only noted: the error may come from the harness, or the backend may predate ErrUnavailable.
 func guessUnavailable(t *trial) {
 	t.Helper()
 	want := t.newLease(longTTL)
@@ -126,8 +126,8 @@ func guessUnavailable(t *trial) {
 	t.end(f)
 }
 
-// lostEveryRequest checks that calls survive the loss of any one reply, trying each in turn. A call
-// may consist of several requests, such as a read and a conditional write.
+// lostEveryRequest drops each reply of a call in turn, and checks that the call survives the loss.
+// A call may consist of several requests, such as a read and a conditional write.
 func lostEveryRequest(t *trial) {
 	key := t.key
 	for i, play := range []func(){

@@ -11,11 +11,11 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/progress"
 )
 
-// progressChecks has a case for each load. Its figures go into the report and fail nothing, since
-// the contract promises neither an order of the waiters nor wake-ups.
+// progressChecks returns a case for each load. The measurements are reported but never fail a case,
+// since the contract promises neither an order of the waiters nor wake-ups.
 func progressChecks() (all []check) {
 	for _, load := range progress.Loads() {
-		if load.Heavy { // it measures the sessions, and not the backend
+		if load.Heavy { // skip heavy loads, which measure the sessions, not the backend
 			continue
 		}
 		all = append(all, check{

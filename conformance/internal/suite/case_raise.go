@@ -45,7 +45,7 @@ func raiseNextAbove(t *trial) {
 	want := t.newLease(longTTL)
 	held := t.mustAcquire(t.b, want)
 	to := t.acquireAtLeast(want, held.Token+1000).Token
-	t.mustRelease(t.b, held) // the token from before the raise works: only the owner counts
+	t.mustRelease(t.b, held) // the old token works, since Release checks only the owner
 	wantHigherToken(t, t.peer, t.newLease(longTTL), to)
 }
 
@@ -63,7 +63,7 @@ func raiseFirst(t *trial) {
 		wantTokenRange(t, raised, held.Token)
 		t.mustRelease(t.peer, raised)
 
-		held.Token, held.TTL = raised.Token+100, t.longTTL // with a long TTL, no answer is too late
+		held.Token, held.TTL = raised.Token+100, t.longTTL // a long TTL outlasts a slow reply
 		if again, err := t.tryAcquire(t.b, held); err == nil {
 			wantTokenRange(t, again, raised.Token)
 		}

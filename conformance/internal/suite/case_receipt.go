@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// Release returns nil for a free key. Only the receipt in its context tells a session that the
-// store had lost the key, so that another process may have had the lock.
+// Release returns nil even if the key was already free. So only the Receipt in its context can tell
+// a session that the store lost the key, and that another process may have held the lock.
 var receiptChecks = []check{
 	{"receipt/gone", lawErrors, "The receipt of a Release tells of a key that the store had lost, and never of one that the call has freed.", needNothing, receiptGone},
 	{"receipt/lost-reply", lawRepetition, "The receipt of a Release whose reply was lost tells of no loss.", needLoseReply, receiptLostReply},
@@ -27,7 +27,7 @@ func receiptGone(t *trial) {
 	if releaseReportsGone(t, t.mustAcquire(t.b, t.newLease(longTTL))) {
 		t.Fatalf("Release by the holder: %s", falseLossText)
 	}
-	// A backend reports no loss when in doubt, as after a repeated request or while a node lags.
+	// Try ever longer pauses: a backend reports no loss if unsure, as after a retry or node lag.
 	for pause := handOverSlack; pause < time.Second; pause *= 4 {
 		t.key += "'"
 		held := t.mustAcquire(t.b, t.newLease(longTTL))
@@ -59,8 +59,8 @@ func receiptLostReply(t *trial) {
 	}
 }
 
-// releaseReportsGone releases a lease, and reports whether its backend.Receipt says that the store
-// lost the key before it expired.
+// releaseReportsGone releases held, and reports whether the Release's backend.Receipt says that the
+// store had lost the key, although held is still valid.
 func releaseReportsGone(t *trial, held backend.Lease) bool {
 	ctx, r := backend.WithReceipt(t.ctx)
 	_ = t.retryUnknown(func() error { return t.b.Release(ctx, held) }) // other cases judge errors

@@ -126,7 +126,7 @@ func releaseNeverGranted(t *trial) {
 	t.wantStillHeld(held)
 	t.mustRelease(t.b, held)
 
-	// The reply to the grant was lost, so the caller knows of no token.
+	// Pretend that the grant's reply was lost: release want, which has no token.
 	want := t.newLease(longTTL)
 	t.mustAcquire(t.b, want)
 	t.undo(t.b, want)

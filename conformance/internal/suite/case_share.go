@@ -35,7 +35,7 @@ func shareWriter(t *trial) {
 	t.mustRelease(t.b, writer)
 
 	reader := t.mustAcquire(t.b, t.readers.newAttempt(longTTL))
-	reader.Reader = true // a backend may ignore the field
+	reader.Reader = true // set it again: a backend without readers may have dropped it
 	t.wantStillHeld(reader)
 	if !reader.Shared {
 		t.readers.wantKeptOut("another reader holds with a grant that is not Shared")
@@ -190,7 +190,7 @@ func shareAfterWriter(t *trial) {
 
 func shareMany(t *trial) {
 	const writing = 1000
-	var inside atomic.Int64 // each reader adds 1, and each writer adds the constant writing
+	var inside atomic.Int64 // counts current holders: 1 per reader, 1000 per writer
 	var wg sync.WaitGroup
 	for i := range 6 {
 		b, attempt, weight := []backend.Backend{t.b, t.peer}[i%2], t.readers.newAttempt, int64(1)

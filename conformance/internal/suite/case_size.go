@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// A store may refuse more keys, but must not make room for them by forgetting a lease or a token.
-// It may stay full after size/keys, so size/waits relies on no grant.
+// A full store may refuse new keys, but must not forget a lease or a token to make room. The store
+// may still be full after size/keys, so size/waits must not fail if it is granted no keys.
 var sizeChecks = []check{
 	{"size/keys", lawExclusion, "Each of thousands of keys that are held at once stays a lock of its own, and keeps its tokens rising.", runExclusively | runWithinAllowance, sizeKeys},
 	{"size/waits", lawWaking, "A client that waits for hundreds of held keys gets none of them, and keeps the lease that it holds.", needWaiter | runExclusively, sizeWaits},
@@ -71,8 +71,8 @@ func (c *manyLeases) idleKeys() []backend.Lease {
 	return idle
 }
 
-// fill acquires new keys. Any error but ErrHeld may be the store's limit, so it only ends the
-// filling.
+// fill acquires new keys. ErrHeld fails the case. Any other error only stops the filling, since the
+// store may be full.
 func (c *manyLeases) fill() {
 	t := c.t
 	c.filling = newLoad(t, largeLoadSize, fillTimeLimit)
@@ -105,7 +105,7 @@ func (c *manyLeases) fill() {
 	}
 }
 
-// verify checks that each key is still locked. It starts with the oldest, which a cache evicts.
+// verify checks that each key is still locked, oldest first, since a cache evicts the oldest.
 func (c *manyLeases) verify() {
 	t := c.t
 	when := fmt.Sprintf("with %d keys held", len(c.held))
@@ -141,7 +141,7 @@ func (c *manyLeases) verifyByRenew(held backend.Lease, when string) {
 	}
 }
 
-// release frees all keys, once. It waits for a store that throttles its clients.
+// release frees all keys, waiting if the store throttles requests. A second call does nothing.
 func (c *manyLeases) release() {
 	if c.released {
 		return
@@ -185,7 +185,7 @@ func (c *manyLeases) compareTokens(released []backend.Lease, when string) {
 	})
 }
 
-// runConcurrently runs n steps at the same time, which leaves a slow store more time for the load.
+// runConcurrently runs n steps in parallel, to save time for the load when the store is slow.
 func (c *manyLeases) runConcurrently(n int, step func(i int)) {
 	var steps []func()
 	for i := range n {

@@ -109,7 +109,7 @@ func renewsWithin(t *trial, held *backend.Lease, limit time.Duration) bool {
 	return false
 }
 
-// waitForHeldKey waits for the key of another's lease until ctx ends, or a call fails.
+// waitForHeldKey waits for held.Key as a rival of its holder, until ctx ends or a call fails.
 func waitForHeldKey(ctx context.Context, t *trial, held backend.Lease) {
 	want := t.batches.rivalLease(held)
 	defer func() { releaseQuietly(t.ctx, t.b, want) }()

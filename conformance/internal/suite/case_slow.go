@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// slowChecks catch a backend that reads a lease's remaining time and writes it back, and thereby
-// shortens the lease by the reply's latency.
+// slowChecks catch a backend that reads a lease's remaining time and writes it back. Such a backend
+// shortens the lease by the latency of the read's reply.
 var slowChecks = []check{
 	{"slow/repeat", lawExclusion, "A repeated Acquire with a shorter term never shortens the lease, however slow its replies are.", needSlow | needExpiry, slowRepeat},
 	{"slow/park", lawExclusion, "A Renew never shortens a park, however slow its replies are.", needSlow | needParker | needExpiry, slowPark},
@@ -24,7 +24,7 @@ func slowRepeat(t *trial) {
 		again.TTL = (held.TTL / 8).Truncate(time.Millisecond)
 		withSlowReplies(t, held.TTL/8, func() {
 			again.Start = time.Now()
-			_, _ = t.b.Acquire(t.ctx, again) // the answer may come too late for so short a term
+			_, _ = t.b.Acquire(t.ctx, again) // may fail: the reply can arrive after this short TTL
 		})
 		return t.terms.wantLockedUntil(held.Until(), term)
 	})
@@ -44,7 +44,7 @@ func slowPark(t *trial) {
 	})
 }
 
-// withSlowReplies makes a call while its first replies are each delayed by the given duration.
+// withSlowReplies runs call, and delays each of its first few replies by the given duration.
 func withSlowReplies(t *trial, by time.Duration, call func()) {
 	restore := t.faults.start("each reply to the client is "+by.String()+" late", func(tb testing.TB, b backend.Backend) func() {
 		return t.h.Faults.Slow(tb, b, by)

@@ -6,7 +6,7 @@ import "time"
 // time, and only if the backend is one of package cas.
 func storeChecks() []check {
 	return []check{
-		// All other cases rely on the basic ones. The run ends with the first of those that fails.
+		// All other cases rely on the runFirst cases, so the run stops if a runFirst case fails.
 		storeCheck("store/absent", lawErrors, "Get of a key without a record returns no Version and no error.", runFirst, storeAbsent),
 		storeCheck("store/newest", lawExclusion, "Get returns the newest record and the version that its Swap returned, to every client.", runFirst, storeNewest),
 		storeCheck("store/create", lawExclusion, "Swap with the empty version returns ErrConflict if there is a record.", runFirst, storeCreate),

@@ -52,8 +52,8 @@ func storeClockBounds(t *storeTrial) {
 	}
 }
 
-// storeClockSource checks that Get reports the store's clock, not the client's. It delays one
-// request and then one reply: only the store can read its clock between request and reply.
+// storeClockSource checks that Get reports the store's clock, not the client's. Delaying a Get's
+// request must make the reported time later, but delaying its reply must not.
 func storeClockSource(t *storeTrial) {
 	before := t.readClock(t.other, t.key)
 	delay := 400 * time.Millisecond
@@ -103,7 +103,7 @@ func storeClockSource(t *storeTrial) {
 }
 
 func storeClockMoves(t *storeTrial) {
-	const by = 30 * time.Second // less than any Retain, so the jump gets no record deleted
+	const by = 30 * time.Second // less than any Retain, so no record gets old enough to delete
 	before := t.readClock(t.mine, t.key)
 	t.h.Faults.MoveClock(t.TB, unrecorded(t.b), by)
 	defer t.h.Faults.MoveClock(t.TB, unrecorded(t.b), -by)

@@ -22,7 +22,7 @@ func (t *storeTrial) swapEntry(key string, old cas.Entry, parts [][]byte) (writt
 func storeEntryWrites(t *storeTrial) {
 	t.mustCreate(t.key + "'") // a store may initialize itself only on its first Swap
 	for _, key := range oddkeys.Containing(t.key) {
-		for range 2 { // without a record, and with one
+		for range 2 { // the first pass creates the record, the second replaces it
 			old, parts := t.getWithWideBounds(key), t.recordParts(`,"retired":["' \\ ? ä 🔒"]`)
 			before := t.mustGet(t.mine, key).Earliest.UnixMicro()
 			written, repeated, err := t.swapEntry(key, old, parts)

@@ -71,7 +71,7 @@ func storeCancel(t *storeTrial) {
 	}
 }
 
-// storeOwnReply checks that the late reply to an abandoned Get does not answer the next Get.
+// storeOwnReply checks that no Get receives the late reply to an earlier, abandoned Get.
 func storeOwnReply(t *storeTrial) {
 	t.mustCreate(t.key + "a")
 	want := t.mustCreate(t.key)
@@ -95,7 +95,7 @@ func storeUnavailable(t *storeTrial) {
 	for _, m := range methods {
 		ctx, cancel := context.WithTimeout(t.ctx, time.Second)
 		err := t.faults.wantReturn(m.name, func() error { return m.call(ctx) }, reconnect)
-		waitedOut := ctx.Err() != nil && err != nil // a store may wait for its server itself
+		waitedOut := ctx.Err() != nil && err != nil // the call may block until ctx ends
 		cancel()
 		if !waitedOut && !t.isOutage(err) {
 			t.Errorf("%s of a client that is disconnected: %v, want an error that backend.Unavailable has marked", m.name, err)

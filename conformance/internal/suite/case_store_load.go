@@ -26,7 +26,7 @@ func storeManyWrites(t *storeTrial) {
 	took := max(time.Since(began), t.h.watchdog.elapsed())
 	if fastEnough := took*writesToWrap16Bits/largeLoadSize < longChurnTime; fastEnough && r.confirmed() == largeLoadSize {
 		r.load = newLoad(t.trial, writesToWrap16Bits-largeLoadSize, longChurnTime)
-		// Allow more time, since the version wraps only if all of these writes finish.
+		// Allow the full longChurnTime in real time: the version wraps only if all writes finish.
 		r.load.outOfTime = t.realTimeLimit(bubbleTimeDivisor * longChurnTime)
 		r.churn()
 	}
@@ -107,7 +107,7 @@ type busyRecord struct {
 	reads atomic.Int64
 
 	mu             sync.Mutex
-	writes         []cas.Entry    // oldest first; the last has no Version while it is on its way
+	writes         []cas.Entry    // oldest first; a write that is in flight has no Version yet
 	writeByData    map[string]int // indexes into writes
 	writeByVersion map[string]int // only the versions that Swap or a read has shown
 	newest         int            // the latest write that was confirmed, or that a Get has returned
@@ -163,8 +163,7 @@ func (r *busyRecord) write(s cas.Store) {
 	r.checkVersion("Swap", n, next)
 }
 
-// swapStale sends a Swap whose version is out of date. No read may show its data, even for a
-// moment.
+// swapStale sends a Swap with an outdated version. No read may ever return that Swap's data.
 func (r *busyRecord) swapStale(s cas.Store) {
 	t := r.t
 	t.Helper()
@@ -200,8 +199,8 @@ func (r *busyRecord) get(s cas.Store) bool {
 	return true
 }
 
-// judge checks that a read has returned one whole write, whose number is not below least. It
-// returns that number.
+// judge checks that e, the result of a read, matches one complete write with an index >= least. It
+// returns the index of that write.
 func (r *busyRecord) judge(method string, e cas.Entry, least int) int {
 	t := r.t
 	t.Helper()

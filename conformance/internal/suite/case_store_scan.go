@@ -30,7 +30,7 @@ func (t *storeTrial) enumerators() (all []enumerator) {
 	}
 	if s, ok := t.mine.(cas.Scanner); ok {
 		all = append(all, enumerator{"Scan", func(prefix string, visit func(map[string]cas.Entry) error) error {
-			var one sync.Mutex // Scan may visit concurrently; store/scan-serial tests that
+			var one sync.Mutex // in case Scan calls back concurrently (see store/scan-serial)
 			return s.Scan(t.ctx, prefix, func(key string, e cas.Entry) error {
 				one.Lock()
 				defer one.Unlock()

@@ -37,7 +37,7 @@ func transferHolder(t *trial) {
 		t.Errorf("Acquire by the previous holder, when the key is free: %v, want ErrHeld", err)
 	}
 
-	// Test Release last: a store may reject a released owner, and so pass the checks above.
+	// Test Release last: a store that bars released owners would pass the checks above anyway.
 	held = t.mustAcquire(t.b, t.newLease(longTTL))
 	next = mustTransfer(t, held, t.newLease(longTTL))
 	t.wantReleaseLost("by the previous holder", t.b, held)

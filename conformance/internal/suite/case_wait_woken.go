@@ -24,16 +24,16 @@ func waitWoken(t *trial) {
 	for range 3 {
 		hands, cycles, refusal := measureHandOvers(t)
 		if median := hands[len(hands)/2]; t.seen.HandOver == 0 || median < t.seen.HandOver {
-			t.seen.HandOver = max(median, 1) // a hand-over in a bubble takes no time
+			t.seen.HandOver = max(median, 1) // at least 1 ns, since 0 means not measured
 		}
-		slow := hands[len(hands)-2] // the second slowest, since a poll may be just in time
+		slow := hands[len(hands)-2] // second slowest: a polling waiter may be fast by luck
 		slack := 10*refusal + handOverSlack
 		if slow < slack {
 			ruleOutPolling(t, slow)
 			return
 		}
-		// Slow disk writes can also explain a slow hand-over, which writes twice while a refusal
-		// only reads. Its time then varies as much as the writes do, and not by a polling interval.
+		// Check whether slow disk writes explain the slow hand-over, which writes twice while a
+		// refusal only reads. If so, hand-over times vary like write times, not by a poll interval.
 		slowWrites = slowWrites || slow < 3*cycles[len(cycles)-2]+handOverSlack && slow-hands[0] < 3*(cycles[len(cycles)-1]-cycles[0])+slack
 	}
 	if slowWrites {
@@ -46,8 +46,8 @@ func waitWoken(t *trial) {
 	t.end(report.Finding{Result: report.NotApplicable, Why: why, Lacks: wakeUpsFeature})
 }
 
-// ruleOutPolling ends the case if frequent polls may explain the quick hand-overs. Timing can't
-// tell polling from waking here, but the number of a waiter's requests can.
+// ruleOutPolling ends the case if the quick hand-overs may be due to frequent polling. Timing can't
+// tell fast polling from a wake-up, so it counts a waiter's requests if the harness can.
 func ruleOutPolling(t *trial, handOver time.Duration) {
 	t.Helper()
 	countable := t.h.Faults.missing(needCutOff, t.h.Peer != nil) == report.Finding{}

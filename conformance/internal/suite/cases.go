@@ -2,8 +2,8 @@ package suite
 
 import "slices"
 
-// backendChecks returns the cases of every backend, in the order in which they run. Cases with a
-// few calls on one key come before those with many keys, callers or faults, so that the simplest
+// backendChecks returns the cases that apply to every backend, in running order. Cases with a few
+// calls on one key come before those with many keys, callers or faults, so that the simplest
 // failure is printed first.
 func backendChecks() []check {
 	return slices.Concat(
@@ -14,7 +14,7 @@ func backendChecks() []check {
 		slowChecks, crashChecks, endingsChecks, receiptChecks, deniedChecks, pauseChecks, disconnectChecks,
 		minorityChecks, forgetChecks, clockChecks,
 		expiryChecks, busyChecks, churnChecks, // grouped, as only these expect an overloaded store
-		longestChecks, // late: a clock that is weeks ahead ends all other leases
+		longestChecks, // run late: moving the clock weeks ahead expires all other leases
 		sizeChecks,    // last: it may fill the store
 	)
 }

@@ -61,7 +61,7 @@ const (
 	mayUseCutOff // the case uses Faults.CutOff if the harness has it
 	needTimeJump // days pass, in virtual time or by MoveClock
 	needVirtualTime
-	runInBackground    // waits for seconds, so in real time it overlaps later groups
+	runInBackground    // mostly sleeps, so on a real clock it runs alongside later groups
 	runExclusively     // loads the store too much for other cases to run
 	runWithinAllowance // an extra check; in real time, such cases share a timeAllowance
 	exhaustsTokens     // a key runs out of tokens, so an error is a right answer

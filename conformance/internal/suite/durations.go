@@ -16,14 +16,14 @@ const (
 // briefWait is how long a case waits for a call that gets no answer. It is the shortest time-out.
 const briefWait = stall.MinorStall
 
-// wakeUpTimeout is how long a case waits for a wake-up. A backend may choose when its Wait returns
-// without one, but that time must be shorter.
+// wakeUpTimeout is how long a case waits for a waiter to wake up. If a backend's Wait has its own
+// time-out for lost wake-ups, that time-out must be shorter than wakeUpTimeout.
 const wakeUpTimeout = 10 * time.Second
 
-// recoveryTimeout is how long a store may take until it serves again.
+// recoveryTimeout is how long a store may take to serve requests again after a fault.
 const recoveryTimeout = 40 * time.Second
 
-// virtualRecoveryTimeout applies in virtual time. It outlasts the pause of a circuit breaker.
+// virtualRecoveryTimeout is recoveryTimeout for virtual time. It outlasts an open circuit breaker.
 const virtualRecoveryTimeout = 10 * time.Minute
 
 const (

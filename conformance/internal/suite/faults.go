@@ -34,7 +34,7 @@ type faultOffer struct {
 	name         string
 	offered      bool
 	requiresPeer bool
-	impliedBy    string // if NotApplicable lists that fault, this one may be omitted too
+	impliedBy    string // another fault; if that is in NotApplicable, this fault is optional too
 }
 
 func (f *Faults) offers() []faultOffer {

@@ -27,12 +27,12 @@ type Harness struct {
 	ObservedExpiry bool
 	Progress       bool
 
-	terse           bool                 // a skipped case leaves its reason to the report
+	terse           bool                 // print skip reasons only in the report, not per case
 	sawEndlessLease bool                 // a lease of an earlier group did not expire
-	deadline        time.Time            // no case is judged after it; zero: none
+	deadline        time.Time            // the suite stops checking then; zero means no deadline
 	stall           func() time.Duration // replaces the measurement of stalls, in tests
 
-	hangLimit time.Duration // replaces the time after which a trial is abandoned, in tests
+	hangLimit time.Duration // lets tests override how long a trial may hang until it is abandoned
 	pace      measuredPace  // zero if it was not measured
 	watchdog  *watchdog     // watches the current case
 
@@ -57,7 +57,7 @@ func (h Harness) withDefaults() Harness {
 type measuredPace struct {
 	callTime  time.Duration // the typical duration of one call
 	setupTime time.Duration // the time to make and first use the clients of a case
-	lacks     needs         // missing features, whose cases end at once
+	lacks     needs         // features the backend lacks; cases that need them end at once
 }
 
 func (h Harness) pastDeadline() bool { return !h.deadline.IsZero() && !time.Now().Before(h.deadline) }

@@ -8,7 +8,7 @@ import (
 
 // The functions in this file let package selftest run single cases and override internal settings.
 
-// IDs returns the ids of the cases of every backend, in the order of the table.
+// IDs returns the ids of the cases that apply to every backend, in the order of backendChecks.
 func IDs() []string {
 	var ids []string
 	for _, c := range backendChecks() {
@@ -60,7 +60,7 @@ func WithStalls(h Harness, longest func() time.Duration) Harness {
 	return h
 }
 
-// WithDeadline sets the time that Run derives from go test's time-out.
+// WithDeadline sets the run's deadline, which Run normally derives from go test's time-out.
 func WithDeadline(h Harness, at time.Time) Harness {
 	h.deadline = at
 	return h

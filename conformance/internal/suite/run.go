@@ -17,7 +17,7 @@ type runner struct {
 	report     *report.Report
 	haltReason string // if set, no further case runs
 
-	outcomes        []*outcome      // ordered like the table, whichever case ends first
+	outcomes        []*outcome      // in the order of the case table, not of completion
 	backgroundCases []chan *outcome // each gets its case's outcome, or nil if -run left it out
 }
 
@@ -36,8 +36,8 @@ func (r *runner) runAll(t *testing.T) {
 		r.checkHarness(t)
 	}
 	others := r.runBasics(t, r.h.cases())
-	// The groups run one after the other, so runAll returns after the last case although the cases
-	// of a group run in parallel.
+	// Run the groups one after the other. Each group's t.Run waits for its parallel cases, so
+	// runAll returns only after the last case has ended.
 	for _, g := range groupsOf(others) {
 		if r.haltReason != "" {
 			r.omit(g.cases...)
@@ -45,7 +45,7 @@ func (r *runner) runAll(t *testing.T) {
 		}
 		own := r.startBackgroundCases(t, g.cases)
 		t.Run(g.name, func(t *testing.T) { r.runGroup(t, own) })
-		// Update this only between groups. Within one, scheduling would decide which cases see it.
+		// Set the flag only between groups, so that all cases of a group see the same value.
 		r.h.sawEndlessLease = r.hasOutcome(func(o *outcome) bool { return o.sawEndlessLease })
 		if r.hasOutcome(func(o *outcome) bool { return o.hung }) {
 			r.haltReason = report.AfterHang
@@ -94,7 +94,7 @@ func (h Harness) around(t *testing.T, run func(*testing.T)) {
 }
 
 // setUp makes the first client, and halts the run if that fails, since every case would fail too.
-// It reports whether the backend may have a cas.Store, which it assumes if this step is skipped.
+// It reports whether the backend has a cas.Store, or returns true if the set-up is skipped.
 func (r *runner) setUp(t *testing.T) (mayHaveStore bool) {
 	mayHaveStore = true
 	look := func(t *testing.T) {
@@ -131,7 +131,7 @@ func (r *runner) announce(t *testing.T) {
 	t.Log(r.h.forecast(all))
 }
 
-// checkHarness halts the run if the harness is misconfigured, as cases would blame the backend.
+// checkHarness halts the run if the harness is misconfigured, or the backend would get the blame.
 func (r *runner) checkHarness(t *testing.T) {
 	var o outcome
 	if !t.Run(harnessCheck.id, func(t *testing.T) { r.runCase(t, harnessCheck, &o) }) {
@@ -200,7 +200,7 @@ func (r *runner) runCase(t *testing.T, c check, o *outcome) {
 	}
 	*o = found
 	if o.Result != report.Held && !t.Failed() {
-		t.SkipNow() // a skip inside a bubble does not reach t
+		t.SkipNow() // skip t too: a skip in a synctest bubble does not propagate to t
 	}
 }
 

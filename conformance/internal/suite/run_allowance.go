@@ -20,11 +20,11 @@ const timeUsedUpReason = "the store is so slow that the random sequences and the
 type timeAllowance struct {
 	mu      sync.Mutex
 	running int
-	end     time.Time     // valid while a case runs
+	end     time.Time     // when the allowance runs out; valid only while a case runs
 	spent   time.Duration // valid while no case runs
 }
 
-// enter spends the time allowance until leave is called. end is when the allowance will run out.
+// enter starts charging time to the allowance, until leave. end is when the allowance runs out.
 func (a *timeAllowance) enter() (end time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -47,8 +47,8 @@ func (h Harness) allowanceUsedUp() bool {
 	return !h.allowanceEnd.IsZero() && !time.Now().Before(h.allowanceEnd)
 }
 
-// applyTimeAllowance sets the case's deadline to the end of the shared time allowance, or skips the
-// case if too little is left. A case for a missing feature continues, to report that.
+// applyTimeAllowance sets the case's deadline to the end of the shared allowance, or skips the case
+// if too little is left. A case that needs a missing feature is left alone, to report the lack.
 func (t *trial) applyTimeAllowance() {
 	if t.h.allowanceEnd.IsZero() || t.needs&t.h.pace.lacks != 0 {
 		return

@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// basicCaseIDs lists the cases whose rules all other cases rely on. Each relies only on those
-// before it, so the first that fails names the mistake.
+// basicCaseIDs lists the cases whose rules all other cases rely on. Each basic case relies only on
+// earlier ones in this list, so the first case that fails identifies the backend's bug.
 var basicCaseIDs = []string{
 	"acquire/grant",
 	"release/frees",
@@ -25,8 +25,8 @@ var basicCaseIDs = []string{
 	"cancel/dead-context",
 }
 
-// runBasics runs the basic cases one at a time, and halts the run when one finds its rule broken.
-// It returns the other cases.
+// runBasics runs the basic cases one at a time, and halts the run at the first broken rule. It
+// returns the cases that are not basic.
 func (r *runner) runBasics(t *testing.T, all []check) (others []check) {
 	for _, id := range basicCaseIDs {
 		c := all[slices.IndexFunc(all, func(c check) bool { return c.id == id })]

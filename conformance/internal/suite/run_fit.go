@@ -55,7 +55,7 @@ func checkExpirySettings(t *trial) {
 	over, ended := measureLateness(t, ":watched", t.shortTTL)
 	unseenEnded := peerCanAcquire(t, ":unseen")
 	switch {
-	case !ended && unseenEnded: // refusals prolong a lease, which is the backend's mistake
+	case !ended && unseenEnded: // a backend bug: refused Acquires prolong the holder's lease
 		return
 	case over > t.allowedLate+t.shortTTL && multipliesTerms(t, over, ended):
 		t.seen.Advice = fmt.Sprintf("check the unit in which the backend passes a term to its store: one of %v went on %v after its end, and one of %v far less",
@@ -66,7 +66,7 @@ func checkExpirySettings(t *trial) {
 			"set Harness.NoExpiry if it is to have none, or Harness.Late if the store is that slow", maxLateness+t.allowedLate)
 	}
 	if !unseenEnded && !t.h.ObservedExpiry {
-		time.Sleep(promptCallLimit + t.allowedLate) // a store need not end leases in their order
+		time.Sleep(promptCallLimit + t.allowedLate) // a store may expire leases out of order
 		if !peerCanAcquire(t, ":unseen-longer") && peerCanAcquire(t, ":unseen") {
 			t.harnessFailed("set Harness.ObservedExpiry if the store is to have no clock: a lease ends only for a client that has watched it for a term")
 		}
@@ -74,8 +74,8 @@ func checkExpirySettings(t *trial) {
 	checkLatenessSettings(t, over)
 }
 
-// multipliesTerms reports whether lateness grows with the TTL, as when the store takes milliseconds
-// for seconds. That is a backend bug, which no field of the harness describes.
+// multipliesTerms reports whether the delay in expiry grows with the TTL, as when the store reads
+// milliseconds as seconds. That is a backend bug, which no Harness setting can allow for.
 func multipliesTerms(t *trial, watchedOver time.Duration, watchedEnded bool) bool {
 	want := t.newLease(backend.MinTTL)
 	want.Key += ":shortest"
@@ -106,8 +106,8 @@ func checkLatenessSettings(t *trial, over time.Duration) {
 	t.harnessFailed("set Harness.Late to %v: %s, which is safe", enough, seen)
 }
 
-// measureLateness acquires a key, and returns how long it was seen to stay locked past its TTL. A
-// stall can only shorten that time.
+// measureLateness acquires a key, and returns how long the key was seen to stay locked past its
+// TTL. A stall of the machine can make the result too small, but never too large.
 func measureLateness(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
 	tryKey(t, t.b, suffix, term)
 	return awaitExpiry(t, suffix, term)

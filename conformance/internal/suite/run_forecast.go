@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// paceCheck measures the backend's speed. It never fails, and leaves every error to the cases.
+// paceCheck measures the backend's speed. It ignores errors, which the real cases will report.
 var paceCheck = check{"pace", report.PromptCancel, "The calls of a hold return.", 0, measurePace}
 
 func measurePace(t *trial) {
@@ -100,7 +100,7 @@ func (h Harness) estimate(all []check, parallel int) (total time.Duration) {
 	return max(total, lengthyEnd)
 }
 
-// timeOf estimates one case. Only the sum over many cases is accurate.
+// timeOf estimates how long c takes. Only the sum over many cases is accurate.
 func (h Harness) timeOf(c check) time.Duration {
 	if c.needs&h.pace.lacks != 0 || h.Faults.missing(c.needs, h.Peer != nil) != (report.Finding{}) {
 		return h.pace.setupTime / 2 // a skipped case hardly uses its clients
@@ -148,7 +148,7 @@ var timeLimitedLoads = map[string]struct {
 	"size/keys":         {calls: 3 * largeLoadSize / loadWorkers, limit: 3 * fillTimeLimit},
 }
 
-// waitTimeByCase has the cases that wait for seconds, however quick the store is.
+// waitTimeByCase is how long each listed case spends waiting, however fast the store is.
 var waitTimeByCase = map[string]time.Duration{
 	"store/clock-bounds":  1500 * time.Millisecond,
 	"store/scan-limit":    5 * time.Second,
@@ -162,7 +162,7 @@ var waitTimeByCase = map[string]time.Duration{
 	"share/writer-leaves": 2 * time.Second,
 }
 
-// callCountByCase gives the length, in sequential calls, of each case that has about 80 or more.
+// callCountByCase is the number of sequential calls in each case that makes about 80 or more.
 var callCountByCase = map[string]int{
 	"store/delete-atomic":   80,
 	"store/entry-writes":    500,

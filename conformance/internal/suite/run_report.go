@@ -50,8 +50,8 @@ func (r *runner) end(t *testing.T) {
 	}
 }
 
-// writesJSON reports whether go test has -json. The tools that read it show each case apart from
-// the report.
+// writesJSON reports whether go test runs with -json. Tools that read the JSON show each case's
+// output separately from the report.
 func writesJSON() bool {
 	f := flag.Lookup("test.v")
 	return f != nil && f.Value.String() == "test2json"

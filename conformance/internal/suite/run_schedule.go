@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// deadlineOf returns the time at which the suite stops checking, or zero if go test has no
-// time-out. The rest is for the cases' clean-up and the report.
+// deadlineOf returns when the suite stops checking, or zero if go test has no time-out. That is
+// shortly before go test's deadline, to leave time for the cases' clean-up and the report.
 func deadlineOf(t *testing.T) time.Time {
 	end, ok := t.Deadline()
 	if !ok {
@@ -33,7 +33,7 @@ func parallelism() int {
 	return max(n, 1)
 }
 
-// runsInBackground reports whether c runs in the background of the following groups.
+// runsInBackground reports whether c keeps running while later groups of cases run.
 func (h Harness) runsInBackground(c check) bool {
 	return c.needs&runInBackground != 0 && h.Around == nil && parallelism() > 1
 }

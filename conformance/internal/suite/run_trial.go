@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// outcome is what a case has found for the report, and what the runner learns from it.
+// outcome is a case's result: its entry in the report, plus facts that the runner needs later.
 type outcome struct {
 	report.Outcome
 	backend         backend.Backend
@@ -28,8 +28,8 @@ func newOutcome(c check) *outcome {
 	return &outcome{Outcome: report.Outcome{ID: c.id, Rule: c.rule, Law: c.law}}
 }
 
-// runTrials runs the case against the backend of h, again after a stall, and stores the result in
-// o.
+// runTrials runs the case on h's backend, repeats it if the machine stalled, and stores the result
+// in o.
 func (c check) runTrials(tb testing.TB, h Harness, o *outcome) {
 	tb.Helper()
 	if c.needs&runWithinAllowance != 0 && !inVirtualTime() {
@@ -113,14 +113,14 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 // inVirtualTime reports whether the clock shows the year in which a testing/synctest bubble begins.
 func inVirtualTime() bool { return time.Now().Year() == 2000 }
 
-// samePointer reports whether two clients are one object. Equal values of another kind may well be
-// two clients, which keep all their state in the store.
+// samePointer reports whether a and b are the same pointer. Equal non-pointer values don't count,
+// since they may be separate clients that keep all their state in the store.
 func samePointer(a, b backend.Backend) bool {
 	return reflect.TypeOf(a).Kind() == reflect.Pointer && a == b
 }
 
-// runAndCleanUp runs the case and cleans up. It does so in a goroutine of its own, which a failure
-// ends, so that the test can go on with another trial.
+// runAndCleanUp runs the case and cleans up in a new goroutine. A fatal failure ends only that
+// goroutine, so the test can continue with another trial.
 func (t *trial) runAndCleanUp() {
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -138,10 +138,10 @@ func (t *trial) runAndCleanUp() {
 		if t.needs&needAnyFault != 0 && !t.out.failed() {
 			t.faults.wantClientsRecover()
 		}
-		if !t.virtual && t.h.pastDeadline() { // a loop of the case may have ended early
+		if !t.virtual && t.h.pastDeadline() { // the deadline may have cut the case's loops short
 			t.end(report.Aborted(report.OutOfTime))
 		}
-		if t.h.allowanceUsedUp() { // its last calls may have been cut off
+		if t.h.allowanceUsedUp() { // the allowance's deadline may have cut the case short
 			t.notChecked(timeUsedUpReason)
 		}
 	})

@@ -20,8 +20,8 @@ import (
 type watchdog struct {
 	name      string                // the pprof label of the case's goroutines
 	trial     atomic.Pointer[trial] // the current trial
-	ticks     atomic.Int64          // counted from the trial's start; a stall counts as one
-	abandoned atomic.Bool           // the test is over, so the case must not use it any more
+	ticks     atomic.Int64          // since the trial began; a machine stall counts as one tick
+	abandoned atomic.Bool           // the test has ended, so the case must not use its testing.T
 
 	// These detect a hung case: its oldest call does not return, or it makes no calls at all.
 	progress   trialProgress // the progress at the last tick
@@ -100,7 +100,7 @@ func (w *watchdog) abandonReason(t *testing.T, h Harness) string {
 	if time.Duration(w.stuckTicks)*watchdogTick > limit {
 		return fmt.Sprintf("it has been stuck for %v of real time", limit.Round(time.Second))
 	}
-	// Half of the time after the suite's deadline is for the case's clean-up, and half for the
+	// Abandon the case halfway from the suite's deadline to go test's, to leave time for the
 	// report.
 	if end, ok := t.Deadline(); ok && h.pastDeadline() && time.Until(end) < time.Since(h.deadline) {
 		return report.OutOfTime
@@ -125,8 +125,8 @@ func catchBubbleDeadlock(play func()) (text string) {
 	return ""
 }
 
-// judge fails the test of an abandoned case. It blames the backend only for a call that has not
-// returned.
+// judge fails the test of an abandoned case. It blames the hang on the backend only if a backend
+// call is still running.
 func (w *watchdog) judge(t *testing.T, c check, why string, o *outcome) {
 	t.Helper()
 	o.hung = true

@@ -35,7 +35,7 @@ func (t batchSteps) rivalLease(l backend.Lease) backend.Lease {
 func (t batchSteps) withKeyOf(l backend.Lease, checks func()) {
 	key := t.key
 	t.key = l.Key
-	checks() // if they end the case, the timeline shows this key
+	checks() // on a fatal failure t.key is not restored, so the timeline shows l.Key
 	t.key = key
 }
 
@@ -71,7 +71,7 @@ func (t batchSteps) wantResults(err error) {
 	}
 }
 
-// results returns the answers to a batch. It repeats the leases whose outcome is unknown.
+// results acquires wants in a batch, retries those with unknown outcomes, and returns all results.
 func (t batchSteps) results(wants ...backend.Lease) []backend.Result {
 	t.Helper()
 	results, answered := make([]backend.Result, len(wants)), make([]bool, len(wants))
@@ -112,7 +112,7 @@ func (t batchSteps) wantGrant(want backend.Lease, r backend.Result) backend.Leas
 	return r.Lease
 }
 
-// mustAcquireAll acquires the keys in one batch. Each must be free, or held by its own owner.
+// mustAcquireAll acquires wants in one batch. Each key must be free, or held by its lease's Owner.
 func (t batchSteps) mustAcquireAll(wants ...backend.Lease) []backend.Lease {
 	t.Helper()
 	holds := make([]backend.Lease, len(wants))
@@ -122,7 +122,7 @@ func (t batchSteps) mustAcquireAll(wants ...backend.Lease) []backend.Lease {
 	return holds
 }
 
-// wantHeldThenFree checks that held excludes others, and that single calls renew and release it.
+// wantHeldThenFree checks that held excludes others, and that plain Renew and Release work on it.
 func (t batchSteps) wantHeldThenFree(held backend.Lease) {
 	t.Helper()
 	t.withKeyOf(held, func() {
@@ -140,7 +140,7 @@ func (t batchSteps) warmUp() {
 	}
 }
 
-// probeUntil polls Probe until right accepts its result, since a quorum takes a moment to settle.
+// probeUntil polls Probe until right(stamps) is true, since a quorum's nodes need time to agree.
 func (t batchSteps) probeUntil(keys []string, want string, right func([]backend.Stamp) bool) {
 	t.Helper()
 	for deadline := time.Now().Add(promptCallLimit); ; time.Sleep(10 * time.Millisecond) {

@@ -48,7 +48,7 @@ type movedClock struct {
 
 func (c *movedClock) now() time.Time { return time.Now().Add(c.ahead) }
 
-// advanceTo moves by whole seconds, which a clock of any resolution follows exactly.
+// advanceTo moves the store's clock in whole seconds, so that even a coarse clock moves exactly.
 func (c *movedClock) advanceTo(at time.Time) {
 	if by := at.Sub(c.now()).Truncate(time.Second); by > 0 {
 		c.t.faults.moveClock(by)
@@ -64,8 +64,8 @@ func (c *movedClock) restore() {
 	}
 }
 
-// expiresLeases reports whether advancing the clock expires a lease. sweep is the time that the
-// store gets to notice. It returns false for a monotonic clock, or if only a minority is affected.
+// expiresLeases reports whether advancing the clock expires a lease, giving the store the time
+// sweep to notice. No lease expires if the clock is monotonic, or moves on a minority of nodes.
 func (c *movedClock) expiresLeases(sweep time.Duration) bool {
 	t := c.t
 	t.faults.awaitRecovery()

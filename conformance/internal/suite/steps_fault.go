@@ -19,7 +19,7 @@ type faultSteps struct {
 	endFuncs       []func() // each ends one lasting fault
 
 	lossMu sync.Mutex
-	losses []func() bool // report whether LoseReply has lost a reply
+	losses []func() bool // one per LoseReply call; reports whether its reply was dropped
 }
 
 // record notes in the history what the harness is about to do.
@@ -35,8 +35,8 @@ func (t *faultSteps) loseReply(b backend.Backend, l backend.Lease) {
 	t.losses = append(t.losses, lost)
 }
 
-// lossesArmed returns how many lost replies the case has requested. A single caller may suffer all
-// of them, if the faulty network can't tell leases apart.
+// lossesArmed returns how many replies the case has asked the harness to drop. All those losses may
+// hit a single caller, if the harness's network can't tell leases apart.
 func (t *faultSteps) lossesArmed() int {
 	t.lossMu.Lock()
 	defer t.lossMu.Unlock()
@@ -147,8 +147,8 @@ func (t *faultSteps) wantTimedOut(what string, b backend.Backend, err error) {
 	}
 }
 
-// wantRequestsBlocked checks that the active fault really blocks b's requests, or blames the
-// harness. A grant that the peer sees proves that a request reached the store.
+// wantRequestsBlocked reports a harness error if b's requests get through the active fault. It
+// acquires a key through b: if the peer then finds that key held, the request reached the store.
 func (t *faultSteps) wantRequestsBlocked(b backend.Backend) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.ctx, promptCallLimit)
@@ -171,7 +171,7 @@ func (t *faultSteps) holdBack(b backend.Backend) (deliver func()) {
 	return t.start("requests of a client are held back", t.h.Faults.Hold, b)
 }
 
-// wantAllTimeOut calls each verb while nothing is answered, and returns the leases that it used.
+// wantAllTimeOut checks that each verb times out if no reply comes. It returns the leases used.
 func (t *faultSteps) wantAllTimeOut(b backend.Backend, end func()) (asked []backend.Lease) {
 	t.Helper()
 	calls := verbsOf(b)

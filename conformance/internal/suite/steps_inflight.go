@@ -21,8 +21,8 @@ type namedCall struct {
 // outageFunc begins a fault under which the trial's first client gets no answer.
 type outageFunc func(*trial) (end func())
 
-// cancelLimit is how long a cancelled call may go on. It is shorter than a client's usual time-outs
-// and pauses, whose end could otherwise be mistaken for a reaction to the cancel.
+// cancelLimit is how soon a cancelled call must return. It is shorter than a client's usual
+// time-outs and pauses, or a call that ignores the cancel could pass just by timing out.
 const cancelLimit = 700 * time.Millisecond
 
 // contextEnding creates a context that ends soon, either by its deadline or by cancellation.
@@ -90,8 +90,8 @@ func wantAllCancellable(t *trial, begin outageFunc) {
 	}
 }
 
-// optionalCalls returns a call of each optional method except Wait. Those that the backend lacks
-// return at once.
+// optionalCalls returns one call for each optional method except Wait. If the backend lacks a
+// method, its call returns at once.
 func optionalCalls(t *trial) []namedCall {
 	s := backend.Resolve(unrecorded(t.b))
 	parked := t.mustAcquire(t.b, t.batches.newLeases(1)[0])
@@ -121,7 +121,7 @@ const callsUntilConnReuse = 4
 
 const staleReplyAdvice = "close a connection whose call has ended before its reply"
 
-// wantNoStaleReply checks that an abandoned Acquire's late reply does not answer a later Acquire.
+// wantNoStaleReply checks that no Acquire gets the late reply to an earlier, abandoned Acquire.
 func wantNoStaleReply(t *trial, begin outageFunc) {
 	for _, e := range contextEndings {
 		t.key += "'"

@@ -12,7 +12,7 @@ type leaseCall struct {
 	verb   string
 	reader bool // the lease is a reader's
 
-	// send sends the call. kept is the lease that locks the key if the call succeeds, or zero.
+	// send makes the call. kept is the lease that holds the key after a success, or zero if none.
 	send func(t *trial, held backend.Lease) (kept backend.Lease, err error)
 }
 
@@ -70,7 +70,7 @@ func callRenew(t *trial, held backend.Lease) (backend.Lease, error) {
 	return held, t.b.Renew(t.ctx, held)
 }
 
-// repeatLease returns the lease with which the holder repeats its Acquire, for a long term.
+// repeatLease returns the argument for repeating the Acquire of held, with a long TTL.
 func repeatLease(t *trial, held backend.Lease) backend.Lease {
 	return backend.Lease{Key: held.Key, Owner: held.Owner, Start: held.Start, TTL: t.longTTL}
 }

@@ -32,8 +32,8 @@ type loadLoop struct {
 	overloadErr   atomic.Pointer[error] // the store's first report of an overload
 }
 
-// newLoad begins a load that takes up to limit of real time. It ends well within longTTL, so that a
-// lease from before it still holds.
+// newLoad starts a load that runs for at most limit of real time. The load ends well within
+// longTTL, so that a long lease acquired before the load is still valid afterwards.
 func newLoad(t *trial, rounds int, limit time.Duration) *loadLoop {
 	lasts := t.longTTL / 4
 	if !t.virtual {
@@ -62,8 +62,8 @@ func asFarAsTimeAllows[T any](t *trial, table []T) iter.Seq[T] {
 	}
 }
 
-// next returns the number of the next round, from 0, or false if the load is over. However slow the
-// store is, there is a first round.
+// next returns the number of the next round, from 0, or false if the load is over. The first round
+// is allowed even after the time limit, so that a slow store gets at least one.
 func (l *loadLoop) next() (round int, ok bool) {
 	late := time.Now().After(l.end) || l.outOfTime()
 	if l.stopped.Load() || late && l.roundsStarted.Load() > 0 {
@@ -73,7 +73,7 @@ func (l *loadLoop) next() (round int, ok bool) {
 	return int(n), n < l.rounds
 }
 
-// stopAt ends the load because of err, with which the store has reported an overload.
+// stopAt stops the load and records err, the store's overload error.
 func (l *loadLoop) stopAt(err error) {
 	l.overloadErr.CompareAndSwap(nil, &err)
 	l.stopped.Store(true)
@@ -109,7 +109,7 @@ func (l *loadLoop) wantRefused(b backend.Backend, held backend.Lease, when strin
 	case err == nil && time.Now().Before(held.Until()):
 		t.provenFatalf("%s, another owner got the key %v before the end of the holder's validity (token %d after %d)",
 			when, time.Until(held.Until()).Round(time.Millisecond), got.Token, held.Token)
-	case err == nil: // the lease has run out, so no more can be judged
+	case err == nil: // held has expired, so this grant proves nothing: stop the load
 		l.stopped.Store(true)
 		return false
 	case l.stopIfOverloaded(err):
@@ -130,8 +130,8 @@ func (l *loadLoop) forEachRound(step func(round int)) {
 	l.runAll(slices.Repeat([]func(){worker}, loadWorkers)...)
 }
 
-// runAll runs the functions at the same time. If one of them ends the case, it stops the load, and
-// ends the case when the others have returned.
+// runAll runs the functions concurrently. If a function ends the case, as Fatalf does, runAll stops
+// the load, waits for the other functions, and then ends the calling goroutine too.
 func (l *loadLoop) runAll(all ...func()) {
 	var ended atomic.Bool
 	var wg sync.WaitGroup
@@ -154,8 +154,8 @@ func (l *loadLoop) runAll(all ...func()) {
 	}
 }
 
-// overlap calls write once per round, while the other functions run repeatedly in goroutines. They
-// get a few calls per round, since a goroutine that never blocks would stop synctest's clock.
+// overlap calls write once per round, while others run repeatedly in goroutines. It limits others
+// to a few calls per round, since a goroutine that never blocks would stop synctest's clock.
 func (l *loadLoop) overlap(write func(round int), others ...func()) {
 	callsPerRound := 2 * len(others)
 	turns := make(chan struct{}, 4*callsPerRound)

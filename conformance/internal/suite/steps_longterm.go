@@ -18,7 +18,7 @@ type promisedExpiry struct {
 	until  time.Time
 }
 
-// beginTerms locks a separate key with each method that sets a TTL, and returns the expiries.
+// beginTerms locks one key per method that sets a TTL, and returns each key's promised expiry.
 func beginTerms(t *trial, term time.Duration) (all []promisedExpiry) {
 	term = min(term, backend.MaxTTLOf(t.b))
 	// Start with half the TTL, so the first lease can't hide an early expiry after its renewal.
@@ -53,7 +53,7 @@ func beginTerms(t *trial, term time.Duration) (all []promisedExpiry) {
 	return all
 }
 
-// renewFor renews a lease for a longer term or, if the backend can't, for the term that it has.
+// renewFor renews held for the given longer term. If that fails, it renews for held.TTL instead.
 func renewFor(t *trial, held backend.Lease, term time.Duration) backend.Lease {
 	t.Helper()
 	renewed := held
@@ -74,7 +74,7 @@ func transferFor(t *trial, held backend.Lease, term time.Duration) backend.Lease
 	return got
 }
 
-// wantNilWhileValid fails the case if err is not nil, or skips it if the lease has expired.
+// wantNilWhileValid ends the case on an error: as failed if held is still valid, else as skipped.
 func wantNilWhileValid(t *trial, verb string, held backend.Lease, err error) {
 	t.Helper()
 	switch {
@@ -97,14 +97,14 @@ func acquireInBatch(t *trial, want backend.Lease) backend.Lease {
 	return t.mustAcquire(t.b, t.newLease(want.TTL))
 }
 
-// wantPromisesKept checks a few times that the peer is refused each key until its promised end. It
-// asks rarely, since a request may prolong the life of a record. It returns the longest promise.
+// wantPromisesKept checks that the peer is refused each key until its promised expiry, and returns
+// the longest promised duration. It probes rarely, since a request may extend a record's life.
 func wantPromisesKept(t *trial, c caseClock, all []promisedExpiry) (longest time.Duration) {
 	t.Helper()
 	type probe struct {
 		promisedExpiry
 		at       time.Time
-		required bool // a late answer skips the case; other probes may be late in real time
+		required bool // skip the case if this probe is late; others may be late on a real clock
 	}
 	var probes []probe
 	for _, p := range all {

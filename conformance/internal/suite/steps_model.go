@@ -17,8 +17,8 @@ type searchSize struct {
 // sequences.
 const searchRealTimeLimit = 3 * time.Second
 
-// compareWithModel plays random sequences. If one fails, it takes some more time to shrink it, and
-// prints its calls.
+// compareWithModel plays random call sequences. If a sequence fails, compareWithModel spends extra
+// time on shrinking that sequence, and prints the calls that remain.
 func compareWithModel[S any](t *trial, size searchSize, search model.Search[S]) {
 	t.Helper()
 	if t.virtual {

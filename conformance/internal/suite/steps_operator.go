@@ -79,7 +79,7 @@ func (t operatorSteps) describe(held backend.Lease) error {
 	return t.retryUnknown(func() error { return backend.Resolve(unrecorded(t.b)).Describe(t.ctx, held, holderOf(held)) })
 }
 
-// acquireDescribed acquires and describes one key for each suffix of the trial's key.
+// acquireDescribed acquires t.key+suffix for each suffix, and calls Describe on each lease.
 func (t operatorSteps) acquireDescribed(suffixes ...string) (all []backend.Lease) {
 	t.Helper()
 	for _, suffix := range suffixes {
@@ -110,7 +110,7 @@ func (t operatorSteps) wantListed(prefix string, holds []backend.Lease) {
 	}
 }
 
-// wantNoneListed checks that List soon returns no key that begins with the trial's.
+// wantNoneListed checks that List soon stops returning keys with the prefix t.key.
 func (t operatorSteps) wantNoneListed(when string) {
 	t.Helper()
 	for deadline := time.Now().Add(promptCallLimit); ; time.Sleep(10 * time.Millisecond) {

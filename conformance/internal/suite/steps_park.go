@@ -23,7 +23,7 @@ func (t parkSteps) tryPark(b backend.Backend, held backend.Lease, d time.Duratio
 	return held.Start.Add(d - backend.Drift(d)), err
 }
 
-// mustPark parks a lease whose validity ends at valid. It returns false if the answer came later.
+// mustPark parks held for d. It returns false if Park returned after valid, held's end of validity.
 func (t parkSteps) mustPark(held backend.Lease, valid time.Time, d time.Duration) (until time.Time, ok bool) {
 	t.Helper()
 	until, err := t.tryPark(t.b, held, d)

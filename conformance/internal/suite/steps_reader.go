@@ -17,8 +17,8 @@ func (t readerSteps) newAttempt(ttl time.Duration) backend.Lease {
 	return want
 }
 
-// mustRead gets a shared lease of a key that no writer holds or wants. It keeps trying during any
-// gap that the backend leaves for writers.
+// mustRead gets a shared lease of a key that no writer holds or waits for. It retries, since a
+// backend may refuse readers for a moment to give writers a chance.
 func (t readerSteps) mustRead(b backend.Backend, ttl time.Duration) backend.Lease {
 	t.Helper()
 	got, _ := t.acquireShortShared(b, ttl)
@@ -53,8 +53,8 @@ func (t readerSteps) wantKeptOut(holder string) {
 	}
 }
 
-// awaitKeptOut waits until a waiting writer blocks new readers. Readers must be refused for a
-// while, since a backend may also refuse them briefly when no writer waits.
+// awaitKeptOut waits until a waiting writer blocks new readers. It requires an unbroken period of
+// refusals, since a backend may also refuse readers briefly when no writer waits.
 func (t readerSteps) awaitKeptOut() {
 	t.Helper()
 	const stay = 1500 * time.Millisecond

@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// releaseQuietly releases failed attempts, as the contract requires: a client may keep state for
-// each until then. It ignores the answers, since the client may not have recovered yet.
+// releaseQuietly releases failed attempts, as the contract requires, so that the client can drop
+// its state for them. It ignores errors, since the client may not have recovered yet.
 func releaseQuietly(ctx context.Context, b backend.Backend, attempts ...backend.Lease) {
 	ctx, cancel := context.WithTimeout(ctx, promptCallLimit)
 	defer cancel()
@@ -45,7 +45,7 @@ func (t *faultSteps) awaitClient(b backend.Backend) error {
 	// Detach from t.ctx, which may have timed out.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), t.recoveryLimit())
 	defer cancel()
-	// These faults may still be taking effect.
+	// These faults may still be dropping leases, so two holders are no failure after them.
 	mayLoseLeases := t.needs&(needCrash|needForget|needMoveClock) != 0
 	first := t.cycle(ctx, b)
 	for err, pause := first, 10*time.Millisecond; err != nil; pause = min(2*pause, time.Second) {

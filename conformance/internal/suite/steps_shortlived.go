@@ -80,7 +80,7 @@ func (m *shortLivedClient) cleanUp() {
 	f := m.cleanups[last]
 	m.cleanups = m.cleanups[:last]
 	m.mu.Unlock()
-	defer m.cleanUp() // deferred, since f may end its goroutine, as Fatal does
+	defer m.cleanUp() // run the remaining cleanups even if f ends the goroutine, as Fatal does
 	f()
 }
 
@@ -118,7 +118,7 @@ func wantNoLeaks(t *trial, all []*shortLivedClient) {
 	}
 }
 
-// leakedStacks returns a stack of each goroutine that all of the clients have left behind.
+// leakedStacks returns one stack for each entry function whose goroutine every client has leaked.
 func leakedStacks(all []*shortLivedClient) []string {
 	var text strings.Builder
 	_ = pprof.Lookup("goroutine").WriteTo(&text, 1) // a Builder never fails

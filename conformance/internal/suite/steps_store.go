@@ -21,8 +21,8 @@ type storeTrial struct {
 	storeHasAnswered bool  // the store has answered
 }
 
-// newRecord returns a new record of a free key, with further fields if any. The records are valid,
-// since a store may read them, and other clients may share the store.
+// newRecord returns a unique record of a free key, with the given JSON fields appended. The record
+// is well-formed, since the store itself, or other clients that share the store, may parse it.
 func (t *storeTrial) newRecord(fields string) []byte {
 	return fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":%d%s}`, crand.Text(), t.token, fields)
 }
@@ -41,7 +41,7 @@ func (t *storeTrial) isOutage(err error) bool {
 	return !errors.Is(err, cas.ErrConflict) && errors.Is(backend.WrapError(t.ctx, "", "", "", err), backend.ErrUnavailable)
 }
 
-// retryOutage repeats send during a short outage. If repeated is true, it may have arrived twice.
+// retryOutage retries send during a short outage. repeated means a request may have arrived twice.
 func (t *storeTrial) retryOutage(send func() error) (repeated bool, err error) {
 	err = send()
 	for n := 0; n < 3 && t.isOutage(err); n++ {
@@ -75,7 +75,7 @@ func (t *storeTrial) mustGet(s cas.Store, key string) (e cas.Entry) {
 	return e
 }
 
-// swap calls Swap with retries. It ignores ErrConflict if the write has in fact been stored.
+// swap calls Swap with retries. ErrConflict counts as success if Get shows that data was stored.
 func (t *storeTrial) swap(s cas.Store, key, version string, data []byte) (next string, err error) {
 	_, err = t.retryOutage(func() (err error) {
 		next, err = s.Swap(t.ctx, key, version, data)
@@ -147,7 +147,7 @@ func (t *storeTrial) wantConflict(what, key, version string, present cas.Entry) 
 	t.wantEntry("after a Swap that was refused", key, present)
 }
 
-// runConcurrently calls f n times at once, with the two clients in turn.
+// runConcurrently calls f in n goroutines at once, passing t.mine and t.other alternately.
 func (t *storeTrial) runConcurrently(n int, f func(i int, s cas.Store)) {
 	var wg sync.WaitGroup
 	start := make(chan struct{})
@@ -161,7 +161,7 @@ func (t *storeTrial) runConcurrently(n int, f func(i int, s cas.Store)) {
 	wg.Wait()
 }
 
-// getWithWideBounds returns the entry of key, with clock bounds that stay true for an hour.
+// getWithWideBounds returns key's entry, with Earliest and Latest widened to be valid for an hour.
 func (t *storeTrial) getWithWideBounds(key string) cas.Entry {
 	t.Helper()
 	e := t.mustGet(t.mine, key)
@@ -212,8 +212,7 @@ func (t *storeTrial) deleteBatch(d cas.BatchDeleter, versions map[string]string)
 	return deleted, repeated, err
 }
 
-// stillRunningAfter reports whether a call is still running after limit. It does not wait for it
-// then.
+// stillRunningAfter waits up to limit for call, and reports whether call is still running.
 func stillRunningAfter(limit time.Duration, call func() error) (running bool, _ error) {
 	answer := make(chan error, 1)
 	go func() { answer <- call() }()

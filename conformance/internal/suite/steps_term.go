@@ -22,13 +22,13 @@ const (
 // lateExpiryAdvice is the hint for a server that frees keys late, which the contract allows.
 const lateExpiryAdvice = "it is safe to free a key late: then Harness.Late has to say by how much"
 
-// runTimed runs a scenario in which a lease expires. If the scenario is inconclusive because of
-// timing, it returns the reason. runTimed then retries with twice the TTL, and lets the server
-// expire leases late by up to the previous TTL.
+// runTimed runs a scenario in which a lease expires. A scenario that was inconclusive because of
+// timing returns the reason. runTimed then retries with twice the TTL, and tolerates an expiry that
+// is late by up to the previous TTL.
 func (t termSteps) runTimed(scenario func(term time.Duration) string) {
 	t.Helper()
 	if t.virtual {
-		sleepUntilFraction(lateInSecond) // a bubble starts at a whole second, which hides rounding
+		sleepUntilFraction(lateInSecond) // synctest starts on a whole second, hiding rounding bugs
 	}
 	key := t.key
 	t.slack = 0
@@ -51,7 +51,7 @@ func (t termSteps) runTimed(scenario func(term time.Duration) string) {
 	t.Fatalf("%s, with every term up to %v (%s)", missed, t.slack, lateExpiryAdvice)
 }
 
-// withShortLease runs a timed scenario that begins with a lease of the first client.
+// withShortLease runs scenario through runTimed, passing it a short lease acquired through t.b.
 func (t termSteps) withShortLease(scenario func(held backend.Lease, term time.Duration) string) {
 	t.Helper()
 	t.runTimed(func(term time.Duration) string {
@@ -145,7 +145,7 @@ func (t termSteps) showLeaseTo(b backend.Backend) bool {
 	return err != nil
 }
 
-// takeoverLimit is how long a client may take to get a key whose lease is over, from its first try.
+// takeoverLimit is the time allowed, from a client's first try, to get a key whose lease expired.
 func (t termSteps) takeoverLimit() time.Duration {
 	if !t.h.ObservedExpiry {
 		return promptCallLimit
@@ -167,10 +167,10 @@ func (t termSteps) wantLockedUntil(end time.Time, term time.Duration) string {
 	return scenarioConclusive
 }
 
-// lateInSecond is a point in a second at which rounding down to whole seconds loses most.
+// lateInSecond is an offset within a second at which truncating to seconds loses nearly a second.
 const lateInSecond = 950 * time.Millisecond
 
-// sleepUntilFraction sleeps until the wall clock is that far into a second.
+// sleepUntilFraction sleeps until the sub-second part of the wall clock equals fraction.
 func sleepUntilFraction(fraction time.Duration) {
 	time.Sleep((fraction - time.Duration(time.Now().Nanosecond()) + time.Second) % time.Second)
 }
@@ -185,7 +185,7 @@ func (t termSteps) skipAhead(d time.Duration) bool {
 	return t.virtual
 }
 
-// acquireLapsed takes a key whose term is over. It returns false if the key is still locked.
+// acquireLapsed acquires a key whose last lease should have expired. It returns false on ErrHeld.
 func (t termSteps) acquireLapsed(b backend.Backend) (backend.Lease, bool) {
 	t.Helper()
 	got, err := t.tryAcquire(b, t.newLease(longTTL))
@@ -203,7 +203,7 @@ func latestTermEnd(answered time.Time, term time.Duration) time.Time {
 
 func sleepUntil(at time.Time) { time.Sleep(time.Until(at)) }
 
-// wantRefusedBefore checks once that the peer is refused. An answer after end is not judged.
+// wantRefusedBefore checks once that the peer is refused. An answer after end is inconclusive.
 func (t termSteps) wantRefusedBefore(end time.Time) string {
 	t.Helper()
 	got, err := t.tryAcquire(t.peer, t.newLease(longTTL))
@@ -221,9 +221,9 @@ func (t termSteps) wantRefusedBefore(end time.Time) string {
 	return scenarioConclusive
 }
 
-// wantExpiry checks that a running term that nobody renews ends by itself, however often others ask
-// for the key. If the term ends late, wantExpiry waits in order to report how late. It returns the
-// next grant, which it has released.
+// wantExpiry checks that the current lease expires if nobody renews it, however often the peer asks
+// for the key. If the expiry is late, wantExpiry keeps waiting, to report how late. It returns the
+// lease that the peer then got, already released.
 func (t termSteps) wantExpiry(term time.Duration) (next backend.Lease) {
 	t.Helper()
 	answered := time.Now()

@@ -20,7 +20,8 @@ func (t *trial) wantSameToken(want, held backend.Lease) {
 	}
 }
 
-// acquireAtLeast acquires with a floor above all earlier tokens, and notes a grant that exceeds it.
+// acquireAtLeast acquires with the given floor, which must be above all earlier tokens. It records
+// in t.seen if the granted token exceeds the floor.
 func (t *trial) acquireAtLeast(want backend.Lease, floor backend.Token) backend.Lease {
 	t.Helper()
 	want.Token = floor

@@ -41,7 +41,7 @@ func (t waiterSteps) lockAs(ctx context.Context, b backend.Backend, attempt func
 			t.wantMatchingGrant(want, got)
 			return got, nil
 		}
-		// A refusal needs no Release, unless the waiter gives up and has a queue entry.
+		// Release the attempt after any error but ErrHeld, and on giving up, to leave the queue.
 		refused := errors.Is(err, backend.ErrHeld)
 		if !refused || ctx.Err() != nil {
 			t.undo(b, want)
@@ -69,13 +69,13 @@ func (t waiterSteps) mustLock(b backend.Backend, ttl time.Duration, floor backen
 	return got
 }
 
-// enqueue starts a waiter, and gives it time to join the queue. The waiter sends the lease that it
-// gets, or closes the channel.
+// enqueue starts a waiter, and gives it time to join the queue. The returned channel receives the
+// waiter's lease, or is closed if the waiter fails.
 func (t waiterSteps) enqueue(b backend.Backend, ttl time.Duration, floor backend.Token) <-chan backend.Lease {
 	return t.inBackground(func() (backend.Lease, error) { return t.lock(t.ctx, b, ttl, floor) })
 }
 
-// enqueueReader starts a goroutine that waits for a shared lease, and sends it on the channel.
+// enqueueReader waits for a shared lease in a goroutine. The returned channel receives the lease.
 func (t waiterSteps) enqueueReader(b backend.Backend) <-chan backend.Lease {
 	return t.inBackground(func() (backend.Lease, error) {
 		return t.lockAs(t.ctx, b, func() backend.Lease { return t.readers.newAttempt(longTTL) })

@@ -99,8 +99,8 @@ func (t *trial) newLease(ttl time.Duration) backend.Lease {
 // bubbleTimeDivisor shortens real-time limits in virtual time, where users expect a quick run.
 const bubbleTimeDivisor = 6
 
-// realTimeLimit returns a function that reports whether a synctest case has used up its share of
-// limit in real time. The virtual clock stands still during real work such as file I/O.
+// realTimeLimit returns a function that reports whether a synctest case has since run for
+// limit/bubbleTimeDivisor of real time. The virtual clock ignores real work such as file I/O.
 func (t *trial) realTimeLimit(limit time.Duration) (passed func() bool) {
 	end := t.h.watchdog.elapsed() + limit/bubbleTimeDivisor
 	return func() bool { return t.virtual && t.h.watchdog.elapsed() > end }

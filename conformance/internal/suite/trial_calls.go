@@ -37,8 +37,8 @@ func (t *trial) tryAcquire(b backend.Backend, want backend.Lease) (got backend.L
 	return got, err
 }
 
-// mustAcquire takes a key that is free or already the owner's. An owner can't be reused after
-// ErrSplit, so it retries with a new owner, which also replaces the first one in later calls.
+// mustAcquire acquires a key that is free or held by want.Owner. ErrSplit makes an owner unusable,
+// so mustAcquire then retries with a new owner, and uses it for want.Owner in later calls too.
 func (t *trial) mustAcquire(b backend.Backend, want backend.Lease) backend.Lease {
 	t.Helper()
 	first := want.Owner
@@ -77,8 +77,8 @@ func (t *trial) mustRenew(b backend.Backend, held backend.Lease) {
 	}
 }
 
-// tryRelease repeats a Release whose outcome is unknown. It accepts ErrLost after its own or the
-// backend's repeat, since the first request may have freed the key for another owner.
+// tryRelease calls Release, and retries if the outcome is unknown. After a retry, here or in the
+// backend, ErrLost counts as success: the first request may have freed the key for another owner.
 func (t *trial) tryRelease(b backend.Backend, held backend.Lease) error {
 	err := b.Release(t.ctx, held)
 	if mayHaveFreed(err) {
@@ -112,7 +112,7 @@ func (t *trial) mustRelease(b backend.Backend, held backend.Lease) {
 	}
 }
 
-// wantErrLost checks that call returns ErrLost. Success fails the case even after a stall.
+// wantErrLost checks that call returns ErrLost. A nil error fails the case even after a stall.
 func (t *trial) wantErrLost(what string, call func() error) {
 	t.Helper()
 	if err := t.retryUnknown(call); err == nil {
@@ -131,7 +131,7 @@ func (t *trial) wantReleaseLost(when string, b backend.Backend, held backend.Lea
 	}
 }
 
-// undo releases an attempt whose outcome the caller does not know.
+// undo releases want without a token, as a caller does that is unsure whether want was granted.
 func (t *trial) undo(b backend.Backend, want backend.Lease) {
 	t.Helper()
 	t.releaseAtEnd(want)
@@ -152,8 +152,8 @@ func (t *trial) wantStillHeld(held backend.Lease) {
 	t.mustRenew(t.b, held)
 }
 
-// wantKeyFree checks that another owner can get the key. Clean-up in the background may take a
-// moment, so only a lasting refusal fails.
+// wantKeyFree checks that another owner can get the key. It retries after ErrHeld for a while,
+// since the backend may still be cleaning up in the background.
 func (t *trial) wantKeyFree() {
 	t.Helper()
 	if _, err := t.cycleWhenFree(); err != nil {
@@ -193,8 +193,8 @@ func (t *trial) mustAcquireWhenFree(b backend.Backend) backend.Lease {
 	return got
 }
 
-// acquireWhenFree asks for a key that was just released, and retries while it is refused. If only a
-// bare majority is healthy, a refused attempt or unfinished release may block the key briefly.
+// acquireWhenFree acquires a just-released key, retrying on ErrHeld. If only a bare majority of a
+// quorum is healthy, a refused attempt or an unfinished Release may block the key briefly.
 func (t *trial) acquireWhenFree(b backend.Backend, key string) (backend.Lease, error) {
 	for deadline := time.Now().Add(promptCallLimit); ; time.Sleep(5 * time.Millisecond) {
 		want := t.newLease(longTTL)

@@ -100,9 +100,9 @@ var sentinels = []sentinel{
 	{"context.DeadlineExceeded", context.DeadlineExceeded},
 }
 
-// sentinelOnlyInText names a sentinel whose text err contains without wrapping it, or returns "".
-// An error that wraps one sentinel may hide another on purpose, as backend.WrapError does with a
-// client library's time-out.
+// sentinelOnlyInText returns the name of a sentinel whose text is in err although err does not wrap
+// it, or "". If err wraps any sentinel, the result is "": err may then be hiding another sentinel
+// on purpose, as backend.WrapError hides a client library's time-out.
 func sentinelOnlyInText(err error) string {
 	if slices.ContainsFunc(sentinels, func(s sentinel) bool { return errors.Is(err, s.err) }) {
 		return ""

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Output is limited, since a broken backend can fail in each round of a loop, with any text.
+// These limit the output: a broken backend can fail in every loop round, with errors of any size.
 const (
 	maxMessagesPerFormat = 5 // counted per trial
 	maxMessageBytes      = 8 << 10

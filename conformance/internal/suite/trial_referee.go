@@ -22,7 +22,7 @@ type referee struct {
 	check
 	h       Harness
 	out     *trialOutput
-	virtual bool // waiting costs no time
+	virtual bool // the trial runs in synctest's virtual time
 
 	trialNumber  int                  // counted from 1
 	stall        func() time.Duration // returns the machine's longest stall in this trial
@@ -101,8 +101,7 @@ func (r *referee) harnessFailed(format string, args ...any) {
 	r.abort("wrong harness: " + fmt.Sprintf(format, args...))
 }
 
-// harnessOrBackendFailed ends a case that can't tell a mistake of the harness from one of the
-// backend.
+// harnessOrBackendFailed aborts the case when either the harness or the backend may be at fault.
 func (r *referee) harnessOrBackendFailed(format string, args ...any) {
 	r.Helper()
 	r.abort("wrong harness or backend: " + fmt.Sprintf(format, args...))
@@ -143,11 +142,11 @@ func (r *referee) finalFinding() report.Finding {
 	return cmp.Or(r.uncheckedFinding, report.Finding{Result: report.Held})
 }
 
-// logIfExcused logs a failure and returns true if a stall or slow calls may have caused it.
+// logIfExcused reports whether a stall or slow calls may have caused a failure, and if so logs it.
 func (r *referee) logIfExcused(format string, args ...any) bool {
 	r.Helper()
 	if r.h.watchdog.abandoned.Load() {
-		return true // the case has its verdict
+		return true // the watchdog has already judged the abandoned case
 	}
 	if r.excused() {
 		why := cmp.Or(r.tooSlowReason, fmt.Sprint("longest stall of the machine: ", r.stall().Round(time.Millisecond)))
@@ -156,8 +155,8 @@ func (r *referee) logIfExcused(format string, args ...any) bool {
 	return r.excused()
 }
 
-// excused reports whether the trial's failures are put down to the machine or to slow calls. Its
-// first failure decides, since the others may follow from it.
+// excused reports whether the trial's failures are blamed on the machine or on slow calls. That is
+// decided once, at the first failure, since later failures may be its consequences.
 func (r *referee) excused() bool {
 	r.excuseOnce.Do(func() {
 		r.excuse = stall.ExcuseFor(r.trialNumber, r.stall(), r.earlierStall)

@@ -96,15 +96,16 @@ func Tokenless(b backend.Backend) *Double {
 	})
 }
 
-// OnRequest sets the hook that runs before each call is answered. If f fails, the call never
-// arrives.
+// OnRequest sets a hook that runs before each call is passed on. If f returns an error, the caller
+// gets that error, and the call never reaches Inner.
 func (d *Double) OnRequest(f CallHook) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.onRequest = f
 }
 
-// OnReply sets the hook that runs after each call was answered. If f fails, the answer is lost.
+// OnReply sets a hook that runs after each call has been answered. If f returns an error, the
+// caller gets that error instead of the answer.
 func (d *Double) OnReply(f CallHook) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -203,13 +204,14 @@ func (w Waiting) Wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 // Parking is a Double that offers Park.
 type Parking struct{ *Double }
 
-// Park implements backend.Parker. Without a hook it is unsupported if Inner can't park.
+// Park implements backend.Parker. It fails as unsupported unless OnPark has set a hook or Inner
+// supports Park.
 func (p Parking) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 	_, err := p.call(ctx, Call{Verb: Park, Lease: held, For: d, By: by})
 	return err
 }
 
-// Full is a Double that offers every optional interface. Wait and Park meet the hooks and are
+// Full is a Double that offers every optional interface. Wait and Park go through the hooks and are
 // logged; Inspect, Describe, Revoke, Transfer and List go straight to Inner.
 type Full struct {
 	_ bypass.Safe
@@ -223,7 +225,7 @@ type Full struct {
 // precedence.
 type stackMethods struct{ *backend.Stack }
 
-// Batches is false, since a batch would miss the hooks.
+// Batches returns false, since a batched call would bypass the Double's hooks.
 func (Full) Batches(backend.Backend) bool { return false }
 
 // WithAll returns d with every optional interface.

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// The skip message of a test that is left to a higher level begins with one of these texts.
+// A test that only make full or make long runs is otherwise skipped with a message that begins with
+// one of these texts.
 const (
 	LeftToFull = "not checked with -short (make full checks it)"
 	LeftToLong = "not checked without DISTMUTEX_LONG=1 (make long)"
@@ -36,9 +37,10 @@ func Long(t testing.TB, what string) {
 
 // Full skips the test under -short, and says what is left unchecked.
 //
-// In the root module, -short must have no other effect, since in the packages that `make test`
-// covers, `make rest` runs only the tests that Full has skipped. To do less under -short, put the
-// remaining work into a subtest.
+// Tests in the root module must react to -short only through Full. In the packages that `make test`
+// covers, `make rest` runs only the tests that Full has skipped, so it would miss work that is left
+// out in any other way. To do less under -short, put the remaining work into a subtest that calls
+// Full.
 func Full(t testing.TB, what string) {
 	t.Helper()
 	if testing.Short() {

@@ -31,7 +31,7 @@ type Link struct {
 	loseNextReply    map[string]*atomic.Bool    // set when the owner's reply is lost
 	delayNextRequest map[string]*heldRequest    // keyed by owner; set by Delay
 	gate             chan struct{}              // requests wait until this channel is closed
-	answersLeft      int                        // answers until the cut-off; negative if unplanned
+	answersLeft      int                        // answers until the cut-off; negative: no cut-off
 	wasCutOff        bool
 
 	replyLoss    *countdownFault // set by LoseReplyAfter
@@ -152,9 +152,9 @@ func (l *Link) Send(ctx context.Context, op string, lease backend.Lease, request
 	return err
 }
 
-// CutOff lets the client get the given number of answers and then no more, as if the client had
-// died. The request that it is making at that moment still arrives. The returned function reports
-// whether an answer was withheld.
+// CutOff delivers the given number of answers to the client and withholds all later answers, as if
+// the client had died. The request whose answer is the first to be withheld still reaches the
+// backend. The returned function reports whether an answer was withheld.
 func (l *Link) CutOff(answers int) (cut func() bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -203,8 +203,9 @@ func (p *heldRequest) holdCall(lease backend.Lease, call backendtest.Grant) {
 	}()
 }
 
-// breaksConnection reports whether the request's connection breaks. If DelayAfter is the cause, it
-// holds the request for later delivery.
+// breaksConnection reports whether this request's connection breaks, because the link is
+// disconnected or a DelayAfter is due. For a DelayAfter, it also keeps the request for later
+// delivery.
 func (l *Link) breaksConnection(lease backend.Lease, call backendtest.Grant) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -224,8 +225,8 @@ func (l *Link) Hold() (deliver func()) {
 	return sync.OnceFunc(func() { close(open) })
 }
 
-// roundTrip sends a request behind the owner's last one, and waits for its reply or
-// the end of ctx.
+// roundTrip sends a request, which reaches the backend after the same owner's previous request. It
+// waits for the reply, or until ctx ends.
 func (l *Link) roundTrip(ctx context.Context, c backendtest.Call, call backendtest.Grant) (got backend.Lease, err error) {
 	op, lease := c.Verb, c.Lease
 	if err := lease.Validate(); err != nil {

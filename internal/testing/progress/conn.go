@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// RemoteDialer wraps dial so that its connections pass through a simulated link. It is for a real
-// client of a simulated or real server. Each Write by the client counts as one request, with the
-// delay of a write request. The client must not exceed the returned number of connections, unless
-// that is zero.
+// RemoteDialer wraps dial so that its connections pass through a simulated link. Use it to connect
+// a real client to a simulated or real server. Each Write on a connection counts as one request,
+// and is delayed like a request that writes to the store. The result connections is the most
+// connections that the client may open; zero means no limit.
 func (p *Process) RemoteDialer(dial func() (net.Conn, error)) (remote func() (net.Conn, error), connections int) {
 	l := p.newLink()
 	return func() (net.Conn, error) {
@@ -45,7 +45,8 @@ type packet struct {
 	due  time.Time
 }
 
-// forward copies one direction of a connection, until that is closed or the process is killed.
+// forward copies one direction of a connection, until the connection is closed or the process is
+// killed.
 func (l *link) forward(from, to net.Conn, delay func() time.Duration) {
 	// Buffer the packets, so that a Write never blocks. Clients hold a mutex while they write, and
 	// synctest's fake clock does not advance while a goroutine waits for a mutex.

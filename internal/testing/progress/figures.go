@@ -14,8 +14,9 @@ type Figures struct {
 	// such callers. Any other caller should get it once for each call that has returned.
 	Share float64
 
-	// Requests is how many requests one caller sends to one store in a second, in the process that
-	// sends most. In a load whose holds never end, that is the cost of an idle waiter.
+	// Requests is the number of requests per second, per caller and per store, in the process with
+	// the highest such rate. In a load whose holders never unlock, it measures the cost of an idle
+	// waiter.
 	Requests float64
 
 	// Lost is the number of holds that ended before their Unlock.

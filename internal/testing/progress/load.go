@@ -11,10 +11,10 @@ type Load struct {
 	Name  string
 	Heavy bool // the load takes many times the CPU of other loads
 
-	MaxInFlight map[int]int // keyed by Process.Index; the other sessions have the default
+	MaxInFlight map[int]int // by Process.Index; a process without an entry uses the default
 
 	groups         []processGroup
-	warmUp, length time.Duration // the run warms up, and then measures for length
+	warmUp, length time.Duration // the durations of the warm-up, and of the measurement after it
 	bounds         Figures
 
 	// fairnessTraits are the guarantees that a backend must have for bounds.Share to apply.
@@ -94,8 +94,9 @@ const (
 	// lock briefly at fixed intervals.
 	minStreamSuccessRate = 0.9
 
-	// These limit one caller's requests per second, on a busy lock and while it waits for a long
-	// hold. A caller that spins would send 1,000, and an idle waiter should send about one.
+	// These limit one caller's requests per second. maxBusyRequestRate applies on a busy lock,
+	// where a caller that spins would send 1,000. maxIdleRequestRate applies to a caller that waits
+	// for a long hold to end, and should send about one.
 	maxBusyRequestRate, maxIdleRequestRate = 200, 2
 )
 
@@ -105,8 +106,8 @@ func Named(name string) Load {
 	return all[slices.IndexFunc(all, func(l Load) bool { return l.Name == name })]
 }
 
-// Loads returns the loads on single locks. Unless one says otherwise, a round trip takes a
-// millisecond.
+// Loads returns the workloads that use neither semaphores nor groups of keys. A round trip takes a
+// millisecond, unless a workload sets its own.
 func Loads() []Load {
 	var (
 		worker    = caller{pace: paceLoop, start: lateStartDelay, holdTime: 50 * ms}
@@ -149,8 +150,8 @@ func Loads() []Load {
 		warmUp: 2 * time.Second, length: 30 * time.Second,
 		bounds: Figures{Idle: 0.6, Share: nonStarvingShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
-		// Calls pile up during the slow hold. Two seconds after it, the stream should have
-		// recovered.
+		// Calls pile up during the slow hold. Measuring starts two seconds after that hold ends,
+		// when the periodic writer's calls should succeed again.
 		Name:   "writes after a slow hold",
 		groups: []processGroup{groupOf(1, slowHold), groupOf(1, writes), groupOf(2, worker)},
 		warmUp: 4 * time.Second, length: 4 * time.Second,
@@ -186,8 +187,8 @@ func Loads() []Load {
 		warmUp: 10 * time.Second, length: 20 * time.Second,
 		bounds: Figures{Share: 1, Requests: maxIdleRequestRate},
 	}, {
-		// The killed waiters are ahead of the workers in the queue. Together they may cost five
-		// seconds.
+		// The killed waiters are ahead of the workers in the queue. In total, they may keep the
+		// lock idle for five seconds.
 		Name: "dead waiters",
 		groups: []processGroup{
 			groupOf(1, slowHold),
@@ -197,7 +198,8 @@ func Loads() []Load {
 		warmUp: 2 * time.Second, length: 20 * time.Second,
 		bounds: Figures{Idle: 0.3, Share: fairShare, Requests: maxBusyRequestRate}, fairnessTraits: Ordered,
 	}, {
-		// The second process has to renew ten locks meanwhile.
+		// The second process has to keep renewing ten locks of its own while it waits for 1000
+		// others.
 		Name:  "1000 waiters",
 		Heavy: true,
 		groups: []processGroup{
@@ -218,7 +220,8 @@ func Loads() []Load {
 		warmUp: time.Second, length: 20 * time.Second,
 		bounds: Figures{Requests: maxIdleRequestRate},
 	}, {
-		// The process can renew only a part of the locks that it asks for. The others have to wait.
+		// The process asks for more locks than its link lets it renew, so the callers for the
+		// excess locks have to wait.
 		Name:   "more locks than renewals",
 		Heavy:  true,
 		groups: []processGroup{groupOf(1, callersOnSeparateKeys("shard", 2000, leader)...).withNetwork(narrow)},

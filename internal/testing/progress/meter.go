@@ -25,13 +25,14 @@ func newMeter() *meter { return &meter{locks: make(map[string]*lockUsage)} }
 // lockUsage is the state of one lock, as its callers see it.
 type lockUsage struct {
 	waiters, readers, writers int
-	slots                     int // the room for writers: one, except in a semaphore
+	slots                     int // how many writers may hold at once: 1, except in a semaphore
 
 	idle         time.Duration // the total time with waiters and no holder
 	countedUntil time.Time     // idle is up to date until this time
 }
 
-// advance brings idle up to date. It has to precede each change.
+// advance adds the time since countedUntil to idle, if the lock was idle. Call it before changing
+// waiters, readers or writers.
 func (u *lockUsage) advance() {
 	if u.waiters > 0 && u.readers+u.writers < u.slots {
 		u.idle += time.Since(u.countedUntil)
@@ -122,7 +123,8 @@ func (m *meter) noteReleased(a *callerStats, lost bool) {
 	}
 }
 
-// reset ends the warm-up. Losses and overlaps from that time still count.
+// reset ends the warm-up by zeroing the statistics. It keeps any lost locks and overlapping holds
+// that occurred during the warm-up.
 func (m *meter) reset() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -176,14 +178,14 @@ func (m *meter) worstShare() float64 {
 		case a.pace == paceLoop:
 			loops = append(loops, a)
 			loopTurns += a.acquisitions
-		// Ignore a one-time caller unless its call failed, since it may still be waiting for good
-		// reason.
+		// Count a one-time caller only if its call failed. Otherwise it may just be waiting for its
+		// turn.
 		case a.pace == paceStream, a.failures > 0:
 			worst = min(worst, ratio(a.acquisitions, a.acquisitions+a.failures))
 		}
 	}
-	// Include the acquisitions of callers that never wait, since the waiting callers missed those
-	// chances.
+	// Add the acquisitions of callers that never wait to the total that the looping callers should
+	// have shared. Each of them took a turn that a waiting caller could have had.
 	loopTurns += triedTurns
 	for _, a := range loops {
 		worst = min(worst, ratio(a.acquisitions*len(loops), loopTurns))

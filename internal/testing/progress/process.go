@@ -52,7 +52,7 @@ func (p *Process) isKilled() bool {
 	}
 }
 
-// requests returns the count of the busiest link.
+// requests returns the number of requests sent over the process's busiest link.
 func (p *Process) requests() (most int64) {
 	for _, l := range p.links {
 		most = max(most, l.requests.Load())

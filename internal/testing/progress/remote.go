@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// Remote returns b as a server at the far end of a link. Each call is one request, and so is a
-// Wait, however long it lasts. The server notices at once that a waiter was killed.
+// Remote wraps b in a simulated network link. Each call counts as one request, even a Wait, however
+// long it lasts. If the process is killed during a Wait, b notices at once.
 func (p *Process) Remote(b backend.Backend) backend.Backend {
 	l := p.newLink()
 	return backend.Wrap(b, backend.NewLayer(backend.Hooks{
@@ -36,7 +36,7 @@ func kindOf(c backend.Call) requestKind {
 var errDown = backend.Unavailable(errors.New("connection refused"))
 
 // Down wraps b as a server that refuses all connections. The process is then not expected to get
-// any lock, so the figures show only its effect on the other processes and stores.
+// any lock, so the figures show only how this process affects the other processes and stores.
 func (p *Process) Down(b backend.Backend) backend.Backend {
 	p.hasStoreDown = true
 	return backend.Wrap(b, backend.NewLayer(backend.Hooks{
@@ -47,8 +47,8 @@ func (p *Process) Down(b backend.Backend) backend.Backend {
 	}))
 }
 
-// RemoteStore returns s at the far end of a link. Of its optional interfaces only cas.Watcher
-// remains.
+// RemoteStore wraps s in a simulated network link. The wrapper hides all optional interfaces of s
+// except cas.Watcher.
 func (p *Process) RemoteStore(s cas.Store) cas.Store {
 	remote := remoteStore{s, p.newLink()}
 	if w, ok := s.(cas.Watcher); ok {

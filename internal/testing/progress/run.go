@@ -25,16 +25,16 @@ import (
 type Open func(*Process) (backend.Backend, error)
 
 const (
-	startSpread  = 50 * time.Millisecond // callers that start together do so within this time
+	startSpread  = 50 * time.Millisecond // the longest random delay added to a caller's start
 	loopPause    = time.Millisecond      // the pause between the calls of a loop
 	shutdownTime = time.Minute           // the time for the last requests to finish
 )
 
-// Run measures one load. It takes minutes by the clock, so call it in a bubble of testing/synctest.
-// It fails if open does, if ctx ends, if two holds overlap that should exclude each other, or if a
-// call gets an error that the load does not explain.
+// Run measures one load. That takes minutes on a real clock, so call Run in a testing/synctest
+// bubble. Run returns an error if open fails, if ctx ends, if two holds that should exclude each
+// other overlap, or if a call gets an error that is unexpected for this load.
 func Run(ctx context.Context, load Load, open Open) (Figures, error) {
-	defer time.Sleep(shutdownTime) // a bubble must not end before its goroutines
+	defer time.Sleep(shutdownTime) // let leftover goroutines end before the synctest bubble does
 	return RunInRealTime(ctx, load, open)
 }
 
@@ -93,7 +93,7 @@ func (r *loadRun) close(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, shutdownTime)
 	defer cancel()
 	for _, c := range r.clients {
-		r.goroutines.Go(func() { _ = c.session.Close(ctx) }) // it fails if a store is out of reach
+		r.goroutines.Go(func() { _ = c.session.Close(ctx) }) // fails if a store is unreachable
 	}
 	r.goroutines.Wait()
 }
@@ -163,13 +163,14 @@ func (c *client) call(ctx context.Context, caller caller, a *callerStats) {
 	_ = hold.Unlock(ctx) // a release that fails shows as idle time
 }
 
-// isExpectedError reports whether the load explains the error of a call.
+// isExpectedError reports whether the workload itself can cause err, for example by a caller's
+// deadline or by killing the process.
 func (c *client) isExpectedError(caller caller, err error) bool {
 	cutOff := c.process.hasStoreDown || c.process.isKilled()
 	timedOut := caller.deadline > 0 && errors.Is(err, context.DeadlineExceeded)
 	refused := caller.onlyTries && errors.Is(err, mutex.ErrHeld)
-	// On an overloaded link a request can time out at the deadline, and the call then names that
-	// cause.
+	// On an overloaded link, a request can time out at the caller's deadline. The call may then
+	// return ErrUnavailable instead of DeadlineExceeded.
 	overloaded := caller.deadline > 0 && c.group.network.connections > 0 && errors.Is(err, backend.ErrUnavailable)
 	return cutOff || timedOut || refused || overloaded
 }

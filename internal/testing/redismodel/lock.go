@@ -18,7 +18,7 @@ import (
 // lock, and a copy is a snapshot.
 type Lock[O comparable] struct {
 	Holder O             // zero if the lock is free, or readers have it
-	Ends   time.Duration // with readers, the latest end of their terms
+	Ends   time.Duration // when the lock expires; with readers, when the last term ends
 
 	ReadersToken backend.Token // zero if there are no readers
 	readers      []entry[O]
@@ -59,7 +59,8 @@ const (
 	Taken         // another owner holds it
 )
 
-// At removes what has expired by now, and returns l. The other methods rely on that.
+// At removes everything that has expired by now, and returns l. Call At first, since the other
+// methods assume that expired state is gone.
 func (l *Lock[O]) At(now time.Duration) *Lock[O] {
 	if l.Ends <= now {
 		l.Delete()
@@ -87,15 +88,15 @@ func (l *Lock[O]) Delete() {
 	l.ReadersToken, l.readers = 0, nil
 }
 
-// Refuses reports whether an acquire by the owner fails. If it does not, call Grant to apply the
-// acquire.
+// Refuses reports whether the server would refuse an acquire by o. If it returns false, call Grant
+// to apply the acquire.
 func (l *Lock[O]) Refuses(o O, now time.Duration) bool {
 	return l.checkHolder(o) == Taken || l.HasTombstone(o, now)
 }
 
-// Grant gives the lock to the owner, and returns the last and the first of the tokens that belong
-// to it. The proposed token counts only for a new grant, and the caller must have applied Clamp to
-// it.
+// Grant gives the lock to o, and returns the lease's range of tokens, from first up to token.
+// proposed is the client's proposed token, which the caller must have passed through Clamp. Grant
+// uses proposed only for a new grant.
 func (l *Lock[O]) Grant(o O, t Term, floor, proposed backend.Token) (token, first backend.Token) {
 	token = max(l.Counter, floor)
 	if l.IsFree() || l.Counter == 0 {
@@ -110,13 +111,14 @@ func (l *Lock[O]) Grant(o O, t Term, floor, proposed backend.Token) (token, firs
 	return token, first
 }
 
-// Clamp keeps the token that a client proposes within reach of the server's clock.
+// Clamp limits the token that a client proposes to the server's clock plus or minus reach, in
+// microseconds.
 func Clamp(proposed, clock backend.Token, reach time.Duration) backend.Token {
 	by := backend.Token(reach.Microseconds())
 	return max(min(proposed, clock+by), clock-by)
 }
 
-// Renew starts a new term for the owner, and raises the counter to its token.
+// Renew starts a new term if o holds the lock, and raises the token counter to at least token.
 func (l *Lock[O]) Renew(o O, t Term, token backend.Token) Outcome {
 	outcome := l.checkHolder(o)
 	if outcome == Done {
@@ -128,7 +130,8 @@ func (l *Lock[O]) Renew(o O, t Term, token backend.Token) Outcome {
 // IsParked reports whether the lock is parked.
 func (l *Lock[O]) IsParked() bool { return l.Park != Park{} }
 
-// ParkFor keeps the owner's lock for at least t.TTL, and leaves the holder's own term as it is.
+// ParkFor keeps o's lock for at least t.TTL. It saves the end of the holder's own term, unchanged,
+// in Park.TermEnds.
 func (l *Lock[O]) ParkFor(o O, t Term, token backend.Token) Outcome {
 	outcome := l.checkHolder(o)
 	if outcome == Done {
@@ -157,9 +160,9 @@ func (l *Lock[O]) Release(o O) Outcome {
 	return outcome
 }
 
-// ShortenCounter makes the token counter expire early. Tokens are timestamps, and clock is the
-// current time as a token. Once the server's clock has reached the last token, the counter lasts
-// for at most the duration keep. Call it only after a Release that has freed the lock.
+// ShortenCounter makes the token counter expire no later than keep after the server's clock reaches
+// the last token. Tokens are timestamps, and clock is the current time expressed as a token. Call
+// ShortenCounter only after a Release that has freed the lock.
 func (l *Lock[O]) ShortenCounter(now time.Duration, clock backend.Token, keep time.Duration) {
 	ahead := time.Duration(max(l.Counter-clock, 0)) * time.Microsecond
 	l.CounterEnds = min(l.CounterEnds, now+ahead+keep)
@@ -171,7 +174,8 @@ func (l *Lock[O]) AddTombstone(o O, until time.Duration) {
 	l.tombstones = append(slices.Clip(l.tombstones), entry[O]{o, until})
 }
 
-// HasTombstone reports whether acquires of the owner are refused since it was released.
+// HasTombstone reports whether o has an unexpired tombstone: a record of its release, which makes
+// the server refuse its acquires.
 func (l *Lock[O]) HasTombstone(o O, now time.Duration) bool {
 	return slices.ContainsFunc(l.tombstones, func(t entry[O]) bool { return t.owner == o && t.ends > now })
 }
@@ -193,7 +197,8 @@ func (l *Lock[O]) startTerm(t Term, token backend.Token) {
 	l.extend(t, token)
 }
 
-// extend never shortens a term, and never lowers the counter.
+// extend prolongs the lock and its token counter to cover the term t, and raises the counter to
+// token. It never shortens a term, and never lowers the counter.
 func (l *Lock[O]) extend(t Term, token backend.Token) {
 	l.Ends = max(l.Ends, t.Now+t.TTL)
 	l.Counter, l.CounterEnds = max(l.Counter, token), max(l.CounterEnds, t.Now+t.TTL+t.CounterLife)

@@ -15,7 +15,7 @@ func (l *Lock[O]) Readers() (all []O) {
 	return all
 }
 
-// ReadsUntil returns the end of a reader's term, or zero if the owner does not read.
+// ReadsUntil returns the end of o's term as a reader, or zero if o is not a reader.
 func (l *Lock[O]) ReadsUntil(o O) time.Duration {
 	if i := slices.IndexFunc(l.readers, func(r entry[O]) bool { return r.owner == o }); i >= 0 {
 		return l.readers[i].ends
@@ -23,9 +23,9 @@ func (l *Lock[O]) ReadsUntil(o O) time.Duration {
 	return 0
 }
 
-// RefusesReader reports whether an acquire by the reader fails, ignoring any waiters. If it does
-// not, call GrantShared to apply the acquire. The twins are the reader's owners on the other nodes
-// of a quorum.
+// RefusesReader reports whether the server would refuse an acquire by the reader o, ignoring any
+// waiters. If it returns false, call GrantShared to apply the acquire. twins are the owners that
+// the same reader uses on the other nodes of a quorum.
 func (l *Lock[O]) RefusesReader(o O, now time.Duration, twins ...O) bool {
 	return l.checkReader(o) == Taken || l.HasTombstone(o, now) ||
 		slices.ContainsFunc(twins, func(twin O) bool { return l.ReadsUntil(twin) != 0 })
@@ -41,7 +41,7 @@ func (l *Lock[O]) GrantShared(o O, t Term, floor, proposed backend.Token) backen
 	return l.ReadersToken
 }
 
-// RenewShared starts a new term for one reader, and raises the counter to its token.
+// RenewShared starts a new term for the reader o, and raises the token counter to at least token.
 func (l *Lock[O]) RenewShared(o O, t Term, token backend.Token) Outcome {
 	outcome := l.checkReader(o)
 	if outcome == Done {
@@ -50,15 +50,15 @@ func (l *Lock[O]) RenewShared(o O, t Term, token backend.Token) Outcome {
 	return outcome
 }
 
-// ReleaseShared ends one reader's lease. The last one frees the lock.
+// ReleaseShared ends the lease of the reader o. If o was the last reader, the lock becomes free.
 func (l *Lock[O]) ReleaseShared(o O) Outcome {
 	outcome := l.checkReader(o)
 	l.dropReaders(func(r entry[O]) bool { return r.owner == o })
 	return outcome
 }
 
-// ReplaceReaders gives the lock to an owner for the rest of the readers' terms, as a revocation
-// does.
+// ReplaceReaders removes all readers, and makes the given owner the exclusive holder until their
+// terms would have ended, as a revocation does.
 func (l *Lock[O]) ReplaceReaders(by O) { l.Holder, l.ReadersToken, l.readers = by, 0, nil }
 
 // checkReader is like checkHolder, but for a reader. A lock that only other readers hold counts as
@@ -79,7 +79,8 @@ func (l *Lock[O]) startReading(o O, t Term, token backend.Token) {
 	l.extend(t, max(token, l.ReadersToken))
 }
 
-// dropReaders removes readers, and lets the lock end with the last term of the others.
+// dropReaders removes the readers that match the predicate. The lock then expires with the longest
+// remaining reader's term, or is deleted if no reader remains.
 func (l *Lock[O]) dropReaders(is func(entry[O]) bool) {
 	if !slices.ContainsFunc(l.readers, is) {
 		return

@@ -95,9 +95,9 @@ func (s *Server) checkClockMoves() error {
 const (
 	clockFile = "clock" // the file in a process's folder that has its clock offset
 
-	// clockCacheTime is how long a server may take to notice a new time. It may compute the time
-	// from a reading that is up to a millisecond old and a monotonic clock (Valkey 9.1,
-	// valkey-io/valkey#3193).
+	// clockCacheTime is how long a server may take to notice that its clock was set. A server may
+	// cache a wall clock reading for up to a millisecond, and advance it with a monotonic clock
+	// (Valkey 9.1, valkey-io/valkey#3193).
 	clockCacheTime = 2 * time.Millisecond
 )
 

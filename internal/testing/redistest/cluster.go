@@ -19,8 +19,9 @@ const clusterSlots = 16384
 // immediateSyncArgs are server arguments that make a replica's first sync begin at once.
 var immediateSyncArgs = []string{"--repl-diskless-sync-delay", "0"}
 
-// Cluster is a set of servers that share the slots of a Redis Cluster. They suspect each other only
-// after minutes, so that a busy machine causes no failover; see [Cluster.Hurry].
+// Cluster is a set of servers that share the slots of a Redis Cluster. A server counts as failed
+// only after minutes without an answer, so that a busy machine causes no failover; see
+// [Cluster.Hurry].
 type Cluster struct {
 	Masters  []*Server
 	Replicas []*Server // Replicas[i] replicates Masters[i], and has caught up
@@ -49,9 +50,10 @@ func StartCluster(tb testing.TB, f Flavour, masters, replicas int, args ...strin
 	return c
 }
 
-// form assigns the slots and waits until the cluster is up. The short node timeout makes that
-// quick, but on a busy machine it lets a handshake expire or a server be marked as failed. So
-// form repeats both steps until all servers are healthy with the long timeout.
+// form assigns the slots and waits until the cluster is up. A short node timeout speeds that up,
+// but on a busy machine a handshake may then expire, or a server be marked as failed. So form keeps
+// introducing the servers with the short timeout and switching to the long timeout, until all
+// servers are healthy.
 func (c *Cluster) form(all []*Server) {
 	c.tb.Helper()
 	for i, s := range all {
@@ -108,14 +110,14 @@ func (c *Cluster) setNodeTimeout(milliseconds int) {
 // URL returns the cluster's address for redis.Open.
 func (c *Cluster) URL() string { return "redis+cluster://" + strings.Join(Addrs(c.Masters), ",") }
 
-// FailOver lets the i-th master and its replica change places, also in Masters and Replicas. It
-// loses no data, and returns when all masters know.
+// FailOver swaps the roles of the i-th master and its replica, and updates Masters and Replicas. It
+// loses no data, and returns when all masters know of the swap.
 func (c *Cluster) FailOver(i int) {
 	c.tb.Helper()
 	old, next := c.Masters[i], c.Replicas[i]
 	var asked time.Time
 	mustWaitUntil(c.tb, "the replica is a master", func() bool {
-		if time.Since(asked) > 6*time.Second { // an attempt is given up after 5 s
+		if time.Since(asked) > 6*time.Second { // ask again: Redis abandons a failover after 5 s
 			next.Look().ClusterFailover(c.tb.Context())
 			asked = time.Now()
 		}
@@ -174,7 +176,7 @@ func slotInRange(slot int, slotRange string) bool {
 	return err1 == nil && err2 == nil && low <= slot && slot <= high
 }
 
-// Migration is a slot on its way from one master to another, a step at a time.
+// Migration moves a hash slot from one master to another, in steps that the test controls.
 type Migration struct {
 	From, To *Server
 
@@ -208,7 +210,7 @@ func (m *Migration) Keys(pick func(key string) bool) {
 	}
 }
 
-// End gives the slot to its new master, and tells all others.
+// End finishes the migration: it tells every master that the slot now belongs to m.To.
 func (m *Migration) End() {
 	m.c.tb.Helper()
 	order := append([]*Server{m.To, m.From}, m.c.Masters...)

@@ -20,8 +20,8 @@ const (
 	serversEnv = "DISTMUTEX_REDIS_SERVERS"
 	binEnv     = "DISTMUTEX_REDIS_BIN"
 
-	// binCache is where scripts/servers.sh puts executables, below the user's
-	// cache folder. The number changes with the layout.
+	// binCache is where scripts/servers.sh puts executables, below the user's cache folder. The 1
+	// in the path is the version of the folder's layout.
 	binCache = "distmutex/servers-1/bin"
 )
 
@@ -63,8 +63,8 @@ func (inv *inventory) String() string {
 	return s + "; scripts/servers.sh fetches all where Debian's packages can be had"
 }
 
-// scanDir identifies the executables in a folder by the version that they report. One that was
-// found earlier wins.
+// scanDir adds the server executables in dir to the inventory, identifying each by the version that
+// it reports. If a flavour already has an executable, scanDir keeps the earlier one.
 func (inv *inventory) scanDir(dir string) {
 	for _, pattern := range []string{"redis*-server", "valkey*-server"} {
 		// Glob fails only if dir is a bad pattern. Treat such a folder as empty.

@@ -24,9 +24,9 @@ var launchQueue = sync.OnceValue(func() chan<- func() {
 	return c
 })
 
-// launch starts a command that is killed when this process ends, however it
-// ends. Linux ties that signal to the thread that started the child, so it must
-// be one that lives as long as the process.
+// launch starts a command that is killed when this process ends, however it ends. Linux sends that
+// SIGKILL when the thread that started the child exits, so launch uses a thread that lives as long
+// as the process.
 //
 // Where permitted, servers get a higher priority than tests: on a busy machine a test then takes
 // longer, but its server still answers in time.

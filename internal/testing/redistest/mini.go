@@ -10,15 +10,17 @@ import (
 	"github.com/alicebob/miniredis/v2/server"
 )
 
-// startMiniredis starts simulated servers. Their keys expire as time passes, which
-// miniredis leaves to its user.
+// startMiniredis starts n miniredis servers. It installs ExpiryHook in each, since miniredis does
+// not expire keys by itself as time passes.
 func startMiniredis(tb testing.TB, n int) []*Server {
 	tb.Helper()
 	var all []*Server
 	for range n {
 		m, ahead := miniredis.RunT(tb), new(atomic.Int64)
 		m.Server().SetPreHook(ExpiryHook(m, func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }))
-		tb.Cleanup(func() { // m.Close, which follows, has a data race with an INFO in progress
+		// Stop the server before RunT's cleanup calls m.Close, which has a data race with a running
+		// INFO command.
+		tb.Cleanup(func() {
 			m.CtxCancel()
 			m.Server().Close()
 		})
@@ -37,8 +39,8 @@ func ExpiryHook(m *miniredis.Miniredis, clock func() time.Time) server.Hook {
 	last := clock()
 	return func(c *server.Peer, _ string, _ ...string) bool {
 		if _, known := conns.Load(c); !known {
-			// Skip the commands of a script, which arrive while miniredis is locked. They come from
-			// a new peer that already has a context.
+			// Skip commands that a Lua script issues, because miniredis holds its mutex while a
+			// script runs. Such commands come from an unknown peer whose Ctx is already set.
 			if c.Ctx != nil {
 				return false
 			}

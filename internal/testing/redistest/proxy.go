@@ -22,13 +22,15 @@ func Unused(tb testing.TB) string {
 	return claim.LocalAddr().String()
 }
 
-// HideServers makes the proxies replace each server's address in replies with its proxy's address.
-// proxies[i] belongs to servers[i]. Otherwise a client of sentinels or a cluster would get around
-// its proxies.
+// HideServers makes the proxies rewrite replies, replacing the address servers[i] with the address
+// of proxies[i]. Otherwise a Sentinel or Cluster client would learn the servers' real addresses,
+// and bypass the proxies.
 func HideServers(servers []string, proxies []*Proxy) {
 	var pairs []string
 	for i, addr := range servers {
-		_, direct, _ := strings.Cut(addr, ":") // all reserved ports have five digits
+		// Replace only the port. All reserved ports have five digits, so the reply keeps its
+		// length, as Rewrite requires.
+		_, direct, _ := strings.Cut(addr, ":")
 		_, proxied, _ := strings.Cut(proxies[i].Addr, ":")
 		for _, before := range portPrefixes {
 			pairs = append(pairs, before+direct, before+proxied)

@@ -40,8 +40,8 @@ const (
 // Known lists the flavours of real servers that tests are to be run on.
 func Known() []Flavour { return []Flavour{Redis7, Redis8, Valkey9} }
 
-// Flavours lists the known flavours that were found here, and if there is none
-// at all, Miniredis alone.
+// Flavours returns the known flavours that are available on this machine. If none is available, it
+// returns only Miniredis.
 func Flavours() []Flavour {
 	var all []Flavour
 	for _, f := range Known() {

@@ -132,7 +132,7 @@ func TestFrozenServerTakesConnectionsAndAnswersNothing(t *testing.T) {
 	})
 }
 
-// A test that was killed itself must not leave servers behind.
+// If the test process is killed, the servers that it started must die too.
 func TestServersDieWithTheProcess(t *testing.T) {
 	if os.Getenv("REDISTEST_CHILD") != "" {
 		for _, s := range redistest.Start(t, redistest.Flavours()[0], 2) {

@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// Sentinels is a primary, its replicas, and the sentinels that watch them under
-// the name [Watched]. They suspect a silent primary only after minutes, so that
-// a busy machine causes no failover; see [Sentinels.Hurry].
+// Sentinels is a primary, its replicas, and the sentinels that watch them under the name [Watched].
+// The sentinels consider the primary down only after minutes without an answer, so that a busy
+// machine causes no failover; see [Sentinels.Hurry].
 type Sentinels struct {
 	Primary   *Server
 	Replicas  []*Server
@@ -22,8 +22,8 @@ type Sentinels struct {
 // Watched is the name of the primary among sentinels.
 const Watched = "locks"
 
-// StartSentinels starts a primary with replicas, which have caught up, and
-// sentinels, more than half of which must vote for a failover.
+// StartSentinels starts a primary, its replicas and their sentinels, and waits until the replicas
+// have caught up. A failover needs the votes of more than half of the sentinels.
 func StartSentinels(tb testing.TB, f Flavour, replicas, sentinels int) *Sentinels {
 	tb.Helper()
 	NeedsControl(tb, f)
@@ -38,7 +38,8 @@ func StartSentinels(tb testing.TB, f Flavour, replicas, sentinels int) *Sentinel
 		Watched, host, port, sentinels/2+1)
 	s.Sentinels = startSentinels(tb, f, sentinels, conf)
 	for _, w := range s.Sentinels {
-		// By default a sentinel that is stalled for 2 s does nothing for the next 30 s.
+		// Raise tilt-trigger. By default, a sentinel that stalls for 2 s enters TILT mode, and does
+		// nothing for the next 30 s.
 		mustRunCommand(tb, w, "sentinel", "debug", "tilt-trigger", 300_000, "publish-period", 500, "info-period", 1000)
 	}
 	for _, w := range s.Sentinels {
@@ -68,16 +69,16 @@ func (s *Sentinels) URL() string {
 	return "redis+sentinel://" + strings.Join(Addrs(s.Sentinels), ",") + "/" + Watched
 }
 
-// Hurry makes the first sentinel suspect a silent primary soon, and fail over. The others only
-// vote for it: if all were candidates, each could vote for itself. If the attempt fails, as when
-// the replica answers late, the next one follows after twice the failover-timeout.
+// Hurry configures the first sentinel to detect an unresponsive primary quickly and start a
+// failover. The other sentinels only vote for the first: if all were candidates, each could vote
+// for itself. If the failover fails, as when the replica answers late, the sentinel retries after
+// twice the failover-timeout.
 func (s *Sentinels) Hurry() {
 	s.tb.Helper()
 	mustRunCommand(s.tb, s.Sentinels[0], "sentinel", "set", Watched, "quorum", 1, "failover-timeout", 4000, "down-after-milliseconds", 2000)
 }
 
-// AwaitPromotion waits until every sentinel has another primary, which takes
-// writes.
+// AwaitPromotion waits until every sentinel reports a new primary, and that server accepts writes.
 func (s *Sentinels) AwaitPromotion() {
 	s.tb.Helper()
 	for _, w := range s.Sentinels {

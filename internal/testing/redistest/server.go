@@ -10,8 +10,8 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// Server is one server. Its methods may be called from any goroutine of the
-// test; what fails is reported as the test's error.
+// Server is one Redis server of a test. Its methods may be called from any goroutine of the test.
+// If a method fails, it fails the test.
 type Server struct {
 	Addr    string // host:port on loopback; a restart keeps it
 	Flavour Flavour
@@ -106,8 +106,8 @@ func (s *Server) Stop() { s.control("stop", (*process).stop) }
 // server is then empty, unless it was started with [Durable].
 func (s *Server) Restart() { s.control("restart", (*process).restart) }
 
-// Freeze stops the server where it is (SIGSTOP): connections stay open, new ones
-// are taken by the kernel, nothing is answered. Its clock goes on.
+// Freeze suspends the server with SIGSTOP. Connections stay open and the kernel accepts new ones,
+// but no request is answered. The server's clock keeps running.
 func (s *Server) Freeze() { s.control("freeze", (*process).freeze) }
 
 // Thaw ends Freeze; what was sent meanwhile is then carried out.

@@ -33,7 +33,7 @@ type CA struct {
 	cert, key string // the server's PEM files
 }
 
-// NewCA makes an authority that nobody trusts.
+// NewCA creates a certificate authority. No client trusts it unless the test configures that.
 func NewCA(tb testing.TB) *CA {
 	tb.Helper()
 	dir := tb.TempDir()

@@ -34,11 +34,11 @@ type Attempt struct {
 	seen observations
 }
 
-// observations are what the backend's answers have said about the key. They guide the waiting, and
-// never decide what is released.
+// observations records what the backend's answers have revealed about the key. These values affect
+// only how the call waits, and never what it releases.
 type observations struct {
 	holder          backend.Token // the holder's token at the last refusal; zero if unknown
-	rank            int64         // see backend.RankTicket; or zero
+	rank            int64         // the rank for backend.RankTicket, or zero if there is none
 	shared          bool          // the last Acquire got a shared lease, or was refused by readers
 	contended       bool          // another owner was seen to hold the key
 	waitedInQueue   bool          // Wait has granted the key, or says that it has waited in a queue
@@ -78,8 +78,9 @@ func (a *Attempt) prepareAcquire(ctx context.Context) error {
 		if a.worthResending() {
 			return nil
 		}
-		// Release the unanswered request, however old it is. The server counts the TTL from the
-		// request's arrival, so a delayed request may still hold the key.
+		// Release any lease that the unanswered request may have created, however old the request
+		// is. The server counts the TTL from the request's arrival, so the lease of a delayed
+		// request may still be live.
 		a.abandon()
 	}
 	if a.state == stateLeased {
@@ -110,8 +111,8 @@ func (a *Attempt) noteAcquireFailure(got backend.Lease, err error) {
 		a.enter(a.state.afterRefusal())
 		a.seen.holder = got.Token
 	case fail.IsInvalid(err), backend.Unsent(err):
-		// Keep the state. This request has changed nothing, but an earlier copy of it may still be
-		// in doubt.
+		// Keep the state. This request has changed nothing, but if it was a repeat, the outcome of
+		// the earlier request may still be unknown.
 	default:
 		a.enter(a.state.afterNoAnswer())
 	}
@@ -149,8 +150,8 @@ func (a *Attempt) termOfGrant(got backend.Lease) lease.Term {
 // waitAnswer is the decoded meaning of the Lease that Wait returns.
 type waitAnswer struct {
 	granted         bool // if false, the answer is only a hint that an Acquire may succeed
-	sawOthers       bool // without a grant: the waiter has been behind another owner
-	readersOvertake bool // without a grant: the queue does not stop new readers
+	sawOthers       bool // the waiter was behind another owner; applies only if granted is false
+	readersOvertake bool // the queue does not stop new readers; applies only if granted is false
 }
 
 func waitAnswerOf(got backend.Lease) waitAnswer {
@@ -234,8 +235,8 @@ func (a *Attempt) mayStarve() bool {
 	return behindReaders && hasNoTicket
 }
 
-// storeUnusedLease gives a lease to a new manager, whose release also removes the attempt's queue
-// entry. No hold uses the lease yet.
+// storeUnusedLease creates a manager for a lease that no hold uses yet, and stores it in the
+// attempt. Releasing that lease also removes the attempt's queue entry.
 func (a *Attempt) storeUnusedLease(t lease.Term) {
 	a.setUnusedLease(a.client.cfg.Pool.Keep(t, a.policy))
 }
@@ -267,7 +268,7 @@ func (a *Attempt) abandon() {
 	}
 }
 
-// discardUnusedLease has the unused lease, if there is one, released in the background.
+// discardUnusedLease releases the unused lease in the background, if there is such a lease.
 func (a *Attempt) discardUnusedLease(ctx context.Context) {
 	if m := a.takeUnusedLease(); m != nil {
 		m.Discard(ctx)

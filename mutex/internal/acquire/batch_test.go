@@ -29,7 +29,8 @@ func (b *fixedBatcher) AcquireBatch(_ context.Context, wants []backend.Lease) ([
 	return slices.Repeat([]backend.Result{{Lease: wants[0], Err: b.answer}}, len(wants)), nil
 }
 
-// sendBatch sends a batch that gets this answer, and returns the attempt of the key "k".
+// sendBatch sends a batch of two keys to a backend that replies with answer. It returns the attempt
+// for the key "k".
 func (r *rig) sendBatch(answer error) *acquire.Attempt {
 	cfg := r.cfg
 	cfg.Stack = backend.Resolve(&fixedBatcher{Backend: cfg.Backend, answer: answer})
@@ -42,8 +43,8 @@ func (r *rig) sendBatch(answer error) *acquire.Attempt {
 	return attempt
 }
 
-// Each test case lists the backend calls that must follow the batch's answer: first if a Run
-// continues the attempt, and then if the attempt is abandoned.
+// Each test case lists the backend calls that must follow the batch's answer. There are two lists:
+// one for an attempt that Run continues, and one for an attempt that is abandoned.
 func TestBatchAnswerDecidesTheNextCalls(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer, wantErr      error

@@ -21,12 +21,12 @@ const (
 	maxStreaks = 256
 )
 
-// contentionTable remembers the keys for which one call after another had to wait in the backend's
-// queue. The next call of such a key joins the queue at once, and saves the Acquire that would be
-// refused: one of the three requests of a contended cycle.
+// contentionTable remembers the keys for which consecutive calls had to wait in the backend's
+// queue. The next call for such a key goes straight to Wait, and skips the Acquire that would be
+// refused. That saves one of three requests (Acquire, Wait and Release).
 //
-// A grant does not say whether Wait found the key free. So some calls of a streak still begin with
-// an Acquire, and the streak ends if that succeeds.
+// A grant from Wait does not say whether the key was free. So some calls of a streak still begin
+// with an Acquire, and the streak ends if that Acquire succeeds.
 type contentionTable struct {
 	enabled bool // the result of backend.Stack.MayWaitFirst
 
@@ -75,8 +75,9 @@ func (c *contentionTable) put(key string, length uint) {
 	c.streaks[key] = waitStreak{length: length}
 }
 
-// shouldGoStraightToWait reports whether a call should go straight to Wait after length consecutive
-// calls had to wait. It reports false for the lengths 0, 1, 2, 4, 8 and so on, so that brief
+// shouldGoStraightToWait reports whether a call should skip its first Acquire. length is the number
+// of consecutive calls that had to wait. The result is false for the lengths 0, 1, 2, 4, 8 and so
+// on. Those calls check with an Acquire whether the key is still contended, so that brief
 // contention costs few needless Waits.
 func shouldGoStraightToWait(length uint) bool {
 	zeroOrPowerOfTwo := bits.OnesCount(length) <= 1

@@ -19,11 +19,12 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// lastCallTimeout limits a call that begins when Config.Patience is already used up.
+// lastCallTimeout is the time allowed for a backend call that begins when Config.Patience has
+// already run out.
 const lastCallTimeout = 5 * time.Second
 
-// maxDeadlineTimerLag limits the wait for a context whose deadline has passed, and whose timer is
-// late.
+// maxDeadlineTimerLag is the longest wait for a context to end after its deadline has passed. The
+// context's timer may fire late.
 const maxDeadlineTimerLag = 100 * time.Millisecond
 
 // knownOutagePause is the time between attempts in an outage whose length the backend has
@@ -44,14 +45,15 @@ var (
 	spreadBackOff = fail.BackOff{First: fail.ResendPause, Longest: longestOutagePause}
 )
 
-// defaultWait draws the pauses if Config.Wait is nil. nextPause adds a tenth of the time for which
-// the caller has waited for the same hold, up to maxExtraPollDelay. A pause is then at most a
-// second in all.
+// defaultWait generates the pauses if Config.Wait is nil. nextPause lengthens each pause by a tenth
+// of the time spent waiting for the current holder, but by no more than maxExtraPollDelay. So no
+// pause exceeds a second.
 var defaultWait = retry.FullJitter(5*time.Millisecond, 250*time.Millisecond)
 
 const maxExtraPollDelay = 750 * time.Millisecond
 
-// errPatienceOver ends a call of the backend when Config.Patience is over.
+// errPatienceOver is the cause with which a backend call is cancelled when Config.Patience runs
+// out.
 var errPatienceOver = errors.New("the lock server did not answer in time")
 
 // patience is the retry state of one caller. It decides when the caller gives up, and how long it
@@ -73,16 +75,17 @@ type patience struct {
 
 	sent        bool  // one of the calls may have reached a server
 	unavailable error // see Findings
-	giveUpErr   error // see Findings
+	giveUpErr   error // see Findings.GaveUp
 
 	splitVotes int             // split votes that were retried
 	lateGrants int             // grants that came after their term
-	backOff    backoff.BackOff // made from Config.Wait by the first pause
+	backOff    backoff.BackOff // created from Config.Wait when the first pause is needed
 	holder     backend.Token   // the holder's token at the last pause
 	heldSince  time.Time       // when the caller first paused for that holder
 }
 
-// checkCancelled returns an error if nothing more may be sent for the caller.
+// checkCancelled returns an error if the client is closed or the caller's context has ended. No
+// more requests may then be sent for the caller.
 func (p *patience) checkCancelled() error {
 	if err := p.client.cfg.Closed(); err != nil {
 		return err
@@ -98,9 +101,10 @@ func (p *patience) hasDeadline() bool {
 	return ok
 }
 
-// outages returns the outages whose duration counts against Config.Patience: the key's own, and
-// usually the client-wide outage. The latter is left out if only one shard is down or the outage
-// has a known length, since the backend then still answers, and other keys recover at other times.
+// outages returns the outages whose duration counts against Config.Patience: the key's outage, and
+// usually the client-wide outage. It omits the client-wide outage if only one shard is down, or if
+// the outage has a known length. In those cases the backend still answers, and different keys
+// recover at different times.
 func (p *patience) outages() []*Outage {
 	if isPartialOutage(p.unavailable) || backend.UnavailableFor(p.unavailable) > 0 {
 		return []*Outage{p.keyOutage}
@@ -108,8 +112,9 @@ func (p *patience) outages() []*Outage {
 	return []*Outage{p.keyOutage, &p.client.outage}
 }
 
-// isPartialOutage reports whether err says that other shards of the store are in service. It does
-// not look into the errors of a quorum's nodes, which say nothing of the quorum.
+// isPartialOutage reports whether err says that only a part of the store is down, and other shards
+// still work. It ignores the errors of a quorum's individual nodes, since they say nothing about
+// the quorum as a whole.
 func isPartialOutage(err error) bool {
 	for ; err != nil; err = errors.Unwrap(err) {
 		if e, ok := err.(*backend.Error); ok && e.Partial {
@@ -131,14 +136,16 @@ func (p *patience) timeLeft(now time.Duration) time.Duration {
 	return began + p.limit() - now
 }
 
-// startCallTimer notes that a call of the backend begins. It returns a timer that cancels ctx when
-// Config.Patience is over, or nil if that does not apply.
+// startCallTimer records that a backend call begins. It returns a timer that cancels ctx when
+// Config.Patience runs out. It returns nil if the caller has a deadline, or if Patience is
+// negative.
 func (p *patience) startCallTimer(ctx *lazy.Context) *time.Timer {
 	p.calledAt = p.client.cfg.Clock.Elapsed()
 	if p.hasDeadline() || p.limit() < 0 {
 		return nil
 	}
-	// Always allow some time, or no call could find that a long outage is over.
+	// Give the call some time even if Patience has run out. Otherwise no call could discover that a
+	// long outage is over.
 	atLeast := min(lastCallTimeout, p.limit())
 	return time.AfterFunc(max(p.timeLeft(p.calledAt), atLeast), func() { ctx.Cancel(errPatienceOver) })
 }
@@ -193,12 +200,15 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 
 	left := p.timeLeft(now)
 	if temporary && left <= 0 && p.hasDeadline() {
-		sleep.For(ctx, maxDeadlineTimerLag) // let the context end, so that the caller's error says so
+		// The deadline has passed, but the context's timer may lag. Wait for the context to end, so
+		// that the caller's error reports the deadline.
+		sleep.For(ctx, maxDeadlineTimerLag)
 	}
 	outOfTime := timedOut || left <= 0 || left < backend.UnavailableFor(err)
 	if !temporary || outOfTime {
-		// Tell the callers behind this one if Config.Patience is over, since it ends for them too.
-		// A deadline concerns only this caller.
+		// If Config.Patience has run out, record the error for the callers that are queued behind
+		// this caller, since their Patience has run out too. Don't record it if this caller has a
+		// deadline, which applies to no other caller.
 		if !p.hasDeadline() && (temporary || left <= 0) {
 			p.giveUpErr = err
 		}
@@ -210,9 +220,9 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	return nil
 }
 
-// timeOutError returns the error of a call that the timer of startCallTimer has ended with err. It
-// names the server's last error if there is one, and does not look like the end of the caller's
-// context.
+// timeOutError returns the error for a call that failed with err because the timer of
+// startCallTimer fired. The result names the server's last error, if there is one. It hides context
+// errors, so that it is not mistaken for the end of the caller's context.
 func (p *patience) timeOutError(err error) error {
 	cause := errmask.Context(cmp.Or(p.unavailable, err))
 	if !p.sent && errors.Is(err, limit.ErrBusy) {
@@ -227,8 +237,9 @@ func (p *patience) timeOutError(err error) error {
 	return &backend.Error{Op: "acquire", Key: p.key, Err: unknown, Partial: isPartialOutage(p.unavailable)}
 }
 
-// timeOutText returns an error message that says how long the last call waited. It uses only the
-// node name from err, that call's error, since the rest of err just reports our own cancellation.
+// timeOutText returns an error message that says how long the last call waited. err is that call's
+// error. Only its node name is used, since the rest of err just says that our own timer cancelled
+// the call.
 func (p *patience) timeOutText(err error) string {
 	text := silenceText(p.client.cfg.Clock.Elapsed()-p.calledAt, p.unavailable)
 	if p.unavailable != nil {
@@ -246,14 +257,17 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 	lasts := backend.UnavailableFor(p.unavailable)
 	took := now - p.calledAt
 	if lasts > 0 {
-		took = 0 // the backend has answered, so a slow call was no time-out
+		// Ignore how long the call took. The backend has announced the outage's length, so the call
+		// was answered and did not time out.
+		took = 0
 	}
 	longest := pauseLimit(p.failures, took, left)
 	pause := max(jitter.Of(seed, p.failures, longest), time.Millisecond)
 	switch {
 	case lasts > 0 && p.isScheduledJob:
-		// Retry exactly when the outage ends, as all hosts that start this job do. A host that came
-		// later could find the job done and the key free, and would run it again.
+		// Retry as soon as the outage ends, without an added random delay, so that all hosts that
+		// start this job retry together. A host that retried later could find the job done and the
+		// key free, and would run the job again.
 		pause = min(pause, max(lasts, fail.ResendPause))
 	case lasts > 0:
 		spread := jitter.Of(seed, p.failures, spreadBackOff.Limit(p.outageEndsAwaited+1))
@@ -271,21 +285,24 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 	return sleep.For(ctx, pause)
 }
 
-// pauseLimit bounds the random pause after the nth failure. took is the duration of the failed
-// call. A refusal is quick and cheap. A time-out may come from overload, which lasts for as long as
-// all clients keep reconnecting, so the pauses after time-outs grow longer. They still leave time
-// for further attempts.
+// pauseLimit returns the longest random pause after the nth failure. took is the duration of the
+// failed call. After a quick failure, such as a refusal, a retry is cheap and the pause is short.
+// After time-outs the pauses grow longer, since the server may be overloaded, and stays so while
+// all clients keep reconnecting. These longer pauses are capped at half of left, to leave time for
+// further attempts.
 func pauseLimit(n int, took, left time.Duration) time.Duration {
 	limit := outageBackOff.Limit(n)
-	if took < fail.SlowCall || n == 1 { // the first time-out may just mean a dead connection
+	// Don't assume an overload after a quick failure, or after the first time-out, which may just
+	// mean a dead connection.
+	if took < fail.SlowCall || n == 1 {
 		return limit
 	}
 	overloaded := overloadBackOff.Limit(2*n - 1) // four times as long each time
 	return max(limit, min(overloaded, left/2))
 }
 
-// pauseForHolder sleeps as Config.Wait says. If that says stop, the error is ErrHeld.
-// holder is the token of the hold that is in the way, or zero if that is unknown.
+// pauseForHolder sleeps for the next pause of Config.Wait, or returns ErrHeld if that pause is
+// backoff.Stop. holder is the token of the key's current holder, or zero if the token is unknown.
 func (p *patience) pauseForHolder(ctx context.Context, holder backend.Token) error {
 	pause := p.nextPause(holder)
 	if pause == backoff.Stop {
@@ -315,8 +332,8 @@ func (p *patience) nextPause(holder backend.Token) time.Duration {
 	return p.backOff.NextBackOff() + slowDown
 }
 
-// allowLateGrantRetry counts a grant that came after its term, and reports whether it is worth
-// another attempt. The first late grant is worth it, since the process or the server may have
+// allowLateGrantRetry counts a grant that arrived after its term had ended, and reports whether to
+// try again. Only the first late grant is retried, since the process or the server may have
 // stalled. A second late grant means that the term is too short.
 func (p *patience) allowLateGrantRetry() bool {
 	p.lateGrants++
@@ -324,8 +341,8 @@ func (p *patience) allowLateGrantRetry() bool {
 	return p.lateGrants == 1 && waitsForServer
 }
 
-// maxSplitRetries limits the retries after a split vote. A caller that waits for the server makes
-// twice as many.
+// maxSplitRetries limits the retries after a quorum's vote was split. The limit is twice as high
+// for a call in mode ForServer.
 const maxSplitRetries = 4
 
 // allowSplitVoteRetry counts a split vote, and reports whether it is worth another attempt.

@@ -18,12 +18,12 @@ import (
 const silenceRetention = time.Second
 
 // silenceTable measures for each key how long its requests have gone without a grant or a refusal.
-// An Outage can't show that: callers with short deadlines leave before their requests fail.
-// The table decides only what errors say, and never how long a caller waits.
+// An Outage can't measure this, since callers with short deadlines give up before their requests
+// fail. The table affects only which error a caller gets, and never how long the caller waits.
 type silenceTable struct {
 	mu      sync.Mutex
 	byKey   map[string]keySilence
-	sweepAt int // the size at which forgotten entries are removed
+	sweepAt int // stale entries are removed when byKey reaches this size
 }
 
 // keySilence describes the requests for one key since its last answer.
@@ -52,7 +52,8 @@ func (s keySilence) advancedTo(now time.Duration) keySilence {
 	return s
 }
 
-// beginRequest notes that a request for key is sent. endRequest has to follow.
+// beginRequest records that a request for key is being sent. The caller must call endRequest
+// afterwards.
 func (c *Client) beginRequest(key string) {
 	now := c.cfg.Clock.Elapsed()
 	t := &c.silences
@@ -91,8 +92,8 @@ func (c *Client) endRequest(key string, err error) {
 
 // Silence returns an error if the requests for key have gone unanswered for a total of
 // fail.SlowCall, or are queued behind other requests that have been unanswered for that long. The
-// error wraps backend.ErrUnavailable but no request's own error, since those requests may belong to
-// other calls. outage is the key's Outage.
+// error wraps backend.ErrUnavailable. It does not wrap the errors of the requests, since they may
+// belong to other calls. outage is the key's Outage.
 func (c *Client) Silence(key string, outage *Outage) error {
 	c.silences.mu.Lock()
 	s := c.silences.byKey[key].advancedTo(c.cfg.Clock.Elapsed())
@@ -108,8 +109,8 @@ func (c *Client) Silence(key string, outage *Outage) error {
 
 // silenceText returns the error message for a server that has not answered for the given time.
 // lastErr is the failure before that silence, or nil. After a long silence the message mentions
-// both, since it is unclear which is the cause: the failure may be over, or the client may just be
-// slow to report it again.
+// both the silence and lastErr, since either may be the real problem: the failure may be over, or
+// the client may just be slow to report it again.
 func silenceText(silence time.Duration, lastErr error) string {
 	switch {
 	case lastErr == nil:

@@ -18,8 +18,8 @@ const (
 	// stateBatched means that a batch has sent the Acquire, and no call has taken the answer yet.
 	stateBatched
 
-	// stateInDoubt means that the store may have a lease: an Acquire got no answer, and can be
-	// repeated.
+	// stateInDoubt means that an Acquire got no answer, so the store may have granted a lease. The
+	// Acquire can be repeated.
 	stateInDoubt
 
 	// stateQueued means that a Wait may have left a queue entry or a lease. One release removes
@@ -51,7 +51,7 @@ var stateTransitions = [...][]state{
 		stateBlank, // a call took the answer, the batch was declined, or the attempt is abandoned
 	},
 	stateInDoubt: {
-		stateLeased, // the repeat was granted, or the attempt is abandoned and needs a release
+		stateLeased, // the repeated Acquire was granted, or an abandoned attempt needs a release
 		stateBlank,  // the repeated request was refused
 	},
 	stateQueued: {

@@ -13,9 +13,9 @@ import (
 
 var transferBackOff = fail.BackOff{First: 10 * time.Millisecond, Longest: 500 * time.Millisecond}
 
-// Transfer asks the backend to move a lease that another process has exported to a new owner, and
-// has the caller begin a hold on it. Unlike Run, it waits for no holder, and uses only
-// Caller.BackendContext and Caller.Begin.
+// Transfer takes over a lease that another process has exported. It asks the backend to give the
+// lease a new owner, and then has the caller begin a hold on the lease. Unlike Run, Transfer waits
+// for no holder, and uses only Caller.BackendContext and Caller.Begin.
 func (c *Call) Transfer(exported backend.Lease) error {
 	defer c.attempt.discardUnusedLease(c.patience.ctx) // runs even if the backend panics
 	ctx := c.caller.BackendContext()

@@ -25,17 +25,18 @@ func (b BackOff) Limit(n int) time.Duration {
 // Pause returns a random pause after the nth failure.
 func (b BackOff) Pause(owner string, n int) time.Duration { return jitter.Of(owner, n, b.Limit(n)) }
 
-// SplitBackOff returns the back-off for callers that tried at the same time and each got only a
-// part, such as some nodes of a quorum. It scales with took, the duration of the attempt. took is
-// capped at 50 ms, since a longer attempt has waited for a silent node, and says nothing about the
-// other nodes.
+// SplitBackOff returns the back-off for callers that tried at the same time, and each got only a
+// part of what it needs, such as some nodes of a quorum. The pauses are proportional to took, the
+// duration of the attempt. took is capped at 50 ms: a longer attempt has waited for an unresponsive
+// node, and does not show how fast the other nodes are.
 func SplitBackOff(took time.Duration) BackOff {
 	took = min(took, 50*time.Millisecond)
 	return BackOff{First: 2 * took, Longest: 16 * took}
 }
 
 const (
-	// SlowCall is the duration from which a call that failed is taken to have timed out.
+	// SlowCall is the threshold for time-outs: a failed call that took at least this long is
+	// assumed to have timed out.
 	SlowCall = time.Second
 
 	// ResendPause is the longest pause before a call is sent again.
@@ -45,10 +46,11 @@ const (
 	maxResends = 2
 )
 
-// PauseBeforeResend reports whether a call that has failed for the nth time, after the duration
-// took, may be sent again. If so, it pauses for a moment first. It is for callers that do not wait
-// for a server, such as TryLock and Unlock. Those callers still send a call again, since only the
-// call's connection may have been dead.
+// PauseBeforeResend reports whether a failed call may be sent again, and if so, pauses briefly
+// before it returns. n counts the call's failures, and took is how long the last attempt lasted.
+//
+// It is for callers that do not wait for an unavailable server, such as TryLock and Unlock. Even
+// they resend a call, since it may have failed only because its connection was dead.
 func PauseBeforeResend(ctx context.Context, err error, n int, owner string, took time.Duration) bool {
 	gotNoAnswer := errors.Is(err, backend.ErrUnavailable) || errors.Is(err, ErrUnknown)
 	knownToLast := backend.UnavailableFor(err) > 0

@@ -25,7 +25,8 @@ type lateError struct{}
 func (lateError) Error() string     { return "granted too late: it took longer than the term" }
 func (lateError) ErrorType() string { return "late" }
 
-// WithKey wraps an error that does not say which key it is about. It returns nil for nil.
+// WithKey wraps err in a backend.Error with op and key. It returns err unchanged if err is nil,
+// reports invalid input, or is a backend error that names its key already.
 func WithKey(op, key string, err error) error {
 	if err == nil || IsInvalid(err) || hasType[*backend.Error](err) || hasType[*backend.QuorumError](err) {
 		return err
@@ -48,8 +49,8 @@ func (e *rewordedError) Unwrap() error { return e.err }
 // help.
 func IsInvalid(err error) bool { return hasType[*backend.InvalidError](err) }
 
-// IsTemporary reports whether err may end by itself, so that unattended work should wait and try
-// again.
+// IsTemporary reports whether the cause of err may go away by itself, in which case unattended work
+// should wait and try again.
 func IsTemporary(err error) bool {
 	return errors.Is(err, backend.ErrUnavailable) || errors.Is(err, backend.ErrFull)
 }
@@ -59,8 +60,8 @@ func hasType[T error](err error) bool {
 	return ok
 }
 
-// Unanswered returns the error of a call that one of our own time-outs has ended with err. It wraps
-// a context's error only if ctx, which is the caller's, has ended too.
+// Unanswered returns the error for a call that failed with err because an internal time-out
+// expired. ctx is the caller's context. The result wraps a context error only if ctx has ended too.
 func Unanswered(ctx context.Context, op, key string, err error) error {
 	if ctx.Err() != nil {
 		return &backend.Error{Op: op, Key: key, Err: fmt.Errorf("%w: %w", ErrUnknown, ctx.Err())}
@@ -68,8 +69,9 @@ func Unanswered(ctx context.Context, op, key string, err error) error {
 	return &backend.Error{Op: op, Key: key, Err: fmt.Errorf("%w (%v)", ErrUnknown, err)}
 }
 
-// Summarize is errors.Join with a text that stays short however many errors there are. It returns
-// a single error as it is. It takes over the slice.
+// Summarize is like errors.Join, but its message stays short however many errors there are. A
+// single error is returned unchanged. Summarize modifies and keeps errs, so the caller must not
+// reuse the slice.
 func Summarize(errs []error) error {
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
 	switch len(errs) {
@@ -81,7 +83,7 @@ func Summarize(errs []error) error {
 	return &summaryError{errs}
 }
 
-// summaryError is two or more errors.
+// summaryError combines two or more errors.
 type summaryError struct{ errs []error }
 
 func (s *summaryError) Unwrap() []error { return s.errs }

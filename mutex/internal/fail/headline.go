@@ -9,8 +9,8 @@ import (
 // PanicHeadline is the log message for a panic that happens after the caller has left.
 const PanicHeadline = "distmutex: the backend has panicked"
 
-// HeadlinedError is an error for Options.Report, with the message under which it is logged by
-// default. It has the text of Err.
+// HeadlinedError is an error for Options.Report. Headline is the message under which the error is
+// logged by default. The Error method returns only the text of Err.
 type HeadlinedError struct {
 	Headline string
 	Err      error
@@ -22,8 +22,8 @@ func WithHeadline(headline string, err error) error { return &HeadlinedError{hea
 func (e *HeadlinedError) Error() string { return e.Err.Error() }
 func (e *HeadlinedError) Unwrap() error { return e.Err }
 
-// WithReleaseHeadline attaches the log message for a failed release to err. It returns an ErrLost
-// unchanged.
+// WithReleaseHeadline wraps err with the log message for a failed release. If err is ErrLost, it
+// returns err unchanged.
 func WithReleaseHeadline(err error) error {
 	if errors.Is(err, backend.ErrLost) {
 		return err

@@ -12,8 +12,9 @@ type Series struct {
 	since time.Time
 }
 
-// Note takes the outcome of one try, and returns what has to be reported, or nil. The end of a
-// series is reported by an error that wraps recovered.
+// Note records the outcome of one try, and returns the error to report, if any. For the first
+// failure of a series, that is err. For the success that ends the series, it is an error that wraps
+// recovered.
 func (s *Series) Note(err, recovered error) error {
 	first := s.first
 	switch {

@@ -31,9 +31,9 @@ func (m *Manager) awaitCallEnd(ctx context.Context) error {
 	return nil
 }
 
-// call runs send as the lease's only backend call in flight, with mu unlocked. send gets the
-// context bound; ctx only affects the error. If the observer knows of the hold h, which may be nil,
-// it gets an event for the call.
+// call runs send as the lease's only backend call in flight, with mu unlocked. The context that
+// send gets is bound; ctx affects only the returned error. h may be nil. If the observer knows of
+// h, the observer gets an event for the call.
 func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(context.Context) error) (err error) {
 	var e Event
 	observed := h != nil && h.linkCtx != nil
@@ -74,8 +74,8 @@ func (m *Manager) endCall() {
 	}
 }
 
-// withResends makes an attempt for a caller who waits for the result, and repeats it once or twice
-// if it got no answer.
+// withResends calls attempt, and repeats it up to twice if the backend gave no answer. It is for
+// requests whose result a caller is waiting for.
 func (m *Manager) withResends(ctx context.Context, attempt func() error) error {
 	owner := m.term.Lease.Owner
 	for n := 1; ; n++ {

@@ -5,19 +5,21 @@ import "time"
 // HoldCallbacks tell the local lock what happens to a hold. The local lock stays locked until the
 // holder unlocks, whatever becomes of the lease.
 //
-// The manager calls Attach first. During Hold.Unlock it calls Unlock, unless an Offer was accepted.
+// The manager calls Attach first. During Hold.Unlock it calls the Unlock callback, unless the local
+// lock has accepted an Offer.
 type HoldCallbacks interface {
-	// Attach says that the hold begins. It reports false if no hold may begin any more.
+	// Attach is called when the hold begins. It returns false if new holds are no longer allowed.
 	Attach() bool
 
 	// Overdue says that the hold is over, although its holder has not unlocked it.
 	Overdue()
 
-	// Offer proposes the lease of the hold, which was just unlocked, for the next hold.
+	// Offer is called when the hold has just been unlocked. It offers the hold's lease for reuse by
+	// the next hold.
 	Offer(Offer) Answer
 
-	// Unlock says that a Hold.Unlock is about to return, and whether it can be repeated because its
-	// release got no answer. It is called for each repetition too.
+	// Unlock is called just before Hold.Unlock returns, including a repeated Hold.Unlock.
+	// repeatable is true if the release got no answer, so that Hold.Unlock can be called again.
 	Unlock(repeatable bool)
 
 	// Forget says that the hold's release can no longer be retried by Unlock, so the local lock can
@@ -37,7 +39,7 @@ type Offer struct {
 	// next.
 	TurnIsOver bool
 
-	WouldLinger bool // the hold's policy asks that the lease wait if nobody wants it yet
+	WouldLinger bool // the policy asks to keep the lease even if no goroutine waits for it yet
 	MayLinger   bool // the lease also has enough time left to linger
 }
 
@@ -47,5 +49,8 @@ type Answer uint8
 const (
 	Declined Answer = iota // the manager releases the lease
 	Awaited                // a waiting goroutine will take the lease
-	Lingers                // the free local lock keeps the lease until Config.EndLinger takes it
+
+	// Lingers means that the lease stays in the unlocked local lock until Config.EndLinger removes
+	// it.
+	Lingers
 )

@@ -21,10 +21,13 @@ const maxMinHoldWait = 10 * time.Second
 var errLockedByFailedExport = errors.New("an Export that failed may keep the key locked for longer than MinHold")
 
 // Close closes Config.Work, and ends every hold as lost. It releases the leases, or leaves them
-// locked for the rest of MinHold. It waits for those calls and for Config.Work. It stops waiting
-// when ctx has ended and UnlockTimeout has passed, when every term has ended, or when it finds the
-// backend's client closed. It returns the errors of the calls whose outcome is unknown, and can be
-// called again.
+// locked for the rest of MinHold. It waits for those backend calls and for the jobs of Config.Work,
+// but stops waiting in any of these cases:
+//   - ctx has ended and UnlockTimeout has passed.
+//   - Every term has ended.
+//   - The backend's client turns out to be closed.
+//
+// Close returns the errors of the calls whose outcome is unknown, and can be called again.
 func (p *Pool) Close(ctx context.Context) error {
 	defer p.stopBackground()
 	begun := time.Now()
@@ -102,9 +105,9 @@ func (p *Pool) checkClient(ctx context.Context, key string, deadline time.Time) 
 	return nil
 }
 
-// close releases the lease, or leaves it locked for the rest of MinHold. If MinHold ends within
-// mayWait and the key would stay locked for longer, close returns the time at which it has to be
-// called again.
+// close releases the lease, or leaves the key locked for the rest of MinHold. If MinHold ends
+// within mayWait, and the key would stay locked beyond that end, close returns the time at which to
+// call it again for the release.
 func (m *Manager) close(ctx, bound context.Context, mayWait time.Duration) (again time.Time, err error) {
 	m.loseByClose()
 
@@ -120,13 +123,13 @@ func (m *Manager) close(ctx, bound context.Context, mayWait time.Duration) (agai
 		}
 	}
 	if errors.Is(err, backend.ErrLost) {
-		err = nil // nothing is left undone
+		err = nil // not a failure: a lost lease needs no release
 	}
 	return again, err
 }
 
-// loseByClose ends the hold. It is a step of its own, so that the holder and the observer learn of
-// the end before the release.
+// loseByClose ends the hold as lost. Close does this in a separate step, so that the holder and the
+// observer learn of the loss before the lease is released.
 func (m *Manager) loseByClose() {
 	m.mu.Lock()
 	h := m.hold

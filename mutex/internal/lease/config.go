@@ -16,14 +16,17 @@ type Config struct {
 	Stack   *backend.Stack // provides the optional calls of Backend
 	Clock   *clock.Clock
 
-	// Work counts the jobs that Pool.Close waits for. The user of this package counts its own calls
-	// there too, from before Pool.Keep until the lease has a hold or is discarded.
+	// Work counts the jobs that Pool.Close waits for. Code that calls Pool.Keep also counts itself
+	// as a job: it begins the job before Keep, and ends it once the lease has a hold or is
+	// discarded.
 	Work *inflight.Counter
 
 	UsualTTL    time.Duration // the term of most leases
 	MaxTTL      time.Duration // the backend's largest term
 	AsyncUnlock bool          // Unlock need not wait for the release
-	Resend      bool          // Unlock, Export and Close may send a call again that got no answer
+
+	// Resend lets Unlock, Export and Close repeat a backend call that got no answer.
+	Resend bool
 
 	InFlight *limit.Setting // the user's limit for calls in flight
 
@@ -32,8 +35,8 @@ type Config struct {
 	// Report gets the errors that no call can return.
 	Report func(key string, err error)
 
-	// Observe is called when e begins. It returns the context for the backend, and a function that
-	// gets the outcome.
+	// Observe is called when the event e begins. It returns the context to pass to the backend, and
+	// a function to call with the event's outcome.
 	Observe func(ctx context.Context, e Event) (context.Context, func(error))
 
 	// The functions below are called with a manager's mutex locked.
@@ -58,6 +61,7 @@ type Errors struct {
 	NotUnlocked error // tells Report that an Unlock is missing
 	Recovered   error // tells Report that a fault is over
 
-	// Lost makes the error of a loss, which has to be backend.ErrLost. The cause may be nil.
+	// Lost builds the error for a lost hold. The result must match backend.ErrLost. cause may be
+	// nil.
 	Lost func(key string, why Reason, cause error) error
 }

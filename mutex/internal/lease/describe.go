@@ -14,9 +14,10 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// A long hold tells the backend who holds the lock, for Inspect. The description is a call of its
-// own. As a part of Acquire it would slow short locks down. As a part of Renew, a missing
-// permission to describe would end the hold.
+// If a hold lasts long, the manager calls Describe to tell the backend who holds the lock, so that
+// Inspect can show it. Describe is a separate call. If it were part of Acquire, it would slow short
+// locks down. If it were part of Renew, a client without permission to describe would lose its
+// hold.
 
 const (
 	// describeDelay is the time from the start of a hold to its first Describe call. Most holds end
@@ -81,8 +82,8 @@ func (m *Manager) isHolder(h *Hold) bool {
 	return m.hold == h && (h.isStillHeld(m.now()) || m.isInMinHoldWithoutPark())
 }
 
-// stopDescription drops the description that is planned, and ends one in progress without waiting
-// for it.
+// stopDescription unschedules a planned Describe call. It also cancels a Describe call in progress,
+// without waiting for it to return.
 func (m *Manager) stopDescription() {
 	m.describeAt = 0
 	if m.cancelDescription != nil {
@@ -91,7 +92,7 @@ func (m *Manager) stopDescription() {
 	}
 }
 
-// startDescription sends a description in the background.
+// startDescription calls Describe in the background.
 func (m *Manager) startDescription() {
 	m.describeAt = 0
 	m.described = true
@@ -99,14 +100,15 @@ func (m *Manager) startDescription() {
 	ctx := h.backgroundContext()
 	m.pool.Requests.Go(limit.Poll, func() bool {
 		h.Describe(ctx)
-		// The limiter must not count this as an answer, since Describe may have sent nothing.
+		// Return false, so that the limiter does not count this as an answer from the backend.
+		// Describe may have sent nothing.
 		return false
 	})
 }
 
-// Describe tells the backend now who has the hold. h must not be a reader's hold. If the call
-// fails, only the description is missing. It is the one call that may overlap others, so it delays
-// no renewal or release.
+// Describe tells the backend at once who holds the lock. h must not be a reader's hold. A failure
+// does not affect the hold; it only leaves the lock without a description. Describe is the only
+// call that may overlap the lease's other calls, so it delays no renewal or release.
 func (h *Hold) Describe(ctx context.Context) {
 	m := h.manager
 	p := m.pool

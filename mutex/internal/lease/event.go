@@ -30,7 +30,7 @@ type Event struct {
 	Held time.Duration // opEnded: how long the hold has lasted
 	Why  Reason        // opEnded: why the hold was lost, or empty
 
-	// Left is the remaining validity, and Term is the validity of the whole term. They are set only
-	// for a renewal on which a hold relies.
+	// Left is the validity that remains, and Term is the validity of the whole term. Both are set
+	// only in renewal events, and only if a hold relies on the renewal.
 	Left, Term time.Duration
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// Export ends the hold, which must not be a reader's, and leaves the key locked for another
-// process: for the travel time if the backend allows it, and at least for a term. The result until
-// is the time up to which the key is certain to stay locked. Unlock still has to be called, to free
-// the local lock. After an error the hold goes on.
+// Export ends the hold, and leaves the key locked for another process. h must not be a reader's
+// hold. The key stays locked for the duration travel if the backend allows that, and for at least
+// one term. It is certain to stay locked up to the returned time. The caller must still call
+// Unlock, to free the local lock. If Export fails, the hold continues.
 func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Lease, until time.Time, err error) {
 	m := h.manager
 	m.mu.Lock()

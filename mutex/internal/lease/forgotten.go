@@ -13,40 +13,42 @@ import (
 // missingUnlockDelay is the time in which a holder is expected to unlock a hold that has ended.
 const missingUnlockDelay = time.Minute
 
-// Handle lets Watch notice that a program has dropped a hold. It is a field of the value with which
-// the program unlocks the hold. Only the program may refer to that value.
+// Handle lets Watch notice that a program has dropped a hold without unlocking it. A Handle is a
+// field of the value on which the program calls Unlock. Only the program may refer to that value,
+// since any other reference would keep it reachable.
 type Handle struct {
 	_ byte // a zero-size Handle could share its address with another value
 }
 
 // unlockWatch looks for a missing Unlock of one hold.
 type unlockWatch struct {
-	// weakHandle replaces handle when the manager's timer first fires. A weak pointer is too
-	// expensive for short holds.
+	// The watch starts with the ordinary pointer handle, since a weak pointer is too expensive for
+	// short holds. When the manager's timer first fires, weakHandle replaces handle.
 	handle     *Handle
 	weakHandle weak.Pointer[Handle]
 
 	overdueTimer *time.Timer // starts when the hold ends
 }
 
-// Watch tells Config.Report if the program drops handle while the hold lasts. The caller of Unlock
-// has to keep handle alive during that call.
+// Watch arranges for Config.Report to be called if handle becomes unreachable before the hold has
+// ended. The caller of Unlock must keep handle alive until Unlock returns.
 func (h *Hold) Watch(handle *Handle) {
 	h.manager.mu.Lock()
 	defer h.manager.mu.Unlock()
 	h.watch.handle = handle
 }
 
-// Mute stops h from reporting MaxHold and a missing Unlock. Another hold, which ends together with
-// h, reports them.
+// Mute stops h from reporting that it has reached MaxHold or was never unlocked. Another hold,
+// which ends together with h, makes those reports instead.
 func (h *Hold) Mute() {
 	h.manager.mu.Lock()
 	defer h.manager.mu.Unlock()
 	h.reportsMuted = true
 }
 
-// checkHandles looks for dropped handles of a held lease. It polls, since runtime.AddCleanup would
-// call Config.Report from outside a program's synctest bubble.
+// checkHandles checks whether the program has dropped the handle of any hold on this lease. It
+// polls instead of using runtime.AddCleanup, which would call Config.Report from outside the
+// program's synctest bubble.
 func (m *Manager) checkHandles() {
 	m.hold.checkHandle()
 	if m.group != nil {
@@ -68,8 +70,8 @@ func (h *Hold) checkHandle() {
 	}
 }
 
-// startMissingUnlockTimer reports a missing Unlock after missingUnlockDelay. It is called when the
-// hold has ended in another way than by Unlock.
+// startMissingUnlockTimer starts a timer that reports a missing Unlock after missingUnlockDelay. It
+// is called when something other than Unlock has ended the hold.
 func (h *Hold) startMissingUnlockTimer() {
 	m := h.manager
 	work := m.pool.cfg.Work

@@ -9,9 +9,9 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// Holds can have one lease in turn, without a request to the server (Dice, Marathe, Shavit, "Lock
-// Cohorting", PPoPP 2012). Each hold still needs its own token, so the manager reserves a range of
-// tokens.
+// Successive holds can reuse the same lease, without a request to the server (Dice, Marathe,
+// Shavit, "Lock Cohorting", PPoPP 2012). Each hold still needs its own token, so the manager
+// reserves a range of tokens.
 
 // handOver leaves the lease in the local lock for another goroutine: for the first waiter, or for a
 // goroutine that comes within Policy.Linger. It reports whether it did so.
@@ -45,7 +45,7 @@ func (m *Manager) handOver(h *Hold, now clock.Moment) bool {
 	return true
 }
 
-// mayHandOver reports whether the lease is good enough for another hold.
+// mayHandOver reports whether the lease may be reused for another hold.
 func (m *Manager) mayHandOver(now clock.Moment) bool {
 	switch {
 	case m.policy.HandOver < 0, m.policy.MinHold > 0, m.policy.Reader:
@@ -63,8 +63,9 @@ func (m *Manager) handOverTimeLeft(now clock.Moment) time.Duration {
 	return m.policy.HandOver - (now.At - m.grantedAt)
 }
 
-// ReserveTokens gets the idle lease a range of unused tokens, by an Acquire with a larger floor.
-// The lease gains no validity from it. The error is the backend's, or else ErrNoToken.
+// ReserveTokens reserves a range of unused tokens for the idle lease, by repeating its Acquire with
+// a larger token floor. This does not extend the lease's validity. On failure it returns the
+// backend's error, or ErrNoToken if the backend gave no error.
 func (m *Manager) ReserveTokens(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -79,9 +80,9 @@ func (m *Manager) ReserveTokens(ctx context.Context) error {
 	}
 	m.tokenReservations++
 
-	// Skip the tokens below the grant's first token. If the key was lost, the call has acquired it
-	// anew, and lower tokens may be another holder's. That can happen within the old validity, if
-	// somebody deleted the key by hand.
+	// Skip the tokens below the grant's first token. If the key had been lost, this Acquire has got
+	// a new grant, and another holder may have used the lower tokens. A key can be lost even while
+	// its lease looks valid, if somebody deletes it by hand.
 	lowestSafe := cmp.Or(got.First, got.Token)
 	m.nextToken = max(m.nextToken, lowestSafe)
 	m.term.Lease.Token = got.Token

@@ -9,9 +9,9 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// Hold is one critical section under a lease. Its user allocates it, so that it can be a part of a
-// larger value, and Manager.Begin or a ReaderGroup starts it. From then on its methods may be
-// called concurrently, and also after it has ended.
+// Hold is one critical section under a lease. The calling package allocates the Hold, so that it
+// can be a field of a larger struct. Manager.Begin or a ReaderGroup then starts the hold. From then
+// on its methods may be called concurrently, even after the hold has ended.
 type Hold struct {
 	manager   *Manager
 	token     backend.Token
@@ -39,7 +39,7 @@ type Hold struct {
 
 	provisional  bool // see Claim.Provisional
 	over         bool // the hold was unlocked, lost or exported
-	unwatched    bool // no caller looks for a loss, so Config.Report is told
+	unwatched    bool // no caller checks for a loss, so losses go to Config.Report
 	reportsMuted bool // see Mute
 	watchEnded   bool // Unlock was called, or was reported as missing
 }
@@ -48,7 +48,7 @@ type Hold struct {
 func (h *Hold) Key() string { return h.manager.key }
 
 // Token returns the hold's own token. It is zero for a member of a reader group, and if the backend
-// has none.
+// issues no tokens.
 func (h *Hold) Token() backend.Token { return h.token }
 
 // Status is a snapshot of a Hold.
@@ -82,7 +82,7 @@ func (h *Hold) Status() Status {
 	return Status{Over: h.over, Loss: h.lossError(), Until: wall.Add(end - now.At), Since: h.since, Limit: limit}
 }
 
-// Deliver makes a provisional hold the caller's: MaxHold and MinHold count from now.
+// Deliver marks a provisional hold as returned to the caller. MaxHold and MinHold count from now.
 func (h *Hold) Deliver() {
 	m := h.manager
 	m.mu.Lock()
@@ -94,9 +94,10 @@ func (h *Hold) Deliver() {
 	}
 }
 
-// Listener learns of the end of holds.
+// Listener is notified when a hold ends.
 type Listener struct {
-	// Ended gets the error of the loss, or context.Canceled if there was none.
+	// Ended is called with the hold's loss error, or with context.Canceled if the hold ended
+	// without being lost.
 	Ended func(why error)
 }
 
@@ -160,9 +161,10 @@ func (h *Hold) backgroundContext() context.Context {
 	return h.manager.backgroundContext()
 }
 
-// backgroundContext returns the parent context for the background calls of a lease whose hold the
-// observer does not know, such as a helper lock or a lease that is kept after Unlock. It has the
-// values of the last Lock's context, so the calls are traced only if that Lock is.
+// backgroundContext returns the parent context for a lease's background calls if the observer knows
+// of no hold on the lease. That is the case for a helper lock, and for a lease that is kept after
+// Unlock. The context has the values of the last Lock's context, so the calls are traced only if
+// that Lock was traced.
 func (m *Manager) backgroundContext() context.Context {
 	if m.lockCtx == nil {
 		return context.Background()

@@ -157,7 +157,9 @@ func TestReadersExpireIndependentlyAndTheLastUnlockReleasesTheLease(t *testing.T
 		r.server.Forget()
 		r.wantErr(long.Unlock(ctx, time.Now()), nil)
 		time.Sleep(ttl / 2)
-		r.wantVerbs() // an overdue reader gets no renewal, and keeps the lease from being released
+		// Expect no backend calls. With only an overdue reader left, the lease is neither renewed
+		// nor released.
+		r.wantVerbs()
 		if group.Admit(Reader{Hold: new(Hold), Policy: r.policy}) {
 			t.Error("a reader has joined a lease that is not renewed")
 		}

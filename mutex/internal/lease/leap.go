@@ -12,12 +12,12 @@ const (
 	minClockJump              = 100 * time.Millisecond // smaller steps are ordinary corrections
 )
 
-// clockJumpWatcher notices when the wall clock jumps ahead. That is the only sign that a virtual
-// machine was paused by its host: all of its clocks stood still, and the wall clock is set
-// afterwards. A jump may also be a mere correction, so it ends no hold. A renewal finds out whether
-// the lease is still valid.
+// clockJumpWatcher notices when the wall clock jumps ahead. Such a jump is the only sign that a
+// virtual machine was paused by its host: all of the machine's clocks stop during the pause, and
+// only the wall clock is corrected afterwards. A jump may also be an ordinary clock correction, so
+// it does not end any hold. Instead, a renewal checks whether the lease is still valid.
 //
-// Its timer runs only while there are holds, so a pool that is not used needs no Close.
+// The watcher's timer runs only while there are holds, so an unused pool needs no Close.
 type clockJumpWatcher struct {
 	clock    *clock.Clock
 	interval time.Duration
@@ -37,7 +37,7 @@ func (w *clockJumpWatcher) holdEnds() { w.liveHolds.Add(-1) }
 
 // startTimer sets the timer, unless it is set.
 func (w *clockJumpWatcher) startTimer() {
-	if w.timerSet.Load() { // the usual case, and cheaper than a write
+	if w.timerSet.Load() { // read first: the timer is usually set, and a write costs more
 		return
 	}
 	if w.timerSet.CompareAndSwap(false, true) {

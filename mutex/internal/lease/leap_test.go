@@ -9,8 +9,8 @@ import (
 // stepWallClock makes the pool believe that the wall clock was set ahead by d.
 func (r *rig) stepWallClock(d time.Duration) { r.pool.clockJumps.lastWallAhead.Add(int64(-d)) }
 
-// A virtual machine was paused, and one of its two locks has ended meanwhile. When the wall clock
-// jumps, both must be renewed at once, which reveals the loss.
+// The test simulates a paused virtual machine, which has lost one of its two locks during the
+// pause. When the wall clock jumps, both leases must be renewed at once, which reveals the loss.
 func TestWallClockJumpTriggersImmediateRenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{})

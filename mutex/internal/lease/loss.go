@@ -13,8 +13,9 @@ type lossRecord struct {
 	err   error // built once from why and cause, so that all callers get the same value
 }
 
-// Lost returns a channel that is closed when the hold is lost, LossMargin before its validity ends
-// at the latest. An Unlock in time does not close it.
+// Lost returns a channel that is closed when the hold is lost. If the hold expires, the channel is
+// closed at least LossMargin before the validity ends. It stays open if the hold is unlocked before
+// any loss.
 func (h *Hold) Lost() <-chan struct{} {
 	m := h.manager
 	m.mu.Lock()
@@ -81,7 +82,7 @@ func (h *Hold) endIfDue(now clock.Moment) {
 	}
 }
 
-// lose ends the hold of a held lease as lost, and stops the renewals.
+// lose ends the lease's current hold as lost, and stops the renewals.
 func (m *Manager) lose(at time.Duration, why Reason, cause error) {
 	h := m.hold
 	h.noteLoss(why, cause)
@@ -96,8 +97,8 @@ func (m *Manager) lose(at time.Duration, why Reason, cause error) {
 	m.enter(stateReleasePending)
 }
 
-// noteLoss records the first loss. It does not end the hold: a hold that was unlocked can still
-// turn out to have been lost, by the answer to its release.
+// noteLoss records a loss, unless a loss is recorded already. It does not end the hold, because it
+// is also called after Unlock, when the answer to the release shows that the hold had been lost.
 func (h *Hold) noteLoss(why Reason, cause error) {
 	if h.loss != nil {
 		return
@@ -112,8 +113,8 @@ func (h *Hold) noteLoss(why Reason, cause error) {
 	}
 }
 
-// reportsLoss reports whether the hold's loss goes to Config.Report. A loss by MaxHold goes there
-// even if a caller could get the error, since that caller probably hangs.
+// reportsLoss reports whether the hold's loss is passed to Config.Report. A loss caused by MaxHold
+// is reported even if a caller could receive the error, since that caller is probably stuck.
 func (h *Hold) reportsLoss() bool {
 	reportsMaxHold := h.loss.why == reasonMaxHold && !h.reportsMuted
 	return h.unwatched || reportsMaxHold

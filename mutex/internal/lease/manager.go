@@ -16,8 +16,8 @@ import (
 )
 
 // Manager owns one lease from its grant to its end. Its exported methods are for the goroutine that
-// has the idle lease, from Pool.Keep or from an Offer. Once a hold has begun, the Hold is the
-// handle.
+// got the idle lease from Pool.Keep or from an Offer. Once a hold has begun, use the methods of the
+// Hold instead.
 type Manager struct {
 	pool *Pool
 	key  string
@@ -25,7 +25,7 @@ type Manager struct {
 	mu                sync.Mutex // guards the fields below, and the holds of the lease
 	state             state
 	createdAfterClose bool            // the manager was made after Close began, so Close does not know it
-	handedOver        bool            // an earlier hold has had the lease
+	handedOver        bool            // the lease was passed on by an earlier hold
 	described         bool            // the backend may know who the holder is
 	hold              *Hold           // the latest hold; nil while the lease is idle
 	group             *ReaderGroup    // nil unless a reader group shares that hold
@@ -75,8 +75,8 @@ type Manager struct {
 	minHoldFailures fail.Series // what Config.Report was told about MinHold
 }
 
-// enter changes the state. It drops what was planned in the last state, and cancels a renewal or a
-// description in progress.
+// enter changes the state. It drops the work that was scheduled in the previous state, and cancels
+// a renewal or a Describe call in progress.
 func (m *Manager) enter(next state) {
 	if next == m.state {
 		return
@@ -92,8 +92,8 @@ func (m *Manager) enter(next state) {
 	if m.cancelRenewal != nil {
 		m.cancelRenewal()
 	}
-	// Leave the timer running from one hold to the next. Setting it again would be half the cost of
-	// a hand-over.
+	// Leave the timer running from one hold to the next. If it were restarted for each hold, that
+	// would make up half the cost of a hand-over.
 	if next != stateIdle && next != stateHeld {
 		m.stopTimer()
 	}
@@ -108,8 +108,8 @@ type Claim struct {
 	Callbacks HoldCallbacks
 	Policy    *Policy
 
-	// Provisional says that no caller gets the hold yet, as while more keys are being locked.
-	// MaxHold, MinHold and Linger do not apply before Hold.Deliver.
+	// Provisional says that the hold is not returned to a caller yet, for example because more keys
+	// are still being locked. MaxHold, MinHold and Linger do not apply before Hold.Deliver.
 	Provisional bool
 }
 
@@ -149,7 +149,7 @@ func (m *Manager) Begin(ctx context.Context, h *Hold, c Claim) error {
 	tooLate := h.validUntil(now)-now.At <= LossMargin
 	switch {
 	case m.state != stateIdle:
-		return m.pool.cfg.Errors.Closed // only Close takes an idle lease away
+		return m.pool.cfg.Errors.Closed // only Close can have changed an idle lease's state
 	case tooLate:
 		return fail.ErrLate
 	case m.nextToken > m.term.Lease.Token:

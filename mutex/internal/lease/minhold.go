@@ -15,8 +15,9 @@ import (
 // without renewals, so that the process may exit. Usually it then forgets the lease; afterRenewal
 // has the exceptions.
 
-// maxMinHoldRenewals limits the attempts of renewToCoverMinHold. If renewals are slow, each uses up
-// too much of its own term, and the loop would never end.
+// maxMinHoldRenewals limits the attempts of renewToCoverMinHold. A slow renewal may use up so much
+// of its new term that the rest does not cover MinHold. Without a limit, such renewals would be
+// repeated for ever.
 const maxMinHoldRenewals = 3
 
 // minHoldAtRiskHeadline is the log message for reports that a key may become free before its
@@ -56,7 +57,8 @@ func (m *Manager) beginMinHold(ctx, bound context.Context) error {
 }
 
 // secureMinHold makes sure that the key stays locked until MinHold has passed, even if the process
-// ends next. A backend that can't park allows that only for its largest term.
+// exits right afterwards. On a backend without Park, it can guarantee that for at most the
+// backend's longest TTL.
 func (m *Manager) secureMinHold(ctx, bound context.Context) error {
 	m.schedule(m.now())
 	return m.withResends(bound, func() error {
@@ -94,8 +96,8 @@ func (m *Manager) renewMinHold(now clock.Moment) {
 	}
 }
 
-// endMinHold releases the lease in the background if MinHold has passed. Otherwise the server may
-// have freed the key early, and endMinHold reports that.
+// endMinHold releases the lease in the background if MinHold has passed. If it is called earlier,
+// the lease has expired and the server may have freed the key too soon, so it reports a loss.
 func (m *Manager) endMinHold(now clock.Moment) {
 	if now.At >= m.hold.minHoldEnd {
 		m.discard(m.hold.backgroundContext())
@@ -105,8 +107,9 @@ func (m *Manager) endMinHold(now clock.Moment) {
 	m.reportMinHold(m.pool.cfg.Errors.Lost(m.key, reasonExpired, m.renewErr))
 }
 
-// reportMinHold takes the outcome of an attempt. It tells Config.Report when MinHold is in doubt,
-// when it is safe again, and when it has ended early.
+// reportMinHold is called with the outcome of each attempt to keep the key locked for MinHold. It
+// tells Config.Report if MinHold may end early, if that risk is over, and if MinHold has ended
+// early.
 func (m *Manager) reportMinHold(err error) {
 	if errors.Is(err, backend.ErrLost) {
 		err = fmt.Errorf("MinHold has ended early, so the job may run again: %w", err)

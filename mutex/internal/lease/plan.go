@@ -19,8 +19,9 @@ type renewalState struct {
 	term    Term         // the confirmed term that ends last
 	parkEnd clock.Moment // the end of the last confirmed park; zero if there was none
 
-	// latestPossibleEnd is the latest time until which any request, answered or not, may have
-	// locked the key. Only a release is certain to free the key before then.
+	// latestPossibleEnd is the latest time at which the key may still be locked because of a
+	// request that was sent, whether or not it was answered. Only a release is certain to free the
+	// key before then.
 	latestPossibleEnd time.Duration
 
 	renewAt      time.Duration // zero if no renewal is planned, or the planned one has started
@@ -73,7 +74,7 @@ const (
 	forgetLease                       // the lease needs no further call
 )
 
-// afterRenewal returns the renewal state after the attempt r, and what follows from it.
+// afterRenewal returns the renewal state after the attempt r, and what the manager has to do next.
 func afterRenewal(s renewalState, n leasePurpose, r renewal, now clock.Moment) (renewalState, renewalVerdict) {
 	lost := errors.Is(r.err, backend.ErrLost)
 	switch {
@@ -98,7 +99,8 @@ func afterRenewal(s renewalState, n leasePurpose, r renewal, now clock.Moment) (
 	// In the other cases the lease is kept for MinHold.
 	case r.parked && r.repeatAfter > 0:
 		s.renewAt = r.term.Start.At + min(r.repeatAfter, backend.MaxPark/3)
-	case s.lockedUntil(now) < n.minHoldEnd: // the backend grants only a part at a time
+	// The backend has granted only a part of MinHold, so schedule another renewal.
+	case s.lockedUntil(now) < n.minHoldEnd:
 		every := validityOf(r.lockedDuration()) / 3
 		s.renewAt = r.term.Start.At + every - s.jitter(every/10)
 	case r.parked && !s.outlastsMinHold(n) && !r.parkNeedsRelease:
@@ -109,7 +111,8 @@ func afterRenewal(s renewalState, n leasePurpose, r renewal, now clock.Moment) (
 	return s, setTimer
 }
 
-// record counts a failure, and stores the term or the park that the server has confirmed.
+// record updates s with the outcome of r. It counts a failure if r has failed, and stores any term
+// or park that the server has confirmed.
 func (s *renewalState) record(r renewal, now clock.Moment) {
 	if r.err != nil {
 		s.recordFailure(r.err, now.At-r.term.Start.At)
@@ -126,10 +129,10 @@ func (s *renewalState) record(r renewal, now clock.Moment) {
 	}
 }
 
-// recordFailure counts a failed renewal, which lasted for took, and keeps the most informative
-// error. Retries get shorter and shorter timeouts, so the last ones time out whatever the real
-// fault is. A timeout therefore replaces an earlier error only if the attempt lasted long enough to
-// have got that error again.
+// recordFailure counts a failed renewal, and keeps the most informative error. took is how long the
+// renewal lasted. Retries get shorter and shorter timeouts, so the last retries time out whatever
+// the real fault is. A timeout therefore replaces an earlier error only if this renewal waited long
+// enough for the earlier error to occur again.
 func (s *renewalState) recordFailure(err error, took time.Duration) {
 	s.failures++
 	hadLittleTime := errors.Is(err, fail.ErrUnknown) && took < s.renewErrTook+fail.SlowCall
@@ -158,13 +161,15 @@ func (s *renewalState) planRenewal(n leasePurpose, now clock.Moment) {
 		return
 	}
 	validity := validityOf(s.term.Lease.TTL)
-	if every == 0 || every >= validity { // the granted term may be shorter than the policy's
+	// Use the default interval if none is set, or if the lease would expire within the interval.
+	// That can happen because the granted term may be shorter than the policy's TTL.
+	if every == 0 || every >= validity {
 		every = validity / 3
 	}
 
-	// Renew up to a tenth early, so that processes that began together do not stay together. Also
-	// put the time on a grid that the leases of a pool share, so that a backend can send several
-	// renewals as one.
+	// Renew early by a random time of up to a tenth of the interval, so that processes that started
+	// together do not keep renewing together. Then round the time down to a grid that all leases of
+	// the pool share, so that a backend can send several renewals in one request.
 	grid := every / 128
 	early := s.jitter(every/10 - grid)
 	at := (s.term.Start.At + every - early).Truncate(grid)
@@ -205,15 +210,15 @@ func (s *renewalState) wasParked() bool { return s.parkEnd.At != 0 }
 // parkedUntil returns parkEnd, less the time for which the machine was suspended since the park.
 func (s *renewalState) parkedUntil(now clock.Moment) time.Duration { return s.parkEnd.After(0, now) }
 
-// outlastsMinHold reports whether the key may stay locked after MinHold unless it is released. That
-// can happen because Park never shortens a lease. If it did, a delayed duplicate of a Park could
-// cut a live lease short.
+// outlastsMinHold reports whether the key, if it is not released, may stay locked beyond the end of
+// MinHold. That can happen because Park never shortens a lease. (If Park could shorten a lease, a
+// delayed duplicate of a Park could end a live lease early.)
 func (s *renewalState) outlastsMinHold(n leasePurpose) bool {
 	return s.latestPossibleEnd > n.minHoldEnd+backend.Drift(n.policy.TTL)
 }
 
-// jitter returns the next random duration below most. The owner is random, so its first bytes
-// suffice as the seed.
+// jitter returns the next random duration in [0, most). The seed is the first 8 bytes of the
+// lease's owner, which suffice because the owner is random.
 func (s *renewalState) jitter(most time.Duration) time.Duration {
 	s.jitterDraws++
 	return jitter.Of(s.term.Lease.Owner[:8], s.jitterDraws, most)

@@ -7,7 +7,8 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// Unbounded is the largest MaxHold and MinHold. It leaves room to add times to it.
+// Unbounded is the largest MaxHold and MinHold. It is half the largest Duration, so that adding a
+// time to it does not overflow.
 const Unbounded time.Duration = math.MaxInt64 / 2
 
 // Policy says how a hold uses its lease. It has been validated, its defaults are filled in, and it
@@ -18,7 +19,7 @@ type Policy struct {
 	MaxHold    time.Duration // a hold is lost after this time
 	MinHold    time.Duration // the key stays locked this long, even after an earlier Unlock
 	HandOver   time.Duration // how long after its grant a lease may be passed on; never if negative
-	Linger     time.Duration // the time for which an unlocked lease waits for another hold
+	Linger     time.Duration // how long an unlocked lease is kept for reuse by another hold
 	Label      string        // describes the holder to the backend
 	Reader     bool          // the lease is a reader's
 }
@@ -32,7 +33,8 @@ func (p *Policy) WorthHolding(t Term, now clock.Moment) bool {
 // minValidity returns the validity that a hold needs at its beginning.
 func (p *Policy) minValidity(t Term) time.Duration {
 	if p.RenewEvery < 0 {
-		return validityOf(p.TTL) / 2 // without renewals, the hold never gets more validity
+		// Require more validity if renewals are off, since nothing will extend the hold.
+		return validityOf(p.TTL) / 2
 	}
 	return validityOf(t.Lease.TTL) / 4
 }
@@ -44,9 +46,10 @@ func (p *Policy) CoversMinHold(t Term, now clock.Moment) bool {
 	return left >= min(p.MinHold, p.TTL/8*7)
 }
 
-// CanFollow reports whether a hold with this policy may take over a lease from a hold with the
-// previous policy. A renewal for a shorter term would cut the lease short, MinHold needs a lease of
-// its own, and a reader under a writer's lease would keep other readers out.
+// CanFollow reports whether a hold with policy p may take over the lease of a hold with the policy
+// previous. The TTLs must be equal, since a renewal for a shorter term would cut the lease short. p
+// must have no MinHold, which needs a lease of its own. And p must not be a reader's, since a
+// reader that used a writer's lease would keep other readers out.
 func (p *Policy) CanFollow(previous *Policy) bool {
 	return p.TTL == previous.TTL && p.MinHold == 0 && !p.Reader
 }

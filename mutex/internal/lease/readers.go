@@ -10,11 +10,12 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// ReaderGroup is the readers that share one lease. To the manager they are a single hold without a
-// MaxHold: sharedLease. Each reader has a Hold and a MaxHold of its own, and ends with sharedLease
-// at the latest. The last reader to unlock unlocks sharedLease.
+// ReaderGroup is a set of readers that share one lease. The manager sees only a single hold,
+// sharedLease, which has no MaxHold. Each reader has its own Hold and its own MaxHold. When
+// sharedLease ends, the holds of all remaining readers end too. When the last reader unlocks, it
+// also unlocks sharedLease.
 //
-// Like a Hold, a ReaderGroup is allocated by its user, and Begin starts it.
+// As with a Hold, the calling package allocates the ReaderGroup, and Begin starts it.
 type ReaderGroup struct {
 	manager     *Manager
 	sharedLease *Hold
@@ -24,7 +25,7 @@ type ReaderGroup struct {
 	readers     map[*Hold]*time.Timer // the readers that have not unlocked, each with its MaxHold timer
 	live        int                   // the number of those readers that have not ended
 	last        *Hold                 // the reader that unlocked last; nil until all have
-	leasePinned bool                  // the lease stays even without readers
+	leasePinned bool                  // if set, the lease is kept even when no readers are left
 }
 
 // Reader is a request to join a ReaderGroup.
@@ -38,8 +39,8 @@ type ReaderCallbacks interface {
 	// AdmitWaiters calls add for each reader that waits for the local lock and may join now.
 	AdmitWaiters(add func(Reader))
 
-	// Overdue says that a reader has ended without an Unlock, and Returned that it has unlocked at
-	// last.
+	// Overdue is called when a reader's hold has ended without an Unlock. Returned is called when
+	// such a reader finally unlocks.
 	Overdue(reader *Hold)
 	Returned(reader *Hold)
 
@@ -94,9 +95,9 @@ func (g *ReaderGroup) Admit(r Reader) bool {
 	return true
 }
 
-// Pin keeps the lease for a caller that has to ask the backend before Admit, even if all readers
-// unlock meanwhile. It reports false if the lease has ended. Otherwise Unpin has to follow, before
-// the next Pin.
+// Pin keeps the lease from being released, even if all readers unlock. It is for a caller that has
+// to ask the backend before it calls Admit. Pin returns false if the lease has ended. If it returns
+// true, Unpin must be called before the next Pin.
 func (g *ReaderGroup) Pin() bool {
 	m := g.manager
 	m.mu.Lock()
@@ -105,8 +106,8 @@ func (g *ReaderGroup) Pin() bool {
 	return g.leasePinned
 }
 
-// Unpin releases the lease if it has no readers. When ctx ends, the release goes on in the
-// background.
+// Unpin undoes Pin, and releases the lease if no readers are left. If ctx ends first, the release
+// continues in the background.
 func (g *ReaderGroup) Unpin(ctx context.Context) {
 	m := g.manager
 	m.mu.Lock()
@@ -136,8 +137,8 @@ func (g *ReaderGroup) HasReaderSince(t time.Duration) bool {
 	return false
 }
 
-// Nest adds r, which runs within the hold of the reader h, to the group of h. It admits no waiters.
-// It reports false if h has ended.
+// Nest adds r to the group of the reader h. r is a read lock that is taken while h is held. Unlike
+// Admit, Nest adds no waiting readers. It returns false if h has ended.
 func (h *Hold) Nest(r Reader) bool {
 	m := h.manager
 	m.mu.Lock()
@@ -215,16 +216,16 @@ func (g *ReaderGroup) endIfDue(h *Hold, now clock.Moment) {
 	g.stopIfAllOverdue(now)
 }
 
-// stopIfAllOverdue lets the lease run out if only readers past their MaxHold are left. The lease is
-// not released before those readers unlock, since they may still be at work.
+// stopIfAllOverdue stops renewing the lease if all remaining readers are past their MaxHold. The
+// lease is not released before those readers unlock, since they may still be working.
 func (g *ReaderGroup) stopIfAllOverdue(now clock.Moment) {
 	if g.live == 0 && len(g.readers) > 0 && g.sharedLease.isStillHeld(now) {
 		g.manager.lose(now.At, reasonMaxHold, nil)
 	}
 }
 
-// loseAll ends the readers when the shared lease has ended. If any readers are left then, the lease
-// was lost.
+// loseAll ends all remaining readers as lost. It is called when the hold on the shared lease has
+// ended. While readers remain, that hold can end only by a loss.
 func (g *ReaderGroup) loseAll() {
 	for h := range g.readers {
 		if !h.over {

@@ -59,11 +59,12 @@ type renewalRequest struct {
 	budget *spanbudget.Budget // the first caller's span budget; may be nil
 }
 
-// Renew waits for a renewal that begins after the call. After an error that is no loss, the hold
-// goes on.
+// Renew waits for a renewal that begins after Renew was called. If it returns an error other than a
+// loss, the hold continues.
 //
-// The manager renews in the background, once for all callers. If their deadlines could end the
-// renewal, a series of impatient calls would leave no room for a renewal that succeeds.
+// The manager sends one renewal for all callers, in the background, where their deadlines can't
+// cancel it. Otherwise a series of calls with short deadlines could keep any renewal from
+// finishing.
 func (h *Hold) Renew(ctx context.Context) error {
 	m := h.manager
 	m.mu.Lock()
@@ -119,7 +120,8 @@ func (m *Manager) renewOnDemand() (confirmed bool) {
 	return d.err == nil
 }
 
-// checkStillHeld returns an error if the hold has ended, as it may have during any wait.
+// checkStillHeld returns an error if the hold has ended. A hold can end at any time while its
+// caller waits.
 func (h *Hold) checkStillHeld(verb string) error {
 	m := h.manager
 	if h.isStillHeld(m.now()) {
@@ -128,12 +130,13 @@ func (h *Hold) checkStillHeld(verb string) error {
 	return cmp.Or(h.lossError(), fail.WithKey(verb, m.key, m.pool.cfg.Errors.NotLocked))
 }
 
-// extend makes one attempt to keep the key locked, and plans the next attempt. It is the only way
-// to renew or park a lease, and no call may be in progress.
+// extend makes one attempt to keep the key locked, and schedules the next attempt. Every Renew and
+// Park of a lease goes through extend. It must not be called while another backend call is in
+// progress.
 //
-// Without r.park it renews the lease for the policy's TTL. Otherwise it parks the lease for that
-// long, or renews it for as much of that time as the backend allows. After a success, the result
-// until is the time up to which the key is certain to stay locked.
+// If r.park is zero, extend renews the lease for the policy's TTL. Otherwise it parks the lease for
+// r.park, or renews it for as much of r.park as the backend allows. On success it returns the time
+// up to which the key is certain to stay locked.
 func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time, err error) {
 	before := m.purpose()
 	start := r.term.Start
@@ -141,9 +144,10 @@ func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time
 	send := func(ctx context.Context) error { return m.pool.sendRenew(ctx, &r) }
 	if r.park > 0 {
 		by := m.description()
-		// If Park fails, fall back on an ordinary renewal to keep the key locked until the next
-		// try. Renewals are enough for MinHold while the process lives. Don't renew for all of
-		// MinHold, since a Revoke would then have to wait that long.
+		// If Park fails, fall back on an ordinary renewal, which keeps the key locked until Park is
+		// tried again. As long as the process lives, such renewals are enough for MinHold. Renew
+		// for only one TTL rather than the rest of MinHold, since a Revoke would have to wait for
+		// the whole term.
 		termWouldHelp := m.lockedUntil(start) < min(before.minHoldEnd, start.At+m.policy.TTL)
 		bridge := m.state == stateMinHolding && termWouldHelp
 		send = func(ctx context.Context) error { return m.pool.sendPark(ctx, &r, by, bridge) }
@@ -158,9 +162,10 @@ func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time
 	defer func() { // runs even if the backend panics
 		m.cancelRenewal = nil
 		m.recordSent(r, m.elapsed())
-		// Drop the outcome, even ErrLost, if the state has changed meanwhile, as by Unlock. Nobody
-		// relies on this renewal any more. A release or a park that follows gets its own answer. If
-		// the term covers MinHold, no park follows, and such a loss goes unreported.
+		// Apply the outcome only if the state has not changed during the call. After a change, such
+		// as an Unlock, nobody relies on this renewal any more, so even ErrLost is ignored. A
+		// Release or Park that follows gets its own answer from the backend. But if the current
+		// term covers MinHold, no Park follows, and the loss goes unreported.
 		if m.state == before.state {
 			m.applyRenewal(r)
 		}
@@ -234,7 +239,9 @@ func (p *Pool) sendPark(ctx context.Context, r *renewal, by backend.Holder, brid
 		r.longestRequestedTerm = r.park
 	}
 	if bridge && !isAnswered(err) && ctx.Err() == nil {
-		_ = p.sendRenew(ctx, r) // the attempt has failed either way, so the park is tried again
+		// Ignore the error of the Renew. The attempt counts as failed in any case, so Park will be
+		// tried again.
+		_ = p.sendRenew(ctx, r)
 	}
 	return err
 }

@@ -15,7 +15,7 @@ func (h *Hold) Announce(ctx context.Context) {
 	}
 	m.mu.Lock()
 	h.linkCtx = newLinkContext(ctx)
-	h.activeCalls++ // hold back the event for the hold's end until this event was delivered
+	h.activeCalls++ // delay the opEnded event until the observer has got opAcquired
 	defer func() {
 		h.activeCalls--
 		m.unlockAndReport(h)
@@ -62,9 +62,9 @@ func (p *Pool) observeMoment(ctx context.Context, e Event, err error) {
 // report queues an error, which unlockAndReport passes to Config.Report.
 func (m *Manager) report(err error) { m.reports = append(m.reports, err) }
 
-// unlockAndReport unlocks mu. Then it calls Config.Report, and tells the observer if h, which may
-// be nil, or any readers have ended. Report and the observer may take their time, and may call
-// back.
+// unlockAndReport unlocks mu, and then passes the queued errors to Config.Report. It also tells the
+// observer if h or any reader's hold has ended. h may be nil. Since mu is unlocked, Report and the
+// observer may be slow, and may call the manager.
 func (m *Manager) unlockAndReport(h *Hold) {
 	reports := m.reports
 	m.reports = nil

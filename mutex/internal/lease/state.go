@@ -41,7 +41,7 @@ var stateTransitions = [...][]state{
 	},
 	stateMinHolding: {
 		stateDiscarded,      // MinHold has passed
-		stateReleasePending, // MinHold has passed, and Close has noticed that first
+		stateReleasePending, // Close notices before the timer does that MinHold has passed
 		stateDone,           // a park ends by itself, the key was lost, or Close leaves it locked
 	},
 	stateDiscarded: {

@@ -11,9 +11,10 @@ import (
 // the loss in time.
 const LossMargin = time.Millisecond
 
-// Term is a lease that was granted or renewed, and the moment from which it counts.
+// Term is a lease that was granted or renewed, and the moment from which its TTL counts.
 //
-// Like all points in time in this package, its ends are durations since the start of Config.Clock.
+// The end times that its methods return are durations since the start of Config.Clock, like all
+// points in time in this package.
 type Term struct {
 	Lease backend.Lease
 

@@ -56,7 +56,8 @@ func (m *Manager) stopTimer() {
 	}
 }
 
-// tick does what is due. It never waits for the backend, so a loss is noticed in time.
+// tick runs when the manager's timer fires, and does the work that is due. It never waits for the
+// backend, so a loss is noticed in time.
 func (m *Manager) tick() {
 	m.mu.Lock()
 	defer m.unlockAndReport(m.hold)
@@ -95,8 +96,8 @@ func (m *Manager) expireState(now clock.Moment) {
 	}
 }
 
-// renewNow brings the next renewal of a hold forward, if one is planned. In any case the hold ends
-// if it has expired, as it may have while the machine was suspended.
+// renewNow starts the hold's next renewal at once, if a renewal is scheduled. It also ends the hold
+// if the hold has expired, for example while the machine was suspended.
 func (m *Manager) renewNow() {
 	m.mu.Lock()
 	isHeld := m.state == stateHeld

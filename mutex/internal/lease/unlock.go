@@ -12,16 +12,16 @@ import (
 	"github.com/distmutex/distmutex/internal/spanbudget"
 )
 
-// UnlockTimeout is the time that a release may take although the caller's context has ended.
+// UnlockTimeout is the time that a release is allowed even if the caller's context has ended.
 const UnlockTimeout = time.Second
 
 // Unlock ends the hold, and then hands the lease over, keeps it for MinHold or releases it. It
-// waits for the backend until ctx has ended and UnlockTimeout has passed since begun, but not past
-// validity.
+// stops waiting for the backend once ctx has ended and UnlockTimeout has passed since begun. It
+// never waits beyond the end of the lease's validity.
 //
-// It returns the error of the loss if the hold was lost. After any other error the release is not
-// confirmed, and Unlock or RetryRelease can repeat it. Once the release goes on in the background,
-// a further Unlock returns nil without waiting for it.
+// If the hold was lost, Unlock returns the loss error. Any other error means that the release is
+// not confirmed; Unlock or RetryRelease can then repeat the release. Once the release has moved to
+// the background, a further Unlock returns nil without waiting for it.
 func (h *Hold) Unlock(ctx context.Context, begun time.Time) error {
 	m := h.manager
 	m.mu.Lock()
@@ -58,7 +58,8 @@ func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err err
 		h.callbacks.Unlock(repeatable)
 	}()
 	if h.loss != nil {
-		// Release a lost hold in the background. No answer could change the result.
+		// If the hold was lost, release its lease in the background. Unlock returns the loss
+		// whatever the backend answers, so it need not wait.
 		if m.state == stateReleasePending {
 			m.discard(ctx)
 		}
@@ -74,7 +75,7 @@ func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err err
 
 	left := m.term.validFor(now)
 	if left <= 0 {
-		left = UnlockTimeout // only a repeated Unlock comes this late
+		left = UnlockTimeout // only a repeated Unlock gets here after the validity has ended
 	}
 	bound, stop := withUnlockTimeout(ctx, begun, m.pool.cfg.Clock.Time(now.At+left))
 	defer bound.Cancel(nil)
@@ -86,7 +87,8 @@ func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err err
 	case m.state == stateMinHolding && endsNow:
 		err = m.beginMinHold(ctx, bound)
 	case m.state == stateMinHolding && h.activeCalls > 1:
-		_ = m.awaitCallEnd(bound) // the first Unlock is still at work, and may find a loss
+		// A concurrent Unlock is still running. Wait for its backend call, which may reveal a loss.
+		_ = m.awaitCallEnd(bound)
 	}
 	if errors.Is(err, backend.ErrLost) {
 		h.noteLoss(reasonTaken, err)
@@ -107,11 +109,11 @@ func (m *Manager) afterHold(h *Hold, now clock.Moment) {
 }
 
 // withUnlockTimeout returns a context for work that has to be done even if ctx has ended, as in a
-// process that got SIGTERM. It has the values of ctx. It ends when ctx has ended and UnlockTimeout
-// has passed since begun, or else at the deadline.
+// process that got SIGTERM. The new context has the values of ctx. It ends once ctx has ended and
+// UnlockTimeout has passed since begun, and at deadline at the latest.
 //
-// The caller must cancel it and call stop. One function for both would cost each Unlock an
-// allocation.
+// The caller must both cancel the context and call stop. Returning a single function that does both
+// would cost each Unlock an allocation.
 func withUnlockTimeout(ctx context.Context, begun, deadline time.Time) (_ *lazy.Context, stop func() bool) {
 	if ctx.Done() == nil { // ctx never ends
 		return lazy.WithDeadline(ctx, deadline), func() bool { return true }

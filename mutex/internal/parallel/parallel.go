@@ -52,7 +52,8 @@ func Each(ctx context.Context, n int, f func(ctx context.Context, i int)) {
 	}
 }
 
-// Catch calls f and then ended, which gets an error if f has panicked or called runtime.Goexit.
+// Catch calls f, and then calls ended. The argument of ended is nil if f returned, and an error if
+// f panicked or called runtime.Goexit.
 func Catch(f func(), ended func(aborted error)) {
 	returned := false
 	defer func() {

@@ -5,8 +5,9 @@ import (
 	"sync"
 )
 
-// Limit bounds the concurrent calls of one Each or one Queue. It is far more than a healthy server
-// needs, and keeps a dead server from collecting a goroutine for each of ten thousand holds.
+// Limit bounds the concurrent calls of one Each or one Queue. It is far more than is needed with a
+// healthy server. With a dead server, it prevents ten thousand holds from each blocking a
+// goroutine.
 const Limit = 256
 
 // Queue runs jobs in order, a bounded number at a time. Jobs that wait have no goroutine.
@@ -18,7 +19,8 @@ type Queue struct {
 	waiting []func()
 }
 
-// Start runs job in the background, as soon as the bound allows.
+// Start runs job in the background. If the maximum number of jobs is running, job is queued until
+// its turn comes.
 func (q *Queue) Start(job func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -71,7 +71,8 @@ func (i *busyIssuer) Issue(ctx context.Context, r *x509.CertificateRequest) (*ce
 	return i.fakeIssuer.Issue(ctx, r)
 }
 
-// manageCert gets a certificate in one attempt, unless the storage has it.
+// manageCert makes one attempt to obtain a certificate, unless the storage already has the
+// certificate.
 func manageCert(ctx context.Context, s certmagic.Storage, ca certmagic.Issuer) error {
 	return withConfig(s, ca, func(c *certmagic.Config) error { return c.ManageSync(ctx, []string{domain}) })
 }
@@ -170,8 +171,9 @@ func TestCertmagicGetsItsCertificateAfterALoss(t *testing.T) {
 	}
 }
 
-// Unlock receives only the lock's name. If a second goroutine could lock that name after a failed
-// RenewLockLease, the first goroutine's Unlock would release the second goroutine's lock.
+// After a failed RenewLockLease, other goroutines must still wait until the first goroutine calls
+// Unlock. Unlock receives only the lock's name, so it would otherwise release the lock of the next
+// goroutine.
 func TestCertmagicKeepsGoroutinesOutUntilUnlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, b := t.Context(), newFlakyBackend(memory.New(nil))

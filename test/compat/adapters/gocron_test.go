@@ -191,7 +191,8 @@ func TestGocronReportsAnOutage(t *testing.T) {
 	}
 }
 
-// The loss is reported when it happens, not when the job ends.
+// A job that runs longer than MaxHold loses its lock. The loss must be reported at once, not when
+// the job ends.
 func TestGocronReportsAJobThatOutlastsMaxHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r reportLog

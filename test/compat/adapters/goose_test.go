@@ -44,7 +44,7 @@ type gooseDB struct {
 
 // newGooseDB keeps the versions in memory.
 func newGooseDB(during func()) *gooseDB {
-	var mu sync.Mutex // goose reads the versions before it locks
+	var mu sync.Mutex // guards versions, which goose reads before it takes the migration lock
 	var versions []int64
 	return &gooseDB{
 		duringMigration: during,

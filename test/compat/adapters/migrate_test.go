@@ -167,7 +167,8 @@ func TestMigrateCanBeRetriedAfterTheLockIsLost(t *testing.T) {
 		db.duringMigration = func() {
 			if db.version == version {
 				b.forget.Store(true)
-				// Drop returns the database's ErrUnsupported until the driver notices the loss.
+				// Wait until the driver notices that the lock is lost. Until then, Drop reaches the
+				// database, which returns ErrUnsupported.
 				for d.Drop() == errors.ErrUnsupported {
 					time.Sleep(time.Millisecond)
 				}

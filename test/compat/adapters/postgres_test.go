@@ -56,9 +56,9 @@ func TestMigrationsOnPostgreSQL(t *testing.T) {
 		t.Run(name+" runs each migration once", func(t *testing.T) {
 			reset(t)
 			b := memory.New(nil)
-			// In the first deployment, the processes also race to create the version table. goose
-			// retries the creation a second later, which keeps the processes apart. So only the
-			// second deployment depends on the lock.
+			// Deploy twice, since only the second deployment tests the lock. In the first, the
+			// processes race to create the version table. goose makes the losers retry a second
+			// later, so they would not migrate at the same time even without the lock.
 			for _, d := range []struct {
 				migrations int
 				want       string

@@ -88,7 +88,7 @@ func startStalledUpload(t *testing.T, server string) (id string, done <-chan str
 		_, text, err := sendTusRequest(http.MethodPatch, server+"/"+id, body, "Upload-Offset", "0")
 		answers <- fmt.Sprint(text, err)
 	}()
-	// Once the server reads the body, it holds the lock.
+	// The write blocks until the server reads the body, and by then the server holds the lock.
 	if _, err := io.WriteString(client, uploadContent[:5]); err != nil {
 		t.Fatal(err)
 	}

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	// These imports are for go mod tidy. The test program needs these packages only after the test
-	// has rewritten its imports, so go mod tidy would miss them.
+	// These imports keep go mod tidy from dropping dependencies. The test program imports these
+	// packages only after the test has rewritten its source, which go mod tidy never sees.
 	_ "github.com/distmutex/distmutex/adapters/redsync/redis/goredisv8"
 	_ "github.com/distmutex/distmutex/adapters/redsync/redis/redigo"
 )

@@ -37,8 +37,8 @@ func newRedsync(servers []*redistest.Server) *redsync.Redsync {
 	return redsync.New(pools...)
 }
 
-// runUnderLockFunc calls work under the lock, unless it gives up waiting. It returns the error of
-// the release.
+// runUnderLockFunc waits for the lock, calls work, and returns the error from releasing the lock.
+// If it gives up waiting, it does not call work.
 type runUnderLockFunc func(ctx context.Context, work func()) error
 
 type anyMutex interface {
@@ -129,7 +129,8 @@ func checkFairContention(t *testing.T, pair func() (old, changed runUnderLockFun
 			if oldTurns.Load()+newTurns.Load() >= total {
 				stop()
 			}
-			// Without a pause, this process would take the lock again before any other polls.
+			// Pause, or this process would take the lock again before any other process has polled
+			// for it.
 			time.Sleep(50 * time.Millisecond)
 		}
 	}

@@ -37,8 +37,8 @@ func (r refusalHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	}
 }
 
-// The waiters poll only once an hour, so the release itself must wake them, even though its context
-// is already cancelled.
+// The waiters poll only once an hour, so the release itself must wake them. That must work even
+// though the release is called with a cancelled context.
 func TestReleaseWakesAWaiter(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -97,7 +97,9 @@ func wantWokenByRelease(t *testing.T, refused refusalHook, lock lockFunc) {
 		_, err := lock(ctx)
 		got <- err
 	}()
-	for range 2 { // the first try, and the one that follows the subscription
+	// Wait for two refused attempts: the first attempt, and the attempt that the waiter makes after
+	// it has subscribed.
+	for range 2 {
 		select {
 		case <-refused:
 		case err := <-got:

@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// pollingClient hides its client in an unexported field, so that the adapter only polls and never
-// retries early.
+// pollingClient hides its client from the adapter in an unexported field. The adapter then only
+// polls, and no release notification makes it retry early.
 type pollingClient struct{ unexportedClient }
 
 type unexportedClient interface{ goredis.UniversalClient }
@@ -57,8 +57,8 @@ func TestDelayedRollbackDoesNotFreeALaterAttemptsLock(t *testing.T) {
 	})
 }
 
-// The first attempt's SET reaches the server late, and succeeds. Lock must remove that key, which
-// would otherwise block its own retries until it expired.
+// The first attempt's SET reaches the server late, and sets the key. Lock must delete the key, or
+// all its retries would be refused until the key expired.
 func TestRollbackRemovesADelayedGrantOfAnEarlierAttempt(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.Start(t, f, 1)[0]

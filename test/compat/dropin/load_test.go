@@ -113,8 +113,9 @@ func runBurst(t *testing.T, refusal string, newCaller func(*goredis.Client) runU
 	return burstResult{failures: burstCallers - served.Load(), requests: requests.Load()}
 }
 
-// refuseWithoutLua answers the scripts of all callers but the holder while the key is held.
-// miniredis would start an interpreter for each, which takes most of the test's time.
+// refuseWithoutLua makes server answer each script call with refusal while another caller holds the
+// key, without running the script. Otherwise miniredis would start a Lua interpreter for each call,
+// which would take most of the test's time.
 func refuseWithoutLua(server *miniredis.Miniredis, refusal string) {
 	server.Server().SetPreHook(func(peer *resp.Peer, command string, args ...string) bool {
 		if command != "EVALSHA" {
@@ -130,8 +131,8 @@ func refuseWithoutLua(server *miniredis.Miniredis, refusal string) {
 }
 
 // slowLinkHook is a go-redis hook that counts and delays the requests for the lock. It also limits
-// how many run at once. The client's pool can't do that here, because it shares its timers among
-// all synctest bubbles of the process.
+// the number of concurrent requests. The client's connection pool can't enforce that limit here,
+// because the pool shares its timers among all synctest bubbles of the process.
 type slowLinkHook struct {
 	connections chan struct{}
 	requests    *atomic.Int64

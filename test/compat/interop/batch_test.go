@@ -37,14 +37,15 @@ func TestBatchCallsInteroperateWithOldAndCurrentClients(t *testing.T) {
 func checkClientAgainstBatchCalls(t *testing.T, side, program string, servers []*redistest.Server) {
 	ctx := t.Context()
 	raiseTokensAboveClocks(t, servers)
-	// With CounterLife, Release never uses a native command, so concurrent releases are batched
-	// into one Lua script call.
+	// Set CounterLife, which keeps Release from using a native Redis command. Concurrent releases
+	// are then batched into one Lua script call.
 	b, err := driver.Open(ctx, &driver.Options{Unsharded: true, CounterLife: time.Hour, Quorum: quorum.Options{NodeTimeout: 10 * time.Second}}, serverURLs(servers)...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer b.Close(ctx)
-	batch := func() []backend.Result { // the contended lock is the last
+	// The contended lock is the last lease of each batch.
+	batch := func() []backend.Result {
 		wants := make([]backend.Lease, 50)
 		for i := range wants {
 			wants[i] = backend.Lease{Key: rand.Text(), Owner: rand.Text(), TTL: 30 * time.Second, Start: time.Now()}

@@ -12,8 +12,8 @@ import (
 )
 
 // The current client shortens the expiry of a token counter. A client of an earlier distmutex
-// version must keep counting from it, and must restore the full expiry, by which Inspect recognizes
-// the token.
+// version must continue from that counter's value. It must also restore the counter's full expiry,
+// which Inspect relies on to recognize the token.
 func TestOldClientReusesATokenCounterWithAShortExpiry(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	f := redistest.Flavours()[0]

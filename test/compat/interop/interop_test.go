@@ -35,7 +35,8 @@ const (
 	lockTTL = 30 * time.Second
 )
 
-// longTimeoutOptions returns options with which no call to a quorum fails on a busy machine.
+// longTimeoutOptions returns options with a long node timeout, so that no call to a quorum times
+// out on a busy machine.
 func longTimeoutOptions() *driver.Options {
 	return &driver.Options{Quorum: quorum.Options{NodeTimeout: redistest.Patience}}
 }
@@ -187,8 +188,8 @@ func TestLibrariesExcludeEachOther(t *testing.T) {
 	})
 }
 
-// A bare script releases without notifying waiters. Our waiter still gets the lock soon after, not
-// at the end of the term.
+// Another client releases the lock with a plain Redlock script, which notifies no waiters. Our
+// waiter must still get the lock soon afterwards, not at the end of the term.
 func TestWaiterNoticesAReleaseWithoutNotification(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for _, nodes := range []int{1, 5} {

@@ -48,8 +48,8 @@ func TestReleasedClientOperatesOnAParkedLock(t *testing.T) {
 				return commandOutput(t, ".", program, verb, held.Key, held.Owner, fmt.Sprint(int64(held.Token)), serverURLs(servers)[0])
 			}
 			released(verb)
-			// The old client's Revoke leaves the key locked for the whole parking time, until the
-			// current client repeats the Revoke.
+			// Repeat the Revoke with the current client. The old client's Revoke alone would leave
+			// the key locked for the whole parking time.
 			if verb == "revoke" {
 				if _, err := backend.Resolve(b).Revoke(t.Context(), held.Key, held.Token); err != nil {
 					t.Error(err)

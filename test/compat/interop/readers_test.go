@@ -18,9 +18,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// A writer of a released version waits for readers, stops new readers, and gets its turn. The
-// readers that wait for it then enter together. The long effort level tests every released commit;
-// the other levels test only the first and the last.
+// A writer of a released version must wait for the current readers, keep new readers out, and then
+// get the lock. When it unlocks, the waiting readers get the lock together. At the long effort
+// level the test covers every released commit, and otherwise only the first and the last.
 func TestReleasedWritersTakeTurnsWithReaders(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	programs := buildClients(t)
@@ -174,7 +174,8 @@ func TestOldClientCanRevokeReadLocks(t *testing.T) {
 	})
 }
 
-// Other Redlock clients stay out until the last reader has left, and then keep readers out.
+// Other Redlock clients can't get the lock until the last reader has released it. While such a
+// client holds the lock, readers are refused.
 func TestRedlockClientsAndReadersExcludeEachOther(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for library, open := range map[string]func(testing.TB, []*redistest.Server) locker{"redsync": newRedsyncLocker, "plain": newRedlockLocker} {

@@ -14,7 +14,8 @@ import (
 type referee struct {
 	fenced bool // tokens have to rise
 
-	// gapLimit is how many holds the other sides may have between two holds of one side.
+	// gapLimit is the largest number of holds that other sides may get between two consecutive
+	// holds of the same side.
 	gapLimit int
 
 	holder         string

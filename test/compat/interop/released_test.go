@@ -45,7 +45,8 @@ func TestReleasedAndTodaysClients(t *testing.T) {
 			}
 		}
 
-		// With Sentinel and Cluster, only clients of the current code queue.
+		// With Sentinel and Cluster, only clients built from the current code wait in a queue; the
+		// released clients don't.
 		const patient = "?dial_timeout=1m&read_timeout=1m"
 		t.Run("sentinels", func(t *testing.T) {
 			contend(t, programs, "default", redistest.StartSentinels(t, f, 0, 1).URL()+patient)
@@ -118,8 +119,8 @@ func commandOutput(t *testing.T, dir, name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// raiseTokensAboveClocks raises the lock's token far above the servers' clocks. The clocks then no
-// longer order the tokens, so tokens rise only if all clients use the same counter.
+// raiseTokensAboveClocks raises the lock's token far above the tokens that the servers derive from
+// their clocks. After that, tokens keep rising only if all clients use the same counter.
 func raiseTokensAboveClocks(t *testing.T, servers []*redistest.Server) {
 	b, err := driver.NewQuorum(newClients(t, servers), longTimeoutOptions())
 	if err != nil {
@@ -147,7 +148,8 @@ func contend(t *testing.T, programs map[string]string, mode string, urls ...stri
 	for _, w := range all {
 		w.sendCommand("lock")
 	}
-	// Without a queue, the fastest client gets the lock.
+	// Allow long gaps between the holds of one side by default: without a queue, the fastest client
+	// can get the lock many times in a row.
 	gapLimit := 1000
 	if mode == "default" && strings.HasPrefix(urls[0], "redis://") { // all sides queue
 		gapLimit = 200 // a process keeps the lock for 20 ms on each turn

@@ -37,7 +37,8 @@ func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 			t.Run(fmt.Sprintf("%d/%s/%s", c.nodes, c.released, c.today), func(t *testing.T) {
 				servers := startServers(t, f, c.nodes)
 				for _, client := range newClients(t, servers) {
-					for slot := 2; slot < 100; slot++ { // two of the semaphore's slots are left
+					// Occupy all but two of the semaphore's slots.
+					for slot := 2; slot < 100; slot++ {
 						if err := client.Set(t.Context(), fmt.Sprint("pool#", slot), "taken", time.Hour).Err(); err != nil {
 							t.Fatal(err)
 						}

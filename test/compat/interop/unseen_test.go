@@ -19,8 +19,8 @@ var unseenWriterSetups = map[string]unseenWriterSetup{
 }
 
 // In these modes, writers of earlier distmutex versions store nothing while they wait, so readers
-// can't see them. Readers of commit 8b9103b don't starve them, so current readers must not either.
-// Writers that only poll need Options.Gaps for that.
+// can't see them. Readers of commit 8b9103b don't starve such writers, so current readers must not
+// starve them either. If the writers only poll, the readers have to set Options.Gaps.
 func TestReadersDoNotStarveOldWritersThatDoNotQueue(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	released := func(commit string) string { return commandOutput(t, ".", "../../../scripts/released.sh", commit) }
@@ -58,8 +58,9 @@ func checkUnseenWriter(t *testing.T, f redistest.Flavour, readerProgram, writerP
 	writer := startClient(t, writes, "writing", writerProgram, setup.writerMode, servers)[0]
 	writer.sendCommand("lock")
 
-	// The test advances the server's clock while readers are admitted, and lets it run normally
-	// while they leave a gap for writers. A poll may miss a gap, so the limit allows for many gaps.
+	// Keep reading until the writer gets the lock. While readers are admitted, move the server's
+	// clock forward. While they are refused, to leave a gap for writers, let the clock run
+	// normally. The writer polls and may miss a gap, so the time limit covers many gaps.
 	for read := time.Duration(0); len(writes) == 0; {
 		if read > 30*time.Minute {
 			t.Fatalf("the writer has no turn in %v of reading", read)

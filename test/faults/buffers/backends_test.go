@@ -142,8 +142,8 @@ func callAll(t *testing.T, b backend.Backend) {
 	}
 }
 
-// delayLayer delays each call, so that a quorum's request is still on its way when the other nodes
-// have decided.
+// delayLayer delays each call. On a node of a quorum, it keeps the request in flight after the
+// other nodes have decided the outcome.
 var delayLayer = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 	time.Sleep(200 * time.Millisecond)
 	return c.Next(ctx)
@@ -212,8 +212,8 @@ func TestBackendKeepsNoBuffer(t *testing.T) {
 	}
 }
 
-// Package move remembers a failed Acquire if the Release that undoes it fails too. It must store a
-// copy of the lease, not the caller's strings.
+// If an Acquire fails, and the Release that should undo it fails too, package move remembers the
+// lease. It must store a copy of the lease, not the caller's strings.
 func TestMoveKeepsNoBufferOfAFailedAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fails := func(op backend.Op, err error) backend.Backend {
@@ -266,7 +266,9 @@ func TestAbandonedRequestKeepsNoBuffer(t *testing.T) {
 			defer servers[0].Thaw()
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
-			_ = v.call(ctx, d) // some calls report the deadline in their results, not as an error
+			// Don't check the error: some calls report the missed deadline in their results
+			// instead.
+			_ = v.call(ctx, d)
 			d.wantBuffersUnreferenced(t, v.name)
 			runtime.KeepAlive(d)
 		})

@@ -33,7 +33,8 @@ func (r *request) lendString(s string) string {
 	if s == "" {
 		return ""
 	}
-	// Allocate 64 bytes, since smaller objects may share their memory, and so their lifetime.
+	// Allocate 64 bytes. The runtime may pack smaller objects into one block, where another object
+	// could keep the buffer from being collected.
 	buffer := append(make([]byte, 0, 64), s...)
 	r.buffers = append(r.buffers, buffer)
 	return unsafe.String(&buffer[0], len(buffer))
@@ -85,7 +86,8 @@ func (r *request) wantBuffersUnreferenced(t *testing.T, after string) {
 	if len(loans) == 0 {
 		t.Fatalf("%s was lent nothing", after)
 	}
-	for range 3 { // a sync.Pool keeps its values through one collection
+	// Collect several times, since the values in a sync.Pool survive one garbage collection.
+	for range 3 {
 		runtime.GC()
 		loans = slices.DeleteFunc(loans, func(l lentBuffer) bool { return !l.inUse() })
 		if len(loans) == 0 {

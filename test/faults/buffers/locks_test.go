@@ -243,7 +243,8 @@ func TestLockOnRedisOutlastsTheCallersBuffers(t *testing.T) {
 		"ObtainMulti": func(c *caller) unlockFunc {
 			l, err := redislock.ObtainMulti(c.ctx, client, c.lendStrings(key, "order-2"), time.Hour, nil)
 			must(c.t, err)
-			slices.Reverse(l.Keys()) // the caller may also change the result
+			// Modify the slice that Keys returns, as a caller may. That must not affect the lock.
+			slices.Reverse(l.Keys())
 			if l.Key() != key {
 				c.t.Errorf("got the key %q, want %q", l.Key(), key)
 			}

@@ -70,15 +70,15 @@ func (w *world) starvingWorkers(before map[string]int) (waiting []string) {
 // queueLife is how long a queue outlasts the last request of a waiter.
 const queueLife = time.Minute
 
-// isPermanent reports whether a key need not expire. A server has only a few such keys, of a
-// bounded size.
+// isPermanent reports whether a key is allowed to have no expiry. A server has only a few such
+// keys, and their size is bounded.
 func isPermanent(key string) bool {
 	return key == "distmutex:1:node\x00" || strings.HasPrefix(key, "distmutex:1:tenures\x00")
 }
 
 // checkLeftoverKeys reports Redis keys that should be gone after all clients have exited: locks,
-// queues that were used after the faults, and keys without an expiry. It first waits for the locks
-// that the faults leaked to expire.
+// queues that were used after the faults, and keys without an expiry. A fault may leave a lock
+// behind, so checkLeftoverKeys first waits until such locks have expired.
 func (w *world) checkLeftoverKeys(calm int64) (problems []string) {
 	if !w.usesDistmutex() {
 		return nil
@@ -87,8 +87,8 @@ func (w *world) checkLeftoverKeys(calm int64) (problems []string) {
 	if w.Nodes == 1 && w.Mode == modeBeyondGuarantees {
 		longer = 8 * w.TTL // a clock that was set back prolongs existing keys by up to this time
 	}
-	// A late message to a node that has since lost or replaced its data creates a lock that nobody
-	// releases.
+	// Wait for stray locks to expire. If a delayed message reaches a node that has since lost or
+	// replaced its data, it creates a lock that nobody releases.
 	faulty := time.Duration(calm-w.clock.Now()) + network.MaxHoldBack + w.TTL
 	time.Sleep(max(w.TTL/4, faulty) + longer)
 	for _, i := range w.nodesWithRole(primary) {

@@ -44,8 +44,8 @@ type exitReport struct {
 	Error  string
 }
 
-// clientMain is the main function of a client process. It works until its standard input is closed.
-// After it has read a byte there, its workers wait for locks without a time limit.
+// clientMain is the main function of a client process, which runs until its standard input is
+// closed. Once a byte arrives on standard input, the workers wait for locks without a time limit.
 func clientMain(text string) error {
 	var c clientConfig
 	if err := json.Unmarshal([]byte(text), &c); err != nil {

@@ -100,7 +100,7 @@ func (s *clientSlot) awaitExit(cmd *exec.Cmd, out io.Reader, exited chan<- error
 	exited <- err
 }
 
-// kill kills the process, and records when it had ended.
+// kill kills the process, waits for it to exit, and records the time in killedAt.
 func (s *clientSlot) kill() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,7 +113,8 @@ func (s *clientSlot) kill() {
 	s.cmd = nil
 }
 
-// signal stops or continues the process. It does nothing if there is none, or if it is suspended.
+// signal sends sig to the client's process, if one is running. While the process's machine is
+// suspended, only SIGKILL is sent.
 func (s *clientSlot) signal(sig syscall.Signal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

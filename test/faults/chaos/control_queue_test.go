@@ -45,10 +45,10 @@ func TestLateGrantMessageIsFound(t *testing.T) {
 	}
 }
 
-// delayGrantMessage delays the message of a grant until much of its term is over, and blocks all
-// other messages. It reports whether the waiter became a holder, whether the history has two
-// holders at once, and how many updates the resource lost. A waiter whose own request is in
-// progress at that moment does not get the message.
+// delayGrantMessage delays the message that grants the lock to a waiter until much of the lease's
+// term is over, and blocks all other messages. It reports whether the waiter became a holder,
+// whether the history has two holders at once, and how many updates the resource lost. The waiter
+// misses the message if one of its own requests is in progress at that moment.
 func delayGrantMessage(t *testing.T, w *world) (heard, found bool, lost int) {
 	name := filepath.Join(w.Dir, "control.log")
 	file, err := os.Create(name)

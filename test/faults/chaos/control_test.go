@@ -11,9 +11,9 @@ import (
 	"github.com/distmutex/distmutex/test/faults/chaos/internal/history"
 )
 
-// This tests the harness. The two sides of a partition share one node, which forgets a lock of one
-// side. Without quarantine the other side gets the lock, and the harness must find that. With
-// quarantine it must find nothing.
+// This tests the harness. The two sides of a partition share one node, which forgets a lock that
+// one side holds. Without a quarantine, the other side gets the lock too, and the harness must
+// report two holders. With a quarantine, the harness must report nothing.
 func TestTwoHoldersAreFound(t *testing.T) {
 	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
@@ -22,7 +22,8 @@ func TestTwoHoldersAreFound(t *testing.T) {
 		t.Run(make, func(t *testing.T) {
 			t.Parallel()
 			found := false
-			// A slow machine needs a longer TTL.
+			// Retry with longer TTLs until two holders are found, since a slow machine needs more
+			// time.
 			for ttl := 2 * time.Second; ttl <= 16*time.Second && !found; ttl *= 2 {
 				c := smallConfig(t, f)
 				c.Make, c.Clients, c.TTL = make, 2, ttl
@@ -121,7 +122,8 @@ func flushSharedNode(t *testing.T, w *world) (found bool, lost int) {
 		now, _, _ := b.r.do("read", "k", "c1.1/0.1", other.token(), 0)
 		b.r.do("write", "k", "c1.1/0.1", other.token(), now)
 	}
-	a.r.do("write", "k", "c0.1/0.1", h.token(), old) // a slow holder that checked its lock earlier
+	// Client a writes late, like a slow holder that checked its lock some time ago.
+	a.r.do("write", "k", "c0.1/0.1", h.token(), old)
 	holds, err := history.Read(&text)
 	if err != nil {
 		t.Fatal(err)

@@ -15,8 +15,8 @@ type incident struct {
 	servers string // a value of the flag -nodes
 	do      func(*world)
 
-	// unsafe lists the implementations that must end up with two holders, which proves that the
-	// incident is harmful.
+	// unsafe lists the implementations in which the incident must produce two holders at once. That
+	// proves that the incident is harmful.
 	unsafe []string
 
 	// safe lists the implementations that must keep all guarantees.
@@ -39,7 +39,8 @@ const incidentTTL = 4 * time.Second
 
 func TestFailover(t *testing.T) {
 	effort.Long(t, "chaos")
-	// With more runs at once, the servers starve the clients, and holds expire unused.
+	// Allow only three runs at once. With more, the servers starve the clients of CPU, and holds
+	// expire before they are used.
 	running := make(chan struct{}, 3)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for _, in := range incidents {
@@ -91,7 +92,8 @@ func (in incident) run(t *testing.T, f redistest.Flavour, make string, ttl time.
 	}
 	w := newWorld(t, c)
 	for _, s := range w.clients {
-		s.config.Sleeps = false // no incident needs it, and it slows the client down
+		// No incident suspends a client, and a client that can be suspended runs more slowly.
+		s.config.Sleeps = false
 	}
 	w.startClients()
 	begun := time.Now()
@@ -127,8 +129,8 @@ func (w *world) cutOffHalfOfClients(nodes []int) (heal func()) {
 	return func() { set(false) }
 }
 
-// hideDataLoss calls lose while half of the clients are cut off from all servers. No failed renewal
-// warns those clients, so they rely on their lost locks for the whole TTL.
+// hideDataLoss calls lose while half of the clients are cut off from all servers. Those clients
+// can't learn of the loss from a renewal, so they rely on their lost locks for the whole TTL.
 func (w *world) hideDataLoss(lose func()) {
 	heal := w.cutOffHalfOfClients(w.nodesWithRole(anyRole))
 	lose()
@@ -136,11 +138,12 @@ func (w *world) hideDataLoss(lose func()) {
 	heal()
 }
 
-// waitUntilCopyIsStale lets a copy of the data become stale: it lacks some locks, and has others
-// that have ended.
+// waitUntilCopyIsStale sleeps until a copy of the data that was just made is out of date. The copy
+// then lacks some current locks, and still has some locks that have ended.
 func (w *world) waitUntilCopyIsStale() { time.Sleep(3 * w.TTL / 4) }
 
-// makeReplicasLag disconnects replicas from their primaries, by a login that fails.
+// makeReplicasLag disconnects replicas from their primaries. It gives the replicas wrong
+// credentials, so that they can't reconnect.
 func (w *world) makeReplicasLag(replicas ...*host) {
 	for _, h := range replicas {
 		w.must(h.do("config", "set", "masteruser", "nobody", "masterauth", "wrong"))
@@ -217,9 +220,9 @@ func crashShards(w *world) {
 	})
 }
 
-// cutOffPrimary simulates a partition in which half of the clients reach only the old primary, for
-// longer than a quarantine. There are no proxies between the servers, so an ACL makes the primary
-// reject replication and demotion instead.
+// cutOffPrimary simulates a partition that lasts longer than a quarantine. During it, half of the
+// clients reach only the old primary. The links between the servers have no proxies that could be
+// cut, so an ACL isolates the old primary: it rejects the commands for replication and demotion.
 func cutOffPrimary(w *world) {
 	old := w.hostsWithRole(primary)[0]
 	heal := w.cutOffHalfOfClients(slices.Concat(w.nodesWithRole(replica), w.nodesWithRole(sentinel)))
@@ -245,9 +248,10 @@ func pauseThenFailOver(w *world) {
 	w.failOverBySentinels()
 }
 
-// failOverBySentinels fails over with SENTINEL FAILOVER alone, and delays the news for half of the
-// clients. That delay also occurs in production: each client picks a random sentinel, and the
-// leading sentinel announces the new primary seconds after the others.
+// failOverBySentinels fails over with SENTINEL FAILOVER alone, and makes half of the clients learn
+// of the new primary late. That delay also occurs in production: each client listens to a random
+// sentinel, and the sentinel that leads the failover announces the new primary seconds after the
+// other sentinels.
 func (w *world) failOverBySentinels() {
 	const late = 6 * time.Second
 	old := w.hostsWithRole(primary)[0]

@@ -2,9 +2,9 @@ package main
 
 import "time"
 
-// clockAhead sets the nodes' clocks ahead, and later corrects them. It waits longer than any lease
-// in between, because a brief jump may go unnoticed. The correction prolongs the nodes' existing
-// locks by the size of the jump.
+// clockAhead sets the nodes' clocks ahead, waits for longer than any lease lasts, and then sets the
+// clocks back. A shorter jump might go unnoticed. Setting the clocks back prolongs the nodes'
+// existing locks by the size of the jump.
 func clockAhead(n *nemesis, s *injection) {
 	by := n.TTL + time.Duration(s.rng.Int64N(int64(5*n.TTL)))
 	if n.Mode == modeBeyondGuarantees && n.Nodes > 1 && s.rng.IntN(2) == 0 {
@@ -21,8 +21,8 @@ func clockBack(n *nemesis, s *injection) {
 	n.setClocks(s, 0)
 }
 
-// driftClocks makes clocks run too fast and then too slow, or the other way round, by a fraction of
-// the elapsed time.
+// driftClocks returns a fault that makes clocks run too fast and then too slow, or the other way
+// round. share is the rate of the drift, as a fraction of the elapsed time.
 func driftClocks(share float64) func(*nemesis, *injection) {
 	return func(n *nemesis, s *injection) {
 		rate := share

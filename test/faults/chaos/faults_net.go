@@ -48,8 +48,8 @@ func slowDownNode(n *nemesis, s *injection) {
 	n.eachProxyTo(s.Nodes[0], func(p *network.Proxy) { p.Delay(0, 0); p.Jitter(0) })
 }
 
-// silence stops messages in some directions for a while. Messages in flight are lost, or arrive
-// late.
+// silence holds back the messages of the proxies for a while, in the directions that there and back
+// select. The held messages are then either lost or delivered late.
 func (n *nemesis) silence(s *injection, there, back bool, proxies []*network.Proxy) {
 	for _, p := range proxies {
 		p.Hold(there, back)

@@ -44,8 +44,8 @@ func restartWithOlderData(n *nemesis, s *injection) {
 	h.Restart()
 }
 
-// rollingRestart restarts one node after the other, with or without its data, before or after the
-// previous node's quarantine has ended.
+// rollingRestart restarts the nodes one after the other. It chooses at random whether they keep
+// their data, and whether each restart waits until the previous node's quarantine has ended.
 func rollingRestart(n *nemesis, s *injection) {
 	forgets, space := s.rng.IntN(2) == 0, 300*ms
 	if s.rng.IntN(2) == 0 {
@@ -72,9 +72,10 @@ func wipeAll(n *nemesis, s *injection) {
 	}
 }
 
-// flushNodes sends FLUSHALL to running servers. A client that has never seen such a server can't
-// detect the data loss, and trusts it. If the server's marker key shows that such a client came
-// first, the injection is flagged as outside the guarantees.
+// flushNodes sends FLUSHALL to running servers. A client that has never seen a flushed server
+// before can't detect the data loss, and trusts the server. If the server's marker key shows that
+// such a client was the first to reach it after the flush, the injection is flagged as outside the
+// guarantees.
 func flushNodes(n *nemesis, s *injection) {
 	for _, node := range s.Nodes {
 		s.failed(n.host(node).do("flushall"))
@@ -149,8 +150,8 @@ func outOfMemory(n *nemesis, s *injection) {
 	h.doUntilOK("config", "set", "maxmemory", 0)
 }
 
-// exhaustConnections makes a server refuse new connections for a while. It keeps one connection
-// open to undo that.
+// exhaustConnections makes a server refuse new connections for a while. It keeps its own connection
+// open, to restore the connection limit afterwards.
 func exhaustConnections(n *nemesis, s *injection) {
 	_, err := withClient(n.host(s.Nodes[0]), func(ctx context.Context, c *goredis.Client) (any, error) {
 		if err := c.ConfigSet(ctx, "maxclients", "1").Err(); err != nil {

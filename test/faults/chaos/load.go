@@ -111,7 +111,8 @@ func holdMany(tb testing.TB, session *mutex.Session, holds int) []*mutex.Hold {
 	for range 32 {
 		wg.Go(func() {
 			for i := int(next.Add(1)) - 1; i < holds; i = int(next.Add(1)) - 1 {
-				// Repeat the call, since a busy machine leaves some outcomes unknown.
+				// Retry for up to a minute, since on a busy machine some calls fail with an unknown
+				// outcome.
 				for begun := time.Now(); all[i] == nil; {
 					h, err := session.Mutex(fmt.Sprint("load:", i)).Hold(tb.Context())
 					if err != nil && time.Since(begun) > time.Minute {

@@ -156,7 +156,8 @@ func newOurLocker(c clientConfig) (locker, error) {
 }
 
 // connect creates a backend for the servers. Two thirds of the processes use redis.Open, as most
-// programs do. The others, and those for which Open fails, pass their own go-redis clients.
+// programs do. The remaining third create their own go-redis clients, and so does any process in
+// which Open fails.
 func connect(c clientConfig, o *redis.Options) ([]goredis.UniversalClient, closableBackend, error) {
 	version := 2 + int(c.Seed/100%2)
 	if c.Seed/100%3 > 0 {

@@ -109,7 +109,8 @@ func (r *commandLine) runFlavour(all *commandTB) {
 	}
 	if r.load > 0 {
 		c := r.config
-		c.TTL *= 10 // ten times the flag's default is a session's default TTL
+		// Use a longer TTL. With the flag's default value, this gives a session's default TTL.
+		c.TTL *= 10
 		all.runSubtest(func(tb *commandTB) { runLoad(tb, c, r.load) })
 		return
 	}

@@ -28,7 +28,9 @@ type fault struct {
 	// locks have expired.
 	mayLoseLocks bool
 
-	keepsData          bool // the nodes have forgotten nothing, but a quorum can't know that
+	// keepsData means that the nodes lose no data in this fault, although a quorum can't know that.
+	keepsData bool
+
 	restartsOrPromotes bool // the nodes restart or are promoted, which Options.Quarantine notices
 	needsOthersHealthy bool // all other nodes must be healthy
 	hitsClients        bool
@@ -117,12 +119,12 @@ func (w *world) supports(f fault) bool {
 	return w.Nodes >= f.minNodes && (!f.setsClock || w.canSetClocks) && (!f.suspendsClient || len(w.suspendableClients()) > 0)
 }
 
-// fitsMode reports whether a fault belongs to the run's mode. Nothing is guaranteed for a single
-// node that loses data or whose clock is set, except for what Options.Quarantine covers.
+// fitsMode reports whether a fault may be injected in the run's mode. With a single node, losing
+// data or setting the clock exceeds the guarantees, unless Options.Quarantine covers the fault.
 //
-// In modeBeyondGuarantees tokens still rise, unless a clock that is far ahead has raised the
-// counters and the counters are then lost. So such a run either sets clocks or loses data, never
-// both.
+// Even in modeBeyondGuarantees, tokens must rise. They could fall if a clock that is far ahead
+// raised the token counters, and the counters were then lost. So a run in that mode either sets
+// clocks or loses data, never both.
 func (n *nemesis) fitsMode(f fault) bool {
 	one := n.Nodes == 1
 	forgets := f.mayLoseLocks && !(one && f.keepsData)
@@ -137,8 +139,9 @@ func (n *nemesis) fitsMode(f fault) bool {
 	return !f.setsClock
 }
 
-// maxUnhealthy returns how many nodes may be unhealthy at once. The only node of a run may be
-// unhealthy too: it has no majority to lose, and is just unavailable.
+// maxUnhealthy returns how many nodes may be unhealthy at once. In a run with a single node, that
+// node may be unhealthy even in modeMinority: there is no majority to preserve, and the store is
+// just unavailable.
 func (n *nemesis) maxUnhealthy() int {
 	if n.Mode == modeMinority && n.Nodes > 1 {
 		return n.Nodes - (n.Nodes/2 + 1)
@@ -156,8 +159,8 @@ func (n *nemesis) run(ctx context.Context) {
 		if s != nil {
 			n.wg.Go(func() { n.inject(s) })
 		}
-		// Pick the next fault, unless f affects all nodes and could not start. Such a fault is
-		// retried until the other faults are over.
+		// Pick the next fault. The exception is a fault that affects all nodes and could not start:
+		// keep f then, and retry it until the other faults are over.
 		if s != nil || n.Nodes == 1 || f.nodes < n.Nodes {
 			f = n.pickFault()
 		}
@@ -170,8 +173,8 @@ func (n *nemesis) run(ctx context.Context) {
 	n.setMessageFaultRate(0)
 }
 
-// pickFault chooses a fault by weight. It prefers the faults in missingFaults, so that a short run
-// does not depend on luck.
+// pickFault chooses a random fault by weight. One time in four it chooses among missingFaults
+// instead, so that even a short run is likely to include those faults.
 func (n *nemesis) pickFault() fault {
 	if missing := n.missingFaults(); len(missing) > 0 && n.rng.IntN(4) == 0 {
 		return missing[n.rng.IntN(len(missing))]
@@ -253,8 +256,8 @@ func (n *nemesis) inject(s *injection) {
 	n.reserve(f, s, -1)
 }
 
-// failed reports whether err is not nil, and if so marks the injection as aborted. That happens,
-// for example, if another fault keeps the server from answering.
+// failed marks the injection as aborted and returns true if err is not nil. An injection can fail,
+// for example, because another fault keeps the server from answering.
 func (s *injection) failed(err error) bool {
 	s.aborted = s.aborted || err != nil
 	return err != nil

@@ -183,7 +183,8 @@ func dialResource(addr string) (*resourceConn, error) {
 	return &resourceConn{c, bufio.NewReader(c)}, nil
 }
 
-// do reads or writes. It returns false if the resource refused.
+// do sends a read or a write to the resource. ok is false if the resource refused the token as
+// stale, or if the request failed.
 func (a *resourceConn) do(verb, key, hold string, token int64, base int) (version int, ok bool, err error) {
 	if _, err := fmt.Fprintln(a.c, verb, key, hold, token, base); err != nil {
 		return 0, false, err

@@ -80,7 +80,8 @@ func (r *result) countHolds() {
 			if r.longestWait = max(r.longestWait, wait); h.Invoked >= r.faultsEndedAt {
 				r.longestWaitAfterFaults = max(r.longestWaitAfterFaults, wait)
 			}
-			if strings.HasPrefix(h.Key, uncontendedPrefix) { // nobody contends
+			// Measure the latency only on keys without contention.
+			if strings.HasPrefix(h.Key, uncontendedPrefix) {
 				r.latency = append(r.latency, wait)
 			}
 		case h.Refused != "":
@@ -123,8 +124,9 @@ func (r *result) countFaults(w *world) {
 	r.faults["push twice"] = int(w.counts.TwicePushes.Load())
 }
 
-// exclusionPromised reports whether exclusion was guaranteed at the time of a violation: the mode
-// must guarantee it, and no fault shortly before may have exceeded the guarantees.
+// exclusionPromised reports whether exclusion was guaranteed at the time of a violation. That
+// requires modeMinority. It returns false if a fault that exceeded the guarantees was active during
+// the violation, or within one quarantine time before it.
 func (w *world) exclusionPromised(injections []*injection, v history.Violation) bool {
 	if w.Mode != modeMinority {
 		return false

@@ -21,8 +21,9 @@ func run(tb testing.TB, c config) result {
 	return w.run()
 }
 
-// run lets running clients work under faults, then checks what they saw. A failure of the harness
-// fails the test; violations are in the result.
+// run injects faults while the clients, which must have been started, take locks. It then checks
+// their histories. A failure of the harness fails the test, but violations of the guarantees are
+// only returned in the result.
 func (w *world) run() result {
 	tb := w.tb
 	tb.Helper()
@@ -30,7 +31,8 @@ func (w *world) run() result {
 	n := newNemesis(w)
 	w.runNemesis(n)
 	if tb.Failed() {
-		tb.FailNow() // the servers may be left in any state
+		// Stop here, since a failure may have left the servers in any state.
+		tb.FailNow()
 	}
 	for _, f := range n.missingFaults() {
 		tb.Errorf("the run has ended without the fault %q", f.name)

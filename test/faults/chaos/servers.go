@@ -42,8 +42,8 @@ const (
 // wipe deletes what is on the disk of a server that is down.
 func (h *host) wipe() error { return os.RemoveAll(filepath.Join(h.dir, dataDir)) }
 
-// copyData saves what the server has written so far. The server does not rewrite its files from
-// then on, until it is restarted.
+// copyData makes a backup of the data files that the server has written so far. It first turns off
+// the rewriting of those files, which stays off until the server restarts.
 func (h *host) copyData() error {
 	if err := h.do("config", "set", "auto-aof-rewrite-percentage", 0); err != nil {
 		return err
@@ -92,7 +92,8 @@ func withClient[T any](h *host, f func(context.Context, *goredis.Client) (T, err
 	return f(context.Background(), c)
 }
 
-// follow makes the server a copy of another, as it is now.
+// follow makes the server a replica of primary, and waits until it has copied primary's current
+// data.
 func (h *host) follow(primary *host) error {
 	ip, port, _ := strings.Cut(primary.Addr, ":")
 	if err := h.do("replicaof", ip, port); err != nil {

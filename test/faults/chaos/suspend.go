@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// isSuspendable reports whether a client has its own machine, which can be suspended. Most don't,
-// because reading a clock is much slower there.
+// isSuspendable reports whether a client runs on its own simulated machine, which can be suspended.
+// Most clients don't, because reading the clock is much slower on such a machine.
 func isSuspendable(number int) bool { return number%5 == 1 }
 
 // suspendableClients are the clients that can be suspended.
@@ -48,7 +48,7 @@ func (s *clientSlot) suspend() (resume func(), err error) {
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		m.Resume() // fails if it was killed meanwhile
+		m.Resume() // ignore the error: the process may have been killed meanwhile
 	}, m.Suspend()
 }
 

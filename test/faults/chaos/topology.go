@@ -13,7 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// topology says how the servers of a run belong together.
+// topology says whether the servers of a run are independent, are managed by sentinels, or form a
+// cluster.
 type topology string
 
 const (
@@ -130,8 +131,8 @@ func (w *world) seedNodes() []int {
 	return w.nodesWithRole(primary)
 }
 
-// advertiseProxyAddresses makes a client learn the addresses of its own proxies in place of the
-// servers'.
+// advertiseProxyAddresses makes a client's proxies replace server addresses in replies with their
+// own addresses, so that the client only ever learns of its proxies.
 func (w *world) advertiseProxyAddresses(s *clientSlot) {
 	var servers []string
 	for _, h := range w.hosts {
@@ -140,8 +141,8 @@ func (w *world) advertiseProxyAddresses(s *clientSlot) {
 	redistest.HideServers(servers, s.proxies)
 }
 
-// await polls until done returns true. It waits for one step of a failover or slot move. A timeout
-// fails the run, since nobody can tell which guarantees apply to a half-finished change.
+// await waits for one step of a failover or slot move, by polling until done returns true. A
+// timeout fails the run, since it is unclear which guarantees apply to a half-finished change.
 func (w *world) await(what string, done func() bool) {
 	const limit = time.Minute // the machine may be busy
 	for deadline := time.Now().Add(limit); !done(); time.Sleep(20 * ms) {

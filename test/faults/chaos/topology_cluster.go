@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// nodeTimeout is the setting cluster-node-timeout. A shard can fail over only once in twice that
-// time, even on request.
+// nodeTimeout is the setting cluster-node-timeout. Two failovers of a shard must be at least
+// 2*nodeTimeout apart, even if they are requested by a command.
 const nodeTimeout = 5 * time.Second
 
 // clusterFaults implements the faults that change a cluster. Each of them reserves all nodes, so
@@ -41,7 +41,8 @@ func (w *world) startCluster() {
 	}
 }
 
-// failOver sends CLUSTER FAILOVER to the shard of a contended lock, which loses no data.
+// failOver sends CLUSTER FAILOVER to the shard of a contended lock. That kind of failover loses no
+// data.
 func (c *clusterFaults) failOver(n *nemesis, s *injection) {
 	shard := slices.Index(c.Masters, c.Owner(n.contendedKey(s)))
 	if time.Since(c.lastFailover[shard]) < 2*nodeTimeout {
@@ -76,7 +77,7 @@ func (c *clusterFaults) moveAtomically(n *nemesis, s *injection) {
 }
 
 // awaitOwner waits until all servers know the new owner of key's slot. That includes the replicas:
-// a replica that is promoted before it knows would not claim the slot.
+// if the owner's replica were promoted before it knew of the move, it would not claim the slot.
 func (c *clusterFaults) awaitOwner(n *nemesis, key string, owner *redistest.Server) {
 	n.awaitEach(anyRole, "a server knows the slot's new owner", func(h *host) bool { return c.OwnerBy(h.Server, key) == owner })
 }

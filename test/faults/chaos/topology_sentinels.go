@@ -22,9 +22,9 @@ func (w *world) startSentinels() {
 	}
 }
 
-// failOverWithWritesPaused causes a failover that loses no data: it pauses the primary's writes
-// from before the promotion until the primary is a replica. SENTINEL FAILOVER alone would leave two
-// primaries for some seconds.
+// failOverWithWritesPaused causes a failover that loses no data. It pauses writes on the old
+// primary before a replica is promoted, and keeps them paused until the old primary has become a
+// replica. SENTINEL FAILOVER alone would leave two primaries for some seconds.
 func failOverWithWritesPaused(n *nemesis, _ *injection) {
 	old := n.hostsWithRole(primary)[0]
 	n.awaitEach(replica, "a replica is linked", (*host).linked)
@@ -35,8 +35,8 @@ func failOverWithWritesPaused(n *nemesis, _ *injection) {
 	})
 	next := n.promoteReplica()
 
-	// Demote the old primary by hand. The sentinels can't, because the write pause blocks their
-	// connections to it at their next PUBLISH.
+	// Demote the old primary directly, since the sentinels can't. While its writes are paused, each
+	// sentinel's connection to it blocks at the sentinel's next PUBLISH.
 	ip, port, _ := strings.Cut(next.Addr, ":")
 	old.doUntilOK("replicaof", ip, port)
 	old.doUntilOK("client", "unpause")

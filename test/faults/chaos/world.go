@@ -22,8 +22,8 @@ type config struct {
 	Flavour  redistest.Flavour
 	Topology topology
 
-	// Nodes is the number of servers: one, or a quorum of three or five. Sentinels and clusters set
-	// it themselves.
+	// Nodes is the number of servers: one, or a quorum of three or five. With sentinels or a
+	// cluster, it is set when the servers are started.
 	Nodes int
 
 	Make         string

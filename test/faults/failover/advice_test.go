@@ -79,7 +79,9 @@ func TestUsedServerErrorDoesNotSuggestDeclareNew(t *testing.T) {
 						t.Errorf("%s: got %v, want only the advice to wait", query, refusal)
 					}
 					if !c.declared {
-						continue // the log rightly still has the advice from the first quarantine
+						// Don't check the log: it still contains the advice that was right for the
+						// first quarantine.
+						continue
 					}
 					eventually(t, "the warning has the advice", func() bool { return strings.Contains(p.logged(t), "wait for that") })
 					if strings.Contains(p.logged(t), "DeclareNew") {

@@ -34,7 +34,8 @@ func TestRestartFromAnOlderFileBeginsAQuarantine(t *testing.T) {
 		if err := b.DeclareNew(t.Context()); !errors.Is(err, redis.ErrNotNew) {
 			t.Errorf("DeclareNew: got %v, want ErrNotNew", err)
 		}
-		// Without the quarantine, there is a second holder.
+		// Show that the quarantine is needed: a client without it gets the forgotten lock, and
+		// becomes a second holder.
 		must(t, tryAcquire(t, mustOpen(t, urlOf(s)+"?quarantine=false"), forgotten.Key))
 	})
 }
@@ -130,7 +131,8 @@ func TestReleaseInAQuarantineGrantsNothing(t *testing.T) {
 		eventually(t, "the waiter is in the queue", func() bool {
 			return len(s.Look().Keys(t.Context(), "distmutex:1:line*").Val()) > 0
 		})
-		// The first replica changes the replication ID, but closes no connection.
+		// Start a quarantine while the waiter stays connected. Attaching a server's first replica
+		// changes the server's replication ID, but closes no connection.
 		attachReplicas(t, s, startServers(t, f, 1)...)
 		must(t, b.Release(t.Context(), held))
 		wantQuarantine(t, "Wait", <-waited)

@@ -26,8 +26,8 @@ func TestPrimaryCutOffFromReplicasIsUnavailable(t *testing.T) {
 		s[1].Freeze()
 
 		again := held
-		// Repeat the request with a shorter TTL on a new connection, so that it writes nothing. It
-		// must still fail without a replica.
+		// Repeat the holder's request on a new connection. With a shorter TTL, the request writes
+		// nothing on the primary. It must fail anyway, since no replica answers.
 		again.TTL = time.Second
 		_, repeated := mustOpen(t, urlOf(s[0])+oneReplicaQuery).Wait(ctx, again)
 		errs := map[string]error{
@@ -56,8 +56,8 @@ func TestQuarantineStartsOnlyOnceAMajorityIsConnected(t *testing.T) {
 		b := mustOpen(t, urlOf(s[1])+shortQuarantine+"&replicas=1")
 		wantError(t, tryAcquire(t, b, "k"), "only 0 of 1 replicas")
 		weaker := mustOpen(t, urlOf(s[1])+shortQuarantine)
-		// weaker has no Replicas option. It waits until its own quarantine ends, which must not end
-		// the quarantine for b.
+		// The client weaker has no Replicas option, so its quarantine can end while no replica is
+		// connected. Wait for that. The server must still be quarantined for b afterwards.
 		mustAcquire(t, weaker, newLease(weaker, "other"))
 		attachReplicas(t, s[1], s[2])
 		wantQuarantine(t, "Acquire", tryAcquire(t, b, "k"))
@@ -106,7 +106,8 @@ func TestTooManyReplicasMakeBackendUnavailable(t *testing.T) {
 			}
 			wantError(t, err, "set replicas=2")
 		}
-		s[3].Freeze() // its connection stays in the primary's list of replicas
+		// Freeze one replica. The primary still lists it as connected.
+		s[3].Freeze()
 		mustAcquire(t, b, newLease(b, "k"))
 		if info := s[0].Look().Info(t.Context(), "replication").Val(); strings.Count(info, "state=online") != 3 {
 			t.Errorf("the lock came only when the dead connection had gone: %s", info)
@@ -120,8 +121,8 @@ func TestOpenCountsReplicasWithSameAddressOnce(t *testing.T) {
 		announcePortOf(t, s[3], s[2])
 		attachReplicas(t, s[0], s[1:]...)
 		b := mustOpen(t, urlOf(s[0])+oneReplicaQuery)
-		// Open counted the two replicas with the same address once. Acquire counts both, since both
-		// connections are alive.
+		// Two replicas have the same address, and Open counted them as one. Acquire must count them
+		// as two, since both connections are alive.
 		wantError(t, tryAcquire(t, b, "k"), "no majority of 4")
 	})
 }

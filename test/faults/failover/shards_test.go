@@ -15,9 +15,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// startTwoShards starts a cluster of two shards with replicas. It also returns the primary that
-// stores tenuresKey, the cluster-wide record of when each primary took over, and a key on the other
-// shard. That other shard keeps serving while the first is down.
+// startTwoShards starts a cluster of two shards with replicas. The result common is the primary
+// that stores tenuresKey, the cluster-wide record of when each primary took over. The result key
+// belongs to the other shard, which keeps serving while common is down.
 func startTwoShards(t *testing.T, f redistest.Flavour) (c *redistest.Cluster, common *redistest.Server, key string) {
 	c = redistest.StartCluster(t, f, 2, 2, "--cluster-require-full-coverage", "no")
 	common = c.Owner(tenuresKey)
@@ -133,7 +133,9 @@ func TestSilentShardDelaysNeitherAQuarantineNorClose(t *testing.T) {
 		opened, err := redis.Open(ctx, nil, c.URL()+shortQuarantine+"&read_timeout=1h")
 		must(t, err)
 		b := opened.(*redis.Backend)
-		_, err = b.Inspect(ctx, key) // go-redis may ask any node before its first command
+		// Send a command before the shard is frozen, since go-redis may contact any node before its
+		// first command.
+		_, err = b.Inspect(ctx, key)
 		must(t, err)
 		common.Freeze()
 		defer common.Thaw()
@@ -164,7 +166,7 @@ func TestNewClientRefillsTheCommonRecord(t *testing.T) {
 }
 
 // On Redis 8, an atomic slot move makes both shards look promoted, but changes only the source
-// shard's replication ID. Only the source must be quarantined.
+// shard's replication ID. The source must be quarantined, and the other shard must not.
 func TestAtomicMoveQuarantinesOnlyItsSource(t *testing.T) {
 	effort.Full(t, "resharding of Redis")
 	t.Parallel()

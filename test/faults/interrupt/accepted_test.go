@@ -10,8 +10,9 @@ import (
 )
 
 // An acceptedGap is a known limitation: a situation in which a key may stay locked for one TTL
-// although nobody holds it. It excuses no other failure. It is recognized by what happened in the
-// run, and not by request numbers, which vary with jitter and scheduling.
+// although nobody holds it. Any other failure in such a run still counts. The function applies
+// recognizes the situation by what happened in the run. It does not use request numbers, which vary
+// with jitter and scheduling.
 type acceptedGap struct {
 	name    string
 	applies func(*run) bool
@@ -28,9 +29,9 @@ var acceptedGaps = []acceptedGap{
 		return slices.Contains(r.unconfirmedCalls, "Unlock") || slices.Contains(r.unconfirmedCalls, "Close")
 	}},
 
-	// Redis can't reject a late acquire for ever. The tombstone that marks a released owner
-	// expires, and a lease that expires leaves none. The late grant then blocks the key as a
-	// crashed holder would.
+	// Redis can reject a late acquire only while it has a tombstone for the owner. The tombstone of
+	// a released lease expires, and an expired lease leaves no tombstone. A later acquire is
+	// granted, and blocks the key as a crashed holder would.
 	{"an acquire arrives over a term late", func(r *run) bool {
 		late := r.wire.mostDelayedArrival()
 		return r.sc.store.onRedis() && strings.HasSuffix(late.duringCall, "Hold") && late.delay > ttl
@@ -69,9 +70,9 @@ var acceptedGaps = []acceptedGap{
 	}},
 }
 
-// expiredInAnOutage reports whether a hold has expired while two requests in a row timed out. That
-// is an outage of over two seconds, and the first lease after a hand-over lasts only two seconds: see
-// passedTerm in package redis.
+// expiredInAnOutage reports whether a hold has expired while two requests in a row timed out. Such
+// a loss is expected: the two timeouts take over two seconds, and the first lease after a hand-over
+// lasts only two seconds (see passedTerm in package redis).
 func (r *run) expiredInAnOutage(err error) bool {
 	lost, ok := errors.AsType[*mutex.LostError](err)
 	p := r.wire.plan
@@ -79,8 +80,8 @@ func (r *run) expiredInAnOutage(err error) bool {
 }
 
 // importLostTwoNodes reports whether an Import has failed after faults on two nodes of a quorum. If
-// one has missed the Export and another fails during the Import, no majority is left: see
-// doc/dev/parts/quorum.md.
+// one node has missed the Export and another node fails during the Import, the remaining nodes are
+// no majority: see doc/dev/parts/quorum.md.
 func (r *run) importLostTwoNodes(call string, err error) bool {
 	_, onQuorum := errors.AsType[*backend.QuorumError](err)
 	if r.wire == nil || call != "Import" || !onQuorum || !errors.Is(err, mutex.ErrLost) {

@@ -241,7 +241,8 @@ func (r *run) exerciseRedislock(client *redislock.Client) {
 		tokens[key] = l.FencingToken(key)
 	}
 	believes := claimUntil(term.get, tokens)
-	believes.renewed = tokens[keys[0]] != 0 // only a session gives tokens
+	// Only a lock that is backed by a session has a token, and a session renews its lease.
+	believes.renewed = tokens[keys[0]] != 0
 	c := r.enterCriticalSection("the program", believes)
 	time.Sleep(shortWork / 2)
 	asked := time.Now()

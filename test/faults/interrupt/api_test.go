@@ -46,8 +46,9 @@ var withoutRow = map[string][]string{
 	},
 }
 
-// Some test program (row) must use each exported function and method of package mutex and the
-// adapters, and each function of the root module that creates a backend or a layer.
+// Each entry point must be used by a test program (row). The entry points are the exported
+// functions and methods of package mutex and the adapters, and the functions of the root module
+// that create a backend or a layer.
 func TestEachEntryPointHasATestProgram(t *testing.T) {
 	effort.Full(t, "the list of entry points")
 	api := loadAPI(t)
@@ -114,7 +115,8 @@ type publicAPI struct {
 	backend  *types.Interface
 }
 
-// loadAPI finds the packages by their folders, so that it also finds a new one.
+// loadAPI loads the public packages. It finds them with go list, so that a new package is included
+// automatically.
 func loadAPI(t *testing.T) publicAPI {
 	var public []string
 	for _, name := range goList(t, "-C", rootDir, "./...", modulePrefix+"adapters/...") {
@@ -194,8 +196,8 @@ func exportedFuncs(p *types.Package) (all []*types.Func) {
 	return slices.DeleteFunc(all, func(f *types.Func) bool { return !f.Exported() })
 }
 
-// isGetter reports whether f is a method without arguments whose last result is neither an error
-// nor a bool, and so is not the outcome of a request.
+// isGetter reports whether f is a method that takes no arguments, and whose last result is neither
+// an error nor a bool. A result of either type could be the outcome of a request.
 func isGetter(f *types.Func) bool {
 	s := f.Signature()
 	if s.Recv() == nil || s.Params().Len() > 0 || s.Results().Len() == 0 {
@@ -215,9 +217,9 @@ func (a publicAPI) makesBackend(f *types.Func) bool {
 	return types.Implements(first, a.backend) || first.String() == modulePrefix+"backend.Middleware"
 }
 
-// usedIn returns a predicate that reports whether any of the named files refers to a function. A
-// method of a hold also counts if it belongs to the interface handle, through which the rows call
-// it.
+// usedIn returns a predicate that reports whether any of the named files refers to a function. The
+// rows call the methods of a hold through the interface type handle, so a hold's method also counts
+// as used if handle declares it.
 func (a publicAPI) usedIn(t *testing.T, names []string) func(*types.Func) bool {
 	var files []*ast.File
 	for _, name := range must(filepath.Glob("*_test.go")) {

@@ -44,7 +44,8 @@ func (t batchingTap) Probe(ctx context.Context, keys []string) ([]backend.Stamp,
 	return intercept(ctx, t.tap, "probe", backend.Lease{Key: keys[0]}, func() ([]backend.Stamp, error) { return backend.Resolve(t.b).Probe(ctx, keys) })
 }
 
-// resultsOrError returns the results, or err for each of n leases.
+// resultsOrError returns results if err is nil. Otherwise it returns n results that all have the
+// error err.
 func resultsOrError(results []backend.Result, n int, err error) []backend.Result {
 	if err != nil {
 		return slices.Repeat([]backend.Result{{Err: err}}, n)

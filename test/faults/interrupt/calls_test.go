@@ -234,7 +234,8 @@ func prepareHold(wait func(*run), end func(*run, *mutex.Hold, *claim)) func(*run
 	}
 }
 
-// awaitRenewalInFlight returns while the first renewal is on its way.
+// awaitRenewalInFlight waits until the first renewal has been sent, and returns before it reaches
+// the server.
 func awaitRenewalInFlight(r *run) {
 	select {
 	case <-r.renewing:
@@ -279,8 +280,9 @@ func exportAndImport(r *run, h *mutex.Hold, c *claim) {
 			r.failf("the hold did not go on after a failed Export: %v", h.Err())
 		}
 		r.leaveCriticalSection(c)
-		// The failed Export may still have parked the key (left it locked for exportTime). Only a
-		// successful release frees it sooner, and with MinHold, Unlock sends no release.
+		// The failed Export may still have parked the key (left it locked for exportTime), and only
+		// a successful release frees it sooner. So allow the key to stay locked if a fault made
+		// Unlock fail, or if MinHold is set, since Unlock then sends no release.
 		if r.unlock(h) != nil && r.anyHappened(&r.messageFaultAt, &r.outageAt, &r.panickedAt, &r.goexitAt) || r.sc.minHold {
 			r.allowLockedUntil(time.Now().Add(exportTime))
 		}
@@ -337,7 +339,9 @@ func prepareRevoke(r *run) func(*run) {
 		if err == nil && victim.Err() == nil {
 			r.failf("Revoke returned nil, but the victim still relies on its hold")
 		}
-		if err != nil { // the key may have been revoked anyway, for the rest of its term
+		// A failed Revoke may have taken effect anyway. The key then stays locked for the rest of
+		// its term.
+		if err != nil {
 			r.allowLockedUntil(time.Now().Add(ttl))
 		}
 		r.dropClaim(c)

@@ -10,7 +10,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// timingSlack covers a few round trips, and the random pauses between them.
+// timingSlack is the tolerance of the timing checks. It allows for a few round trips, and for the
+// random pauses between them.
 const timingSlack = 500 * time.Millisecond
 
 // checkState is what the checks remember. run.mu guards it.
@@ -23,8 +24,11 @@ type checkState struct {
 	// lock.
 	mayStayLockedUntil time.Time
 
-	mustStayLocked   map[string]func() bool // reports whether MinHold still has to keep each key
-	entered          bool                   // the program has had the lock
+	// mustStayLocked maps a key to a function that reports whether MinHold still has to keep the
+	// key locked.
+	mustStayLocked map[string]func() bool
+
+	entered          bool // the program has had the lock
 	maxTokenByKey    map[string]backend.Token
 	inUseUntil       time.Time // when the last intended use of the lock ends
 	unconfirmedCalls []string  // the public calls whose error has left the outcome unknown
@@ -61,8 +65,11 @@ func (r *run) beginOwnerCall(verb string, l backend.Lease) (done func()) {
 type callKind int
 
 const (
-	failsIfHeld     callKind = 1 << iota // the call returns ErrHeld if somebody else has the lock
-	waitsForBackend                      // the call waits for the backend until it has the lock
+	failsIfHeld callKind = 1 << iota // the call returns ErrHeld if somebody else has the lock
+
+	// waitsForBackend means that the call waits out an outage of the backend, as long as it does
+	// not have the lock yet.
+	waitsForBackend
 
 	// uncheckedResult turns off the checks of errors and timing, for a call that imitates another
 	// library or uses another context.
@@ -87,7 +94,7 @@ func (r *run) call(name string, m callKind, f func() error) (err error) {
 		switch {
 		case p != nil && p != error(errPanic):
 			r.failf("%s panics: %v", name, p)
-		case !returned: // the call has passed the panic or the Goexit on
+		case !returned: // as expected, the injected panic or Goexit has reached the caller
 		case !panicked && r.anyHappened(&r.panickedAt):
 			r.failf("%s swallowed a panic, and returned %v", name, err)
 		case m&uncheckedResult == 0:
@@ -143,7 +150,8 @@ func (r *run) describeWrongError(m callKind, err error) string {
 		return "but nobody else wants the lock"
 	case held && m&failsIfHeld == 0 && !cancelled && !closed:
 		return "but it should wait for the lock"
-	// The client can't know that a copy of its release has freed the key.
+	// Accept ErrLost after a duplicated request: the client can't know that the duplicate of its
+	// own release has freed the key.
 	case lost && !r.duplicatedAt.IsZero():
 	case lost && r.outageAt.IsZero() && r.panickedAt.IsZero():
 		return "but the backend was never unavailable for a term"
@@ -153,16 +161,17 @@ func (r *run) describeWrongError(m callKind, err error) string {
 		return "but the backend always answered"
 	case m&waitsForBackend != 0 && r.goexitAt.IsZero() && !r.entered && !held && !cancelled && !closed:
 		return "but it should wait for the backend, or name what ended the wait"
-	// Any other error means that no answer came, which is possible only after a network fault.
+	// Any other error means that the backend did not answer. That is wrong unless a network fault
+	// was injected.
 	case !cancelled && !closed && !held && !lost && !faultyNet:
 		return "which names no known cause"
 	}
 	return ""
 }
 
-// checkReturnedPromptly checks that a call returned soon after its context was cancelled or, if it
-// acquires a lock, after its session was closed. It allows an extra second during an outage and in
-// TestSearch, where a release may wait that long for a reply.
+// checkReturnedPromptly checks that a call returned soon after its context was cancelled. A call
+// that acquires a lock must also return soon after its session was closed. During an outage and in
+// TestSearch the limit is a second longer, since a release may wait a second for its reply.
 func (r *run) checkReturnedPromptly(name string, m callKind, began time.Time) {
 	limit := timingSlack
 	if r.anyHappened(&r.outageAt) || r.wire != nil {
@@ -196,8 +205,8 @@ type claim struct {
 	renewed bool
 }
 
-// claimUntil returns the claim of a caller that is never told of a loss, and so relies on the clock
-// alone.
+// claimUntil returns a claim that lasts until the time that until returns. It is for a caller that
+// is never notified of a loss, and so relies on the clock alone.
 func claimUntil(until func() time.Time, tokens map[string]backend.Token) claim {
 	err := func() error {
 		if time.Now().Before(until()) {
@@ -254,8 +263,8 @@ func (r *run) leaveCriticalSection(c *claim) {
 	r.dropClaim(c)
 }
 
-// dropClaim ends a critical section without checking that the lock is still held, as is needed
-// after Export or Revoke.
+// dropClaim ends a critical section without checking that the lock is still held. That check does
+// not apply after Export or Revoke.
 func (r *run) dropClaim(c *claim) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -263,7 +272,8 @@ func (r *run) dropClaim(c *claim) {
 	r.inUseUntil = latest(r.inUseUntil, time.Now())
 }
 
-// checkClaim checks that the caller has all that it asked for, unless it was told of a loss.
+// checkClaim checks that the caller got as many keys as it asked for. Unless the caller was told of
+// a loss, it also checks that the backend still keeps those keys.
 func (r *run) checkClaim(c *claim) {
 	if len(c.tokens) != c.keysWanted {
 		r.failf("%s asked for %d keys and got nil, but has %v", c.who, c.keysWanted, c.tokens)
@@ -291,9 +301,11 @@ func (r *run) checkClaim(c *claim) {
 	}
 	for key, token := range c.tokens {
 		validity := time.Until(c.until())
-		// A session may reserve tokens for a hand-over, so the stored one can be larger.
+		// The stored token may be larger than the caller's, since a session may reserve tokens for
+		// a hand-over.
 		keeps := func(i backend.Inspection) bool {
-			hasToken := i.Token >= token || r.wire != nil // TestSearch also has stores without tokens
+			// Skip the token check in TestSearch, since some of its stores have no tokens.
+			hasToken := i.Token >= token || r.wire != nil
 			return i.Held && hasToken && (i.Left >= validity || c.renewed)
 		}
 		if n := r.countStoresWhere(key, keeps); n == 0 || n < len(r.views) && !c.oneStoreSuffices {
@@ -311,8 +323,8 @@ func (r *run) expectMinHold(c claim, since time.Time) {
 			continue
 		}
 		r.expectLockedUntil(key, since.Add(minHold-timingSlack), func() bool {
-			// A closed session renews nothing. Unless the backend supports Park, the key then stays
-			// locked for only one term.
+			// A closed session renews nothing. So if the backend does not support Park, the key may
+			// become free after one term.
 			return r.anyHappened(&r.outageAt, &r.panickedAt, &r.goexitAt, &r.exportedAt) || !r.sc.park && r.anyHappened(&r.closedAt) && !time.Now().Before(withoutRenewal)
 		})
 	}
@@ -328,7 +340,7 @@ func (r *run) noteGrant() {
 	r.lastGrantAt = time.Now()
 }
 
-// allowLockedUntil lets the lock stay locked until the given time.
+// allowLockedUntil tells the checks that the keys may stay locked until the given time.
 func (r *run) allowLockedUntil(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -353,9 +365,9 @@ func (r *run) expectLockedUntil(key string, until time.Time, excused func() bool
 	})
 }
 
-// checkOthersCanLock checks that another process gets the whole lock within a time limit. When it
-// is called, a hung goroutine holds some of the keys, and the program holds others while it waits
-// for that goroutine.
+// checkOthersCanLock checks that another process gets all keys of the lock within a time limit. At
+// the start, a hung goroutine holds some of the keys. The program holds other keys, and waits for
+// the keys of the hung goroutine.
 func (r *run) checkOthersCanLock() {
 	time.Sleep(time.Second)
 	const limit = 2*maxHold + outageLength + 2*ttl
@@ -413,10 +425,13 @@ func (r *run) checkNextCallerCanLock() {
 	r.stopFaults()
 	r.wire.flush()
 	if len(r.lockedKeys(r.row.lock.keys)) == 0 {
-		r.markInUseUntil(time.Now()) // only the wait that follows counts as a gap
+		// All keys are free, so don't count the time so far as a gap. Only the next caller's wait
+		// counts.
+		r.markInUseUntil(time.Now())
 	}
 
-	// Allow for the longest delay, since the duration of a Park starts when its request arrives.
+	// Add the longest delay of any request to the limit. A Park lasts from the arrival of its
+	// request, so a delayed Park ends later by that delay.
 	limit := ttl + r.wire.mostDelayedArrival().delay + timingSlack
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
@@ -432,7 +447,8 @@ func (r *run) checkNextCallerCanLock() {
 // checkNothingLeft checks that all keys become free while the session stays open. They must be free
 // at once if all releases could reach the backend, and otherwise within a term.
 func (r *run) checkNothingLeft() {
-	for { // a fault may strike a background step meanwhile, and move the deadline
+	// Loop, since a fault may hit a background step during the wait, which moves the deadline.
+	for {
 		if !r.returnsInTime("a contender", r.backgroundTasks.Wait) {
 			return
 		}
@@ -458,11 +474,12 @@ func (r *run) wasInjected() bool {
 	return r.injected
 }
 
-// keysFreeBy is when all keys must be free, given that all callers are done and the backend
-// answers.
+// keysFreeBy returns the time by which all keys must be free. It assumes that all callers have
+// finished, and that the backend answers.
 func (r *run) keysFreeBy() time.Time {
 	deadline := time.Now()
-	// After Close, nobody releases the contender's lease when its short MinHold ends.
+	// If the session was closed, nobody releases the contender's lease when its short MinHold ends.
+	// So allow a TTL for that lease to expire.
 	abandoned := r.sc.minHold && r.sc.contention == otherGoroutineContends && r.anyHappened(&r.closedAt)
 	if abandoned || r.anyHappened(&r.messageFaultAt, &r.outageAt, &r.panickedAt, &r.goexitAt) {
 		deadline = deadline.Add(ttl)
@@ -470,13 +487,14 @@ func (r *run) keysFreeBy() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	kept := r.mayStayLockedUntil
-	if r.fault.fate == requestLate { // a delayed request keeps the key that much longer
+	// A request that was delayed by the outage keeps the key locked for up to outageLength longer.
+	if r.fault.fate == requestLate {
 		kept = kept.Add(outageLength)
 	}
 	return latest(deadline, kept).Add(timingSlack)
 }
 
-// lockedKeys returns those of keys that no other process could get now.
+// lockedKeys filters keys, and returns the keys that no other process could acquire now.
 func (r *run) lockedKeys(keys []string) []string {
 	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
 		isFree := func(i backend.Inspection) bool { return !i.Held && !i.Revoked && !i.Parked }
@@ -484,7 +502,7 @@ func (r *run) lockedKeys(keys []string) []string {
 	})
 }
 
-// countStoresWhere counts the stores in which ok is true of key.
+// countStoresWhere counts the stores in which ok returns true for key on a majority of the nodes.
 func (r *run) countStoresWhere(key string, ok func(backend.Inspection) bool) (n int) {
 	for _, v := range r.views {
 		if v.majority(key, ok) {
@@ -497,7 +515,8 @@ func (r *run) countStoresWhere(key string, ok func(backend.Inspection) bool) (n 
 // A storeView inspects the nodes of one store directly.
 type storeView []backend.Inspector
 
-// majority reports whether ok is true of key on most nodes.
+// majority inspects key on each node, and reports whether ok returns true for more than half of the
+// nodes.
 func (v storeView) majority(key string, ok func(backend.Inspection) bool) bool {
 	n := 0
 	for _, node := range v {

@@ -23,7 +23,7 @@ type step struct {
 }
 
 const (
-	functionStep = "function" // the caller's function
+	functionStep = "function" // the function that the program runs under the lock
 	pauseStep    = "pause"    // a wait: time passes between two other events
 )
 
@@ -33,10 +33,14 @@ func (s step) String() string { return fmt.Sprintf("%s-%d", s.verb, s.n) }
 type faultTiming int
 
 const (
-	beforeStep          faultTiming = iota // just before the step takes effect
-	afterStep                              // just after the step; the reply still arrives
-	afterStepUnanswered                    // just after the step, which returns ctx's error, if any
-	midPause                               // in the middle of a pause
+	beforeStep faultTiming = iota // just before the step takes effect
+	afterStep                     // just after the step; the reply still arrives
+
+	// afterStepUnanswered is just after the step has taken effect. If ctx has ended, the step then
+	// returns ctx's error instead of its reply.
+	afterStepUnanswered
+
+	midPause // in the middle of a pause
 )
 
 // A fault is one way to interrupt a step.
@@ -133,8 +137,9 @@ func (r *run) startOutageAndGiveUp() {
 	})
 }
 
-// step runs and records do, which is one backend call or the caller's function. It injects the
-// run's fault if the fault targets this step, and reports whether the caller may drop the reply.
+// step runs the function do, and records it as a step. A step is one backend call, or the function
+// that the program runs under the lock. If the run's fault targets this step, step injects the
+// fault. It reports whether its caller may drop the reply.
 func (r *run) step(verb string, l backend.Lease, do func() error) (drop bool) {
 	s, f := r.nextStep(verb)
 	if f.fate != delivered {
@@ -154,8 +159,9 @@ func (r *run) step(verb string, l backend.Lease, do func() error) (drop bool) {
 	return f.when == afterStepUnanswered
 }
 
-// nextStep numbers a new step, and returns it with the fault to inject. That is the zero fault
-// unless the step is the run's target. Steps before the program begins have the number zero.
+// nextStep numbers a new step, and returns the step and the fault to inject into it. If the step is
+// not the run's target, the fault is the zero value. Steps that occur before the program begins
+// have the number zero.
 func (r *run) nextStep(verb string) (step, fault) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -184,8 +190,9 @@ func (r *run) recordStep(s step) {
 	}
 }
 
-// injectInPause injects the fault while the program is waiting between two steps. Waits inside
-// package mutex can't be intercepted, so it uses the times that the fault-free run recorded.
+// injectInPause injects the fault while the program is waiting between two steps. The test can't
+// intercept a wait inside package mutex, so it times the injection by when that wait occurred in
+// the run without faults.
 func (r *run) injectInPause() {
 	p := r.target
 	at := map[faultTiming]time.Duration{beforeStep: p.end - time.Microsecond, afterStep: p.end, midPause: (p.begin + p.end) / 2}

@@ -17,8 +17,9 @@ import (
 
 var allScenarios = flag.Bool("all", false, "inject faults in all scenarios, which takes minutes under -race")
 
-// defaultScenarios get faults without -all. Outside "make long", only the first of them does. All
-// other scenarios still run once without a fault.
+// defaultScenarios are the scenarios into which "make long" injects faults if the flag -all is not
+// set. At lower levels of effort, only the first entry gets faults. Every other scenario still runs
+// once without a fault.
 var defaultScenarios = []scenario{
 	{nodes: 1, contention: otherProcessContends, minHold: true, park: true},
 	{nodes: 1, contention: noContender, park: true},
@@ -45,7 +46,8 @@ func getsFaults(row row, sc scenario) bool {
 }
 
 func TestInterrupt(t *testing.T) {
-	// The heap is small, and by default collecting it takes a quarter of the time.
+	// Collect garbage less often. The heap is small, and by default collecting it takes a quarter
+	// of the run time.
 	previous := debug.SetGCPercent(800)
 	t.Cleanup(func() { debug.SetGCPercent(previous) })
 	for _, row := range slices.Concat(rows, readerRows) {
@@ -82,7 +84,8 @@ func scenariosFor(row row) (list []scenario) {
 			}
 		}
 	}
-	// Keep only a few scenarios. The others would cost a step for each slot, and show nothing new.
+	// For a large semaphore, keep only a few scenarios. The omitted scenarios would take a step for
+	// each slot, and test nothing new.
 	if len(row.lock.keys) == largeSemaphoreSize {
 		list = slices.DeleteFunc(list, func(sc scenario) bool {
 			return !sc.batch || sc.contention != noContender && (sc.contention != otherProcessContends || sc.nodes > 1)
@@ -112,8 +115,8 @@ func interruptEachStep(t *testing.T, row row, sc scenario) {
 	}
 }
 
-// runWithFault runs a row with one fault. Random pauses and the order of goroutines vary the steps
-// a little, so it may take several runs to reach the step.
+// runWithFault runs a row, and injects the fault f at step s. If s does not occur, it repeats the
+// run a few times, since random pauses and the order of goroutines vary the steps a little.
 func runWithFault(t *testing.T, row row, sc scenario, s step, f fault) {
 	const attempts = 5
 	for range attempts {

@@ -102,7 +102,9 @@ func (l lockSpec) claim(h handle) claim {
 // works on a store without tokens.
 func (r *run) claimOf(h handle) claim {
 	c := r.row.lock.claim(h)
-	if r.wire != nil && r.sc.store.plain && len(c.tokens) == 0 { // a group holds all of its keys
+	// Without tokens, claim can't tell which keys are held. A group holds all of its keys, so claim
+	// them all.
+	if r.wire != nil && r.sc.store.plain && len(c.tokens) == 0 {
 		for _, key := range r.row.lock.keys {
 			c.tokens[key] = 0
 		}
@@ -136,7 +138,8 @@ func (r *run) work(ctx context.Context, c *claim, d time.Duration) {
 	sleep.For(ctx, d)
 }
 
-// hold makes a call that returns a handle, works under it, and unlocks it.
+// hold makes a public call that acquires a lock and returns its handle. It then runs a short
+// critical section, and unlocks.
 func (r *run) hold(name string, m callKind, get func() (handle, error)) {
 	var h handle
 	if r.call(name, m, func() (err error) { h, err = get(); return err }) != nil {
@@ -152,7 +155,8 @@ func (r *run) unlock(h handle) error {
 	return r.call("Unlock", 0, func() error { return h.Unlock(r.ctx) })
 }
 
-// do makes a call that runs a function under the lock. The function works for d.
+// do makes a public call, such as Do, that runs a callback under the lock. The callback sleeps for
+// d.
 func (r *run) do(name string, m callKind, d time.Duration, call func(f func(context.Context) error) error) {
 	ran := false
 	f := func(ctx context.Context) error {
@@ -167,7 +171,8 @@ func (r *run) do(name string, m callKind, d time.Duration, call func(f func(cont
 	}
 }
 
-// handleOf returns the lock under which a function runs.
+// handleOf returns the Hold or Holds that is stored in ctx, the context of a function that runs
+// under a lock.
 func handleOf(ctx context.Context) handle {
 	if hs := mutex.HoldsFromContext(ctx); hs != nil {
 		return hs

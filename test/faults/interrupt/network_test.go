@@ -64,8 +64,8 @@ func (n *network) cut() {
 	n.down = true
 }
 
-// restore ends the outage. The late requests arrive first and in order, as backend.Backend
-// promises.
+// restore ends the outage. It first delivers the delayed requests in order, since backend.Backend
+// promises that they take effect before later calls.
 func (n *network) restore() {
 	n.mu.Lock()
 	late := n.lateDeliveries
@@ -102,8 +102,8 @@ func (n *network) isDown() bool {
 	return n.down
 }
 
-// remoteNode is a memory node behind a network. Like Redis, it limits terms, and counts the term of
-// a late request from its arrival.
+// remoteNode is a memory backend behind a simulated network. Like Redis, it has a maximum TTL, and
+// it starts the term of a delayed request when the request arrives.
 type remoteNode struct {
 	net  *network
 	node *memory.Backend
@@ -180,7 +180,8 @@ func (k remoteNode) Park(ctx context.Context, l backend.Lease, d time.Duration, 
 
 func (k remoteNode) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if err := backend.ValidateTransfer(from, to); err != nil {
-		return backend.Lease{}, err // so the empty leases that CanTransfer passes cause no request
+		// Fail without sending a request. CanTransfer passes empty leases, which end here.
+		return backend.Lease{}, err
 	}
 	return send(ctx, k, "transfer", to, func(ctx context.Context, to backend.Lease) (backend.Lease, error) {
 		return k.node.Transfer(ctx, from, to)

@@ -59,8 +59,9 @@ func onEachStore(t *testing.T, f func(t *testing.T, store jobStore, replicated b
 	}
 }
 
-// startJobHost starts a simulated process. If before is not nil, it is called before each call of
-// the backend, and can fail that call. The process ends with the test, or when exit is called.
+// startJobHost starts a simulated process. The hook before, if not nil, runs ahead of each backend
+// call, and fails the call by returning an error. The process ends with the test, or when exit is
+// called.
 func startJobHost(t *testing.T, b backend.Backend, o mutex.Options, before func(backend.Call) error) (s *mutex.Session, exit func()) {
 	if before != nil {
 		b = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {

@@ -46,8 +46,8 @@ var plantedFaults = []plantedFault{
 	},
 }
 
-// Each planted fault is an edit of the source that reintroduces a bug, and only "make long" runs
-// them. This quick test checks that the code that they edit still exists.
+// Each planted fault is a source edit that reintroduces a bug. Only "make long" runs the edited
+// code, so this quick test checks that each edit still matches the source.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
 	for _, f := range plantedFaults {
 		t.Run(f.name, func(t *testing.T) { plant.Overlay(t, f.edit) })

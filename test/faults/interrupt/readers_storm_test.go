@@ -86,7 +86,7 @@ func (f remoteTable) Swap(ctx context.Context, key, version string, data []byte)
 type storm struct {
 	t          *testing.T
 	faultsOver atomic.Bool
-	down       atomic.Bool // the store restarts
+	down       atomic.Bool // true while the store restarts
 
 	mu          sync.Mutex
 	activeHolds map[*mutex.Hold]bool // true for a writer's hold

@@ -15,9 +15,13 @@ import (
 )
 
 const (
-	ttl          = 10 * time.Second
-	maxTTL       = 15 * time.Second
-	minHold      = 22 * time.Second // more than maxTTL, so it takes a park or several renewals
+	ttl    = 10 * time.Second
+	maxTTL = 15 * time.Second
+
+	// minHold exceeds maxTTL, so keeping a key locked that long requires a Park or several
+	// renewals.
+	minHold = 22 * time.Second
+
 	exportTime   = 22 * time.Second // how long an exported hold is kept; also more than maxTTL
 	maxHold      = 12 * time.Second // used only in scenarios in which a goroutine hangs
 	outageLength = 15 * time.Second // longer than a term, and well within Options.Patience
@@ -50,7 +54,7 @@ const (
 // A scenario is the setting in which a row runs.
 type scenario struct {
 	store      *store // set only in TestSearch; nil for in-memory nodes
-	nodes      int    // 1 is the memory backend, and more are a quorum
+	nodes      int    // 1 selects a single memory backend, and a larger number a quorum
 	contention contention
 	minHold    bool
 	park       bool
@@ -111,7 +115,8 @@ type run struct {
 	currentCall                 string // the public call that the program is in
 	checkState
 
-	// When each thing happened to the session; zero if it did not.
+	// These fields record when each event first happened to the session. They are zero for events
+	// that did not happen.
 	cancelledAt, closedAt, panickedAt, goexitAt, messageFaultAt, duplicatedAt, outageAt, exportedAt time.Time
 }
 
@@ -149,7 +154,8 @@ func (r *run) execute() {
 	r.mu.Lock()
 	r.programEnded, r.programDuration = true, time.Since(r.programStart)
 	r.mu.Unlock()
-	r.cancel() // callers cancel too, so background work must not depend on the context
+	// Cancel the context, as a real caller would. Background work must not depend on it.
+	r.cancel()
 	if r.wire != nil {
 		r.checkNextCallerCanLock()
 	}
@@ -170,7 +176,8 @@ func (r *run) startStores() {
 	r.views = []storeView{all}
 }
 
-// returnsInTime reports whether f returns, and fails the run if it does not.
+// returnsInTime calls f, and reports whether f returns within hangLimit. If it does not, the run
+// fails.
 func (r *run) returnsInTime(what string, f func()) bool {
 	done, finish := context.WithCancel(context.Background())
 	go func() {
@@ -244,8 +251,8 @@ func (r *run) otherProcess() *mutex.Session {
 	})
 }
 
-// singleStoreProcess returns the session of another process, without faults. If the scenario uses
-// package move, that process may use only the old or only the new store.
+// singleStoreProcess returns the session of another process, without faults. If the store has
+// openSingleStore, that process uses just one of the two stores of package move.
 func (r *run) singleStoreProcess() *mutex.Session {
 	if r.wire == nil || r.sc.store.openSingleStore == nil {
 		return r.otherProcess()
@@ -285,12 +292,13 @@ func (r *run) atEnd(closeIt func(context.Context) error) {
 // contenderKey is the key that marks the context of the contender.
 type contenderKey struct{}
 
-// startContenders returns when the contenders hold the lock or wait for it. In a race it returns at
-// once.
+// startContenders starts the contenders, and returns when they hold the lock or wait for it. In the
+// scenarios aheadInRace and behindInRace it returns at once.
 func (r *run) startContenders() {
 	start := func(s *mutex.Session) { r.backgroundTasks.Go(func() { r.contend(s) }) }
 	rival := r.singleStoreProcess
-	// In these rows, the process that exports the lock already uses singleStoreProcess.
+	// In rows that import a lock, the exporting process already uses singleStoreProcess, so the
+	// rival uses otherProcess.
 	if r.row.imports {
 		rival = r.otherProcess
 	}
@@ -310,12 +318,14 @@ func (r *run) startContenders() {
 	time.Sleep(shortWork / 2)
 }
 
-// contend takes a part of the lock, so that the program can't have it, and gives it back.
+// contend locks enough of the lock's keys to block the program, and later unlocks them.
 func (r *run) contend(s *mutex.Session) {
 	ctx := context.WithValue(context.Background(), contenderKey{}, true)
 	var o mutex.LockOptions
 	if r.sc.minHold {
-		o.MinHold = 4 * shortWork // the session's MinHold would only add a long wait
+		// Give the contender a short MinHold. The session's long MinHold would only make the
+		// program wait longer.
+		o.MinHold = 4 * shortWork
 	}
 	h, err := r.row.lock.takePart(ctx, s, o)
 	if err != nil {
@@ -337,7 +347,7 @@ func (r *run) contend(s *mutex.Session) {
 	_ = h.Unlock(ctx)
 }
 
-// noteEvent records when something first happened.
+// noteEvent logs an event, and stores the current time in *when, unless *when is set already.
 func (r *run) noteEvent(when *time.Time, what string) {
 	r.logf("* %s", what)
 	r.mu.Lock()

@@ -84,7 +84,7 @@ func scenariosOnWire(s *store, row row) []scenario {
 			list = append(list, with(c))
 		}
 		return list
-	case row.prepare != nil: // somebody has the lock already
+	case row.prepare != nil: // the row's set-up has already acquired the lock
 		return []scenario{with(otherProcessContends)}
 	case row.name == "TryHold":
 		kept := with(aheadInRace)
@@ -142,8 +142,8 @@ type failure struct {
 }
 
 // maxFailures limits how many failures a cell reports, since further failures mostly repeat the
-// first. Failed checks and long gaps are counted separately. The search goes on after long gaps,
-// which might hide something worse.
+// first. The limit applies separately to failed checks and to long gaps. Long gaps don't stop the
+// search, since it might still find a worse failure.
 const maxFailures = 3
 
 // resultPrefix begins the line with a child's result.
@@ -192,8 +192,8 @@ func search(t *testing.T, row row, sc scenario) cellResult {
 	return s.cellResult
 }
 
-// visit runs plan p, and then all plans that differ from it at a choice whose index is at least
-// from.
+// visit runs plan p. It then visits all plans that branch off from that run, skipping the run's
+// choices before the index from.
 func (s *searcher) visit(p plan, from int) {
 	if s.failedRuns >= maxFailures {
 		return
@@ -231,9 +231,9 @@ func mishapsAfter(p plan) []mishap {
 	return mishaps
 }
 
-// followsLastFault reports whether the last request in choices directly follows the last faulty
-// request of p, either overall or on the same server. Only such a request gets a second fault. It
-// returns true if p is empty.
+// followsLastFault reports whether the last request in choices was sent directly after the request
+// of p's last fault, either among all requests or among those to the same server. The search
+// injects a second fault only into such a request. followsLastFault returns true if p is empty.
 func followsLastFault(p plan, choices []choice) bool {
 	if len(p) == 0 {
 		return true

@@ -32,7 +32,8 @@ var sequenceRows = []row{
 		onlyStores: []string{"redis", "redis-resending", "redis7", "unordered", "plain", "plain-resending", "plain7", "cas"}},
 }
 
-// holdTwice asks for the lock again, whether the first call has got it or has given up.
+// holdTwice calls Hold twice. The second call must succeed, whether the first call got the lock or
+// gave up.
 func holdTwice(r *run) {
 	r.hold("Hold", waitsForBackend, func() (handle, error) { return r.s.Mutex(key).Hold(r.ctx) })
 	ctx := context.Background()
@@ -69,8 +70,9 @@ func renewAndUnlockLate(r *run, h *mutex.Hold, c *claim) {
 	r.call("Unlock", uncheckedResult, func() error { return h.Unlock(r.ctx) })
 }
 
-// acquireAfterRelease imitates a layer that has undone a grant and then gets the same Acquire
-// again. The backend may refuse, but a late copy of the release must not free the new grant.
+// acquireAfterRelease imitates a layer that releases a grant to undo it, and then repeats the same
+// Acquire. The backend may refuse the second Acquire. If it grants it, a delayed duplicate of the
+// release must not free the new grant.
 func acquireAfterRelease(r *run) {
 	want := backend.Lease{Key: key, Owner: rand.Text(), TTL: ttl, Start: time.Now()}
 	acquire := func() (got backend.Lease, err error) {

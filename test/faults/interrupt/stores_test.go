@@ -88,7 +88,8 @@ func (s *store) runsRow(row row) bool {
 		return slices.Contains(row.onlyStores, s.name)
 	case s.rows != nil:
 		return slices.Contains(s.rows, row.name)
-	// A row of this size sends a request for each slot, but no new kind of request.
+	// Skip the rows with a large semaphore. They send a request for each slot, but test no
+	// additional kind of request.
 	case len(row.lock.keys) == largeSemaphoreSize:
 		return false
 	case slices.Contains(s.unsupportedRows, row.name), s.plain && (row.usesPark || row.name == "Revoke"):
@@ -155,7 +156,8 @@ func redisQuorum(o redis.Options) opener {
 
 func casOnTable(h *host) backend.Backend { return casOn(h.table(tableServer)) }
 
-// casOn returns a cas backend without the self-test, whose requests would only multiply the runs.
+// casOn returns a cas backend that skips its self-test. Each request of the self-test would only
+// add runs to the search.
 func casOn(s cas.Store) *cas.Backend {
 	return must(cas.New(s, &cas.Options{Check: func(context.Context) error { return nil }}))
 }
@@ -164,8 +166,8 @@ func moveBackendOpener(from, to opener) opener {
 	return func(h *host) backend.Backend { return must(move.New(from(h), to(h))) }
 }
 
-// withRetry wraps a backend in layers that time out each call before the store's client would, and
-// then retry it.
+// withRetry wraps a backend in two layers. The inner layer gives each call a shorter timeout than
+// the store's client has, and the outer layer retries the call.
 func withRetry(open opener) opener {
 	impatient := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		limited, cancel := context.WithTimeout(ctx, clientTimeout/4)
@@ -221,7 +223,8 @@ func (l *rememberingLayer) Renew(ctx context.Context, held backend.Lease) error 
 	return l.Backend.Renew(ctx, held)
 }
 
-// prefixingLayer is written by hand, and changes keys. A call that bypasses it gets the wrong key.
+// prefixingLayer adds a prefix to keys. It is written by hand, without backend.NewLayer. A call
+// that bypasses the layer would use the wrong key.
 type prefixingLayer struct{ backend.Backend }
 
 func withPrefixingLayer(open opener) opener {

@@ -8,14 +8,16 @@ import (
 )
 
 // tap wraps the backend of the session under test, and turns each call into a step at which a fault
-// can be injected. It has no Unwrap method, so no call bypasses it and Park is unavailable.
+// can be injected. It has no Unwrap method, so that no call can bypass it. As a result, the session
+// can't use Park.
 type tap struct {
 	r *run
 	b backend.Backend
 }
 
-// parkingTap is a tap that also supports Park. Its Wait is only inherited by embedding, so
-// backend.Resolve verifies a grant from Wait with a Renew, and that Renew gets faults too.
+// parkingTap is a tap that also supports Park. It inherits Wait by embedding, and does not declare
+// it. backend.Resolve therefore verifies each grant from Wait with a Renew, into which faults are
+// injected too.
 type parkingTap struct{ tap }
 
 // intercept runs call as a step of the run.
@@ -78,7 +80,8 @@ func (t parkingTap) Park(ctx context.Context, l backend.Lease, d time.Duration, 
 
 func (t tap) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if err := backend.ValidateTransfer(from, to); err != nil {
-		return backend.Lease{}, err // CanTransfer does not count as a step
+		// CanTransfer passes empty leases. Return here, so that its call does not count as a step.
+		return backend.Lease{}, err
 	}
 	return intercept(ctx, t, "transfer", to, func() (backend.Lease, error) { return backend.Resolve(t.b).Transfer(ctx, from, to) })
 }

@@ -15,14 +15,15 @@ import (
 
 // luaInterpreter runs scripts for all servers of all runs. Miniredis would start an interpreter and
 // compile the script for each call, which takes far longer than the rest of a run. The wire's mutex
-// guards it, and a process has one wire at a time.
+// is enough to guard the shared interpreter, since a process has only one wire at a time.
 type luaInterpreter struct {
 	vm      *lua.LState
 	scripts sync.Map          // maps a script's hash to its *lua.LFunction
 	hashes  map[string]string // maps a script's text to its hash
 	server  *resp.Server      // the server on which the current script runs
 
-	// A script's commands are dispatched like a client's, and their replies are read back.
+	// The commands of a script are dispatched as if the client peer had sent them. Their replies
+	// are then read from replies.
 	peer    *resp.Peer
 	replies *bufio.Reader
 }
@@ -65,7 +66,8 @@ func (in *luaInterpreter) loadScript(text string) (hash string) {
 	return in.hashes[text]
 }
 
-// serve answers a command that loads or runs a script, and reports whether it was one.
+// serve handles a command that loads or runs a script, and returns true. For any other command it
+// returns false.
 func (in *luaInterpreter) serve(server *resp.Server, client *resp.Peer, command string, args []string) bool {
 	switch {
 	case command == "SCRIPT" && strings.EqualFold(args[0], "load"):

@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// memoryNode is an in-memory server for TestSearch. Its snapshot covers only the constant key, so
-// it suits only programs that lock that key.
+// memoryNode is an in-memory server for TestSearch. Its snapshot inspects only one lock, which the
+// constant named key identifies. So it suits only programs that take that lock.
 type memoryNode struct{ *memory.Backend }
 
 func newMemoryNode() memoryNode { return memoryNode{memory.New(nil)} }
@@ -25,8 +25,8 @@ func (n memoryNode) snapshot() string {
 }
 
 // lateReleaseClient is a backend whose delayed Release can take effect after later calls for the
-// same owner. The real backends prevent that, so they can't reveal a layer that depends on the
-// order. All other requests stay in order.
+// same owner. All other requests stay in order. The real backends prevent such reordering, so tests
+// on them can't reveal a layer that relies on the order.
 type lateReleaseClient struct {
 	host *host
 	node memoryNode
@@ -39,7 +39,8 @@ func openLateReleaseClient(h *host) backend.Backend {
 	return &lateReleaseClient{host: h, node: storageAt(h.wire, memoryServer, newMemoryNode), calls: map[string]int{}}
 }
 
-// begin counts a call, and returns a function that reports whether its owner has made a later one.
+// begin counts a call of l.Owner. The returned function reports whether that owner has made another
+// call since.
 func (c *lateReleaseClient) begin(l backend.Lease) (overtaken func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -91,7 +91,7 @@ func (h *host) redis(i int) *goredis.Client {
 		MinRetryBackoff: 10 * time.Millisecond,
 		MaxRetryBackoff: 10 * time.Millisecond,
 
-		// These only make a run cheaper.
+		// The following options only reduce the cost of a run.
 		DisableIdentity:          true,
 		ReadBufferSize:           512,
 		WriteBufferSize:          2048,
@@ -131,9 +131,10 @@ func (h *host) dialer(i int) func(ctx context.Context, network, address string) 
 	}
 }
 
-// A connection is the server's end of a client's connection. A pipe has no buffers, so reads and
-// writes have their own goroutines: a client may hold a mutex while it writes, and a synctest
-// bubble can't wait for that.
+// A connection is the server's end of a client's connection. It reads and writes in separate
+// goroutines, so that a client's write never stays blocked on the unbuffered pipe. The client may
+// hold a mutex while it writes, and time in a synctest bubble can't advance while a goroutine waits
+// for a mutex.
 type connection struct {
 	host     *host
 	server   int
@@ -144,7 +145,8 @@ type connection struct {
 	muted    bool // Write drops replies; guarded by peer's lock
 }
 
-// Write takes the server's replies and messages.
+// Write queues a reply or a pushed message of the server for the client. If the connection is
+// muted, Write discards it.
 func (c *connection) Write(b []byte) (int, error) {
 	if !c.muted {
 		c.replies <- bytes.Clone(b)
@@ -241,7 +243,8 @@ func (p pipeline) concernsLocks() bool {
 	return concerns
 }
 
-// endsWatch reports whether p has an EXEC. A second copy of that would run without its WATCH.
+// endsWatch reports whether p contains an EXEC. Such a pipeline can't be repeated: EXEC ends the
+// WATCH, so the repetition would run without it.
 func (p pipeline) endsWatch() bool {
 	return slices.ContainsFunc(p, func(command []string) bool { return strings.EqualFold(command[0], "exec") })
 }

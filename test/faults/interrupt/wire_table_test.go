@@ -58,8 +58,9 @@ func (t tableOnWire) Get(ctx context.Context, key string) (cas.Entry, error) {
 	return roundTrip(ctx, t.host, t.server, "get "+key, func() (cas.Entry, error) { return t.table.Get(ctx, key) })
 }
 
-// Swap sends a compare-and-swap over the simulated network. If the request was duplicated, it tells
-// package cas that a conflict may stem from the first copy, as any client that retries must.
+// Swap sends a compare-and-swap over the simulated network. If a duplicate of the request gets a
+// conflict, Swap tells package cas that the first copy may have caused it. Any client that retries
+// requests must do the same.
 func (t tableOnWire) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
 	copies := 0
 	return roundTrip(ctx, t.host, t.server, "swap "+key, func() (string, error) {

@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// clientTimeout is how long a client on the simulated network waits for a reply. Like real clients'
-// timeouts, it exceeds the one second for which Unlock keeps waiting after its context ends.
+// clientTimeout is how long a client on the simulated network waits for a reply. Unlock keeps
+// waiting for up to a second after its context has ended. clientTimeout is longer than that second,
+// as the timeouts of real clients are.
 const clientTimeout = 1200 * time.Millisecond
 
 // A mishap is a kind of fault that the simulated network injects into a request.
@@ -21,8 +22,9 @@ const (
 	slowRequest       mishap = "slow"  // other requests overtake it, but it is answered in time
 	duplicatedRequest mishap = "twice" // the server runs it twice; the client gets the second reply
 
-	// The following mishaps make the request late. It may arrive at once (a lost reply), after any
-	// later request to its server, or never (a lost request).
+	// With the following mishaps, the client gets no reply and the request counts as late. It may
+	// reach its server at once, which looks like a lost reply. It may also arrive after any later
+	// request to that server, or never.
 	brokenConnection mishap = "broken"    // the connection breaks
 	silentTimeout    mishap = "silent"    // the client waits until its time-out
 	abandonedRequest mishap = "abandoned" // like silentTimeout, and the program's context ends
@@ -41,9 +43,12 @@ func (id requestID) String() string { return fmt.Sprintf("%d.%d", id.server, id.
 
 // A wireFault says which request gets a network fault, and which kind.
 type wireFault struct {
-	request       requestID
-	mishap        mishap
-	minOvertakers int // how many other requests, at least, reach the server before a late request
+	request requestID
+	mishap  mishap
+
+	// minOvertakers is the minimum number of other requests that reach the server before the
+	// delayed request does.
+	minOvertakers int
 }
 
 // A plan lists the faults to inject in one run of TestSearch.
@@ -70,7 +75,7 @@ func parsePlan(text string) (p plan, _ error) {
 	return p, nil
 }
 
-// index returns the place of a request's fault, or -1.
+// index returns the index in p of the fault for the request id, or -1 if there is no such fault.
 func (p plan) index(id requestID) int {
 	return slices.IndexFunc(p, func(f wireFault) bool { return f.request == id })
 }
@@ -107,7 +112,8 @@ type server struct {
 }
 
 type storage interface {
-	// snapshot changes if and only if a request changes what is stored.
+	// snapshot returns a string that represents the stored data. The string changes if and only if
+	// a request changes that data.
 	snapshot() string
 }
 
@@ -129,9 +135,12 @@ type lateRequest struct {
 	sent            time.Time
 	chancesToArrive int // how many chances to arrive the request has had
 
-	snapshot    string // the server's data at the last call of isDue
-	polls       int    // how many calls of isDue in a row have seen that snapshot
-	hasNoEffect bool   // executing the request leaves that snapshot unchanged
+	snapshot string // the server's data at the last call of isDue
+	polls    int    // how many calls of isDue in a row have seen that snapshot
+
+	// hasNoEffect means that executing the request does not change the server's data, as long as
+	// that data equals snapshot.
+	hasNoEffect bool
 }
 
 // A host is one process's endpoint on the simulated network.
@@ -142,9 +151,9 @@ type host struct {
 	faulty    bool
 }
 
-// These are a process's latencies to each server. Each of two racing processes is closer to some
-// servers, so each wins some nodes of a quorum, or one store of package move. All values differ, so
-// that events rarely coincide.
+// These are a process's latencies to each server. When two processes race, each is closer to
+// different servers. So each process wins some nodes of a quorum, or one of the two stores of
+// package move. All values differ, so that events rarely coincide.
 var (
 	nearLatencies   = [4]time.Duration{1000e3, 1103e3, 2011e3, 1207e3}
 	farLatencies    = [4]time.Duration{1499e3, 1601e3, 1213e3, 1709e3}
@@ -158,7 +167,7 @@ func (w *wire) hostUnderTest() *host {
 	return &host{w, "the program", nearLatencies, true}
 }
 
-// otherHost returns the host of one more process, whose requests meet no faults.
+// otherHost returns the host for an additional process. No faults are injected into its requests.
 func (w *wire) otherHost() *host {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -249,8 +258,8 @@ func roundTrip[T any](ctx context.Context, h *host, server int, name string, do 
 	}
 }
 
-// nextRequestFault counts a request to server i, and returns its fault. Only the requests that
-// faults can strike have a number.
+// nextRequestFault numbers a request to server i, and returns the fault that the plan has for it,
+// if any. A request that is exempt from faults gets no number.
 func (h *host) nextRequestFault(i int) wireFault {
 	h.r.mu.Lock()
 	exposed := h.faulty && !h.r.programStart.IsZero() && !h.r.faultsStopped
@@ -272,9 +281,9 @@ func (h *host) nextRequestFault(i int) wireFault {
 	return wireFault{request: id}
 }
 
-// deliverLate executes the delayed requests that are due. A request that changes nothing stays
-// pending, so TestSearch only spends runs on arrival times at which the request has an effect. The
-// caller must hold w.mu.
+// deliverLate executes the delayed requests that are due. If a request leaves the server's data
+// unchanged, it stays pending, unless it is unrepeatable. That way TestSearch only spends runs on
+// arrival times at which the request has an effect. The caller must hold w.mu.
 func (w *wire) deliverLate(s *server) {
 	s.lateRequests = slices.DeleteFunc(s.lateRequests, func(late *lateRequest) bool {
 		before := s.snapshot()
@@ -295,7 +304,8 @@ func (w *wire) deliverLate(s *server) {
 }
 
 // maxPolls limits how many arrival times are tried for a delayed request while the server's data
-// stays the same. Otherwise each of a waiter's hundreds of polls would add one.
+// stays the same. A waiter polls hundreds of times, and without the limit each poll would add an
+// arrival time to try.
 const maxPolls = 6
 
 // isDue reports whether the delayed request should arrive now, given the server's current snapshot.
@@ -321,8 +331,8 @@ func (w *wire) flush() {
 	}
 }
 
-// mostDelayedArrival returns the arrival with the longest delay, or zero if no late request has had
-// an effect.
+// mostDelayedArrival returns the choice for the late request that arrived with the longest delay.
+// It returns the zero value if no late request has had an effect.
 func (w *wire) mostDelayedArrival() (c choice) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -348,5 +358,6 @@ func (w *wire) close() {
 	for _, c := range closers {
 		_ = c.Close()
 	}
-	time.Sleep(ttl) // the adapters have no Close that waits for their goroutines
+	// Give the adapters' goroutines time to end. The adapters have no Close that waits for them.
+	time.Sleep(ttl)
 }

@@ -26,10 +26,11 @@ const (
 	tokensRise     property = "tokensRise"
 	tokensDiffer   property = "tokensDiffer"
 
-	// A counterexample to this property is wanted: it shows a hold that outlives quick restarts.
+	// The test expects Spin to find a counterexample to this property. The counterexample shows
+	// that a hold can survive quick restarts of nodes.
 	noRenewalByQuarantinedMajority property = "noRenewalByQuarantinedMajority"
-	// A counterexample to this property is wanted too: it shows that a promoted server grants locks
-	// in the end.
+	// The test expects Spin to find a counterexample to this property too. The counterexample shows
+	// that a promoted server eventually grants locks.
 	noHoldAfterPromotion property = "noHoldAfterPromotion"
 )
 
@@ -40,7 +41,8 @@ type setting struct {
 }
 
 // variant adds preprocessor switches to a setting, and names the property that Spin must then find
-// violated. Nothing else differs, so those switches are the cause.
+// violated. A variant differs from its setting only in those switches, so they must be the cause of
+// the violation.
 type variant struct {
 	name, switches string
 	violates       property
@@ -106,8 +108,8 @@ var settings = []setting{
 		{"a node above the token counts", "LARGER_TOKEN_COUNTS", tokensDiffer},
 	}},
 
-	// The search often stops at a token that has decreased, before two holds overlap. IGNORE_TOKENS
-	// lets it go on to the overlap.
+	// Spin stops at the first violation, which is often a token that has decreased. IGNORE_TOKENS
+	// makes it search on until two holds overlap.
 	{"failover of one server", "failover.pml", "SERVERS=1", []variant{
 		{"restarts from older files", "OLDER_FILES", noViolation},
 		{"a restart is not noticed", "RESTART_UNNOTICED IGNORE_TOKENS", exclusion},

@@ -76,8 +76,9 @@ func (c *checker) mustRun(program string, args ...string) string {
 	return out
 }
 
-// search returns the report of a breadth-first search, which finds a shortest counterexample. It
-// stores whole states, so it misses none. The limit on its memory is in MB.
+// search runs a breadth-first search, which finds a shortest counterexample, and returns the
+// report. The search stores whole states, so it misses no state. The argument memory is its memory
+// limit in MB.
 func (c *checker) search(memory string, args ...string) string {
 	c.t.Helper()
 	c.mustRun(c.spin, append(c.flags, "-a", c.model)...)
@@ -88,7 +89,8 @@ func (c *checker) search(memory string, args ...string) string {
 // trace returns the steps of the counterexample that search has found. The search must have run
 // with the preprocessor switch TRACE.
 func (c *checker) trace() string {
-	out, _ := c.run(c.spin, append(c.flags, "-T", "-t", c.model)...) // Spin stops at the violation
+	// Ignore the error, since Spin stops its replay at the violation.
+	out, _ := c.run(c.spin, append(c.flags, "-T", "-t", c.model)...)
 	return strings.Join(stepLine.FindAllString(out, -1), "\n")
 }
 
@@ -102,8 +104,9 @@ var (
 
 var errIncomplete = errors.New("the search is incomplete, and proves nothing")
 
-// violatedProperty returns the property that a report shows to be violated. It returns noViolation
-// only if the search has visited every state. The exit code of the search says nothing about that.
+// violatedProperty returns the property that Spin's report shows to be violated. It returns
+// noViolation only if the report says that the search has visited every state. The exit code does
+// not show whether the search was complete.
 func violatedProperty(report string) (property, error) {
 	if m := violationLine.FindStringSubmatch(report); m != nil {
 		return property(m[1]), nil

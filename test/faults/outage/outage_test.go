@@ -112,7 +112,7 @@ func newFixture(t *testing.T, open storeOpener, f fault) *fixture {
 
 	var options mutex.Options
 	if f == isOverloaded {
-		options.MaxInFlight = 1 // a small flood is then enough
+		options.MaxInFlight = 1 // so that a few calls overload the session
 	}
 	session, err := mutex.NewSession(b, &options)
 	mustSucceed(t, err)

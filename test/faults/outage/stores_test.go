@@ -58,7 +58,8 @@ func connectionRefused(addr net.Addr) error {
 	return &net.OpError{Op: "dial", Net: "tcp", Addr: addr, Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 }
 
-// storeOpener returns a backend on healthy servers, and a function that gives them a fault.
+// storeOpener returns a backend on healthy servers, and a function that injects a fault into those
+// servers.
 type storeOpener func(*testing.T) (backend.Backend, func(fault))
 
 func openRedis(t *testing.T) (backend.Backend, func(fault)) {
@@ -68,8 +69,9 @@ func openRedis(t *testing.T) (backend.Backend, func(fault)) {
 	return b, s.inject
 }
 
-// openQuorum returns a quorum of three servers, of which only two get the fault. A call does not
-// wait for a third failure, so if all three failed, its error would name an arbitrary two.
+// openQuorum returns a quorum of three servers, and injects the fault into only two of them. A call
+// returns as soon as two servers have failed. If all three had the fault, the two servers that the
+// error names would vary from run to run.
 func openQuorum(t *testing.T) (backend.Backend, func(fault)) {
 	first, second, third := startRedis(t, 1), startRedis(t, 2), startRedis(t, 3)
 	b, err := redis.NewQuorum([]goredis.UniversalClient{first.newClient(), second.newClient(), third.newClient()}, nil)
@@ -171,8 +173,11 @@ func (s *redisServer) dial(context.Context, string, string) (net.Conn, error) {
 // fakeTCPConn makes a connection in memory behave like one over TCP.
 type fakeTCPConn struct {
 	net.Conn
-	server    *redisServer
-	delivered chan struct{} // closed when the server has got the last Write; nil before the first
+	server *redisServer
+
+	// delivered is closed when the server has received the most recent Write. It is nil before the
+	// first Write.
+	delivered chan struct{}
 }
 
 // Write returns at once. The server gets the bytes later, and in order.
@@ -204,8 +209,9 @@ func (c *fakeTCPConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// SyscallConn fails once the server has hung up. So go-redis drops an idle connection before its
-// next use, as it does when it peeks at a real socket.
+// SyscallConn fails once the server has closed the connection. go-redis checks an idle connection
+// through SyscallConn before reusing it, and so drops a closed connection, as it would drop a real
+// socket.
 func (c *fakeTCPConn) SyscallConn() (syscall.RawConn, error) {
 	return idleSocket{}, c.SetWriteDeadline(time.Time{})
 }
@@ -242,7 +248,7 @@ func (s *casStore) inject(f fault) {
 	}
 }
 
-// connect takes a round trip, and returns the error that the fault causes.
+// connect waits for one round trip, and returns the error that the current fault causes, if any.
 func (s *casStore) connect(ctx context.Context) error {
 	switch {
 	case s.has(isFrozen), !sleep.For(ctx, s.roundTrip()):

@@ -68,8 +68,8 @@ func (d *driver) Probe(context.Context, []string) ([]backend.Stamp, error) {
 }
 
 // staggerByKey sleeps for a time that depends on the key, so that calls for different keys of a
-// batch don't run in the same instant. If key is empty, the sleep lets the quorum process a node's
-// answer before it asks whether that node is quarantined.
+// batch don't run in the same instant. With an empty key it sleeps for a nanosecond. That lets the
+// quorum process a node's answer before the quorum asks whether that node is quarantined.
 func (c *client) staggerByKey(key string) {
 	switch k := keyOf(key); {
 	case key == "":

@@ -25,7 +25,9 @@ var binaryDir = sync.OnceValues(func() (string, error) { return os.MkdirTemp("",
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	debug.SetGCPercent(800) // the heap is small, and collecting it takes a quarter of the time
+	// Collect garbage less often. The heap is small, and collecting it would take a quarter of the
+	// run time.
+	debug.SetGCPercent(800)
 	status := m.Run()
 	if !*printTally {
 		if dir, err := binaryDir(); err == nil {
@@ -121,7 +123,8 @@ func runOnAllCores(t *testing.T, binary string, batch int64, flag string, next f
 	return all
 }
 
-// batchesUpTo returns a function for runOnAllCores that stops after n seeds.
+// batchesUpTo returns a function for runOnAllCores. Each call returns the first seed of the next
+// batch, and reports false once n seeds have been handed out.
 func batchesUpTo(first, n, batch int64) func() (int64, bool) {
 	from := first
 	return func() (int64, bool) {
@@ -130,7 +133,8 @@ func batchesUpTo(first, n, batch int64) func() (int64, bool) {
 	}
 }
 
-// batchesDuring returns a function for runOnAllCores that stops after the time d.
+// batchesDuring returns a function for runOnAllCores. Each call returns the first seed of the next
+// batch, and reports false once the time d has passed.
 func batchesDuring(first, batch int64, d time.Duration) func() (int64, bool) {
 	from, begun := first, time.Now()
 	return func() (int64, bool) {

@@ -97,7 +97,7 @@ func (c *client) ttl() time.Duration { return cmp.Or(c.plan.TTL, c.w.plan.TTL) }
 
 func (c *client) nodeTimeout() time.Duration { return cmp.Or(c.plan.NodeTimeout, c.w.plan.NodeTimeout) }
 
-// maxHold bounds each hold, so that a run has an end.
+// maxHold returns the client's MaxHold. It is always finite, so that every run ends.
 func (c *client) maxHold() time.Duration {
 	if c.plan.MaxHold > 0 {
 		return c.plan.MaxHold

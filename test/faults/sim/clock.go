@@ -6,8 +6,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// clockEstimate is what a driver knows of its node's clock: it is ahead of the client's clock by
-// between low and high.
+// clockEstimate is a driver's estimate of its node's clock. The node's clock is ahead of the
+// client's clock by at least low and at most high.
 type clockEstimate struct {
 	low, high         time.Duration
 	measuredAt        time.Duration
@@ -16,8 +16,9 @@ type clockEstimate struct {
 }
 
 // observeClock updates the estimate of the node's clock from a reply. It reports whether that clock
-// has recently jumped ahead, in which case the node's vote must not count. A gain since the last
-// clock reading is a jump if it exceeds the drift allowed for one TTL plus the elapsed time.
+// has recently jumped ahead, in which case the node's vote must not count. The clock has jumped if,
+// since the last reading, it has gained more on the client's clock than drift explains. Drift is
+// allowed for one TTL, and for the time between the two readings.
 func (d *driver) observeClock(r reply, sent time.Duration) bool {
 	got := d.w.now()
 	d.mu.Lock()
@@ -38,9 +39,9 @@ func (d *driver) Clock() (ahead, within time.Duration, ok bool) {
 	defer d.mu.Unlock()
 	w := &d.watch
 	ahead = (w.low + w.high) / 2
-	// Add the client's clock offset. The quorum computes tickets by adding this result to
-	// synctest's clock, which lacks that offset. Only plans with readers check the order of
-	// tickets. The other plans skip the correction, so that their schedules stay the same.
+	// In plans with readers, add the client's clock offset. The quorum computes tickets by adding
+	// ahead to synctest's clock, which lacks that offset. The other plans don't check the order of
+	// tickets, and skip the correction so that their schedules stay the same.
 	if d.w.plan.Readers {
 		ahead += d.c.plan.Offset
 	}

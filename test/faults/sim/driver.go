@@ -43,11 +43,12 @@ func newDriver(c *client, n *node) *driver {
 // Name returns the node's name, for the quorum's errors.
 func (d *driver) Name() string { return fmt.Sprint("n", d.n.id) }
 
-// MaxTTL implements backend.TTLLimiter. A longer term could outlast the quarantine of a node that
-// forgot it.
+// MaxTTL implements backend.TTLLimiter. If a node forgot a lease with a longer term, the node's
+// quarantine could end before that lease did.
 func (d *driver) MaxTTL() time.Duration { return maxTTL }
 
-// countMessage counts a message, and returns how many like it were sent before.
+// countMessage counts a message, and returns how many messages with the same op and owner were sent
+// before it.
 func (d *driver) countMessage(op op, o owner) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -152,7 +153,8 @@ func (d *driver) releaseRefusedAttempt(o owner) {
 func (d *driver) Renew(ctx context.Context, held backend.Lease) error {
 	o := d.owner(held)
 	if d.isRetired(o) {
-		// An Acquire in flight may still get the lock, but releaseRefusedAttempt will free it.
+		// Report the lease of a retired owner as lost. Even if an Acquire in flight still gets the
+		// lock, releaseRefusedAttempt will free it.
 		return d.wrapError(opRenew, held, backend.ErrLost)
 	}
 	r, _, err := d.roundTrip(ctx, opRenew, o, func() reply {
@@ -198,8 +200,8 @@ func (d *driver) owner(l backend.Lease) owner {
 }
 
 // Identity returns the node's name after a simulated round trip. Simultaneous calls share one
-// message. They have no owner to tell them apart, so with separate messages Go's scheduler would
-// decide which call is delayed or lost.
+// message, which keeps the run deterministic. The calls have no owner to tell them apart, so with
+// separate messages Go's scheduler would decide which call is delayed or lost.
 func (d identifyingDriver) Identity(ctx context.Context) (string, error) {
 	_, err, _ := d.identityCalls.Do(d.w.now().String(), func() (any, error) {
 		_, _, err := d.roundTrip(ctx, opIdentity, noOwner, func() reply { return reply{} })

@@ -20,10 +20,10 @@ func Duel(seed int64) Plan {
 		Source:  r.percent(15),
 	}
 
-	// beat is the shorter of the two TTLs, and the duel's unit of time. As on a real server, it is
-	// well below maxFloorDistance. That matters because a request that is delayed by more than
-	// maxFloorDistance gets a different token. The quorum would then ask the other nodes again,
-	// which would hide a stale grant.
+	// beat is the shorter of the two TTLs, and the duel's unit of time. Like the TTLs on a real
+	// server, beat is well below maxFloorDistance. Otherwise a request could be delayed by more
+	// than maxFloorDistance, and so get a different token. The quorum would then ask the other
+	// nodes again, and the duel would miss a stale grant.
 	beat := r.between(12*ms, 30*ms).Truncate(ms)
 	for i := range []int{3, 3, 3, 3, 3, 3, 4, 5}[r.intN(8)] {
 		p.Nodes = append(p.Nodes, NodePlan{Offset: r.between(-maxClockOffset, maxClockOffset), Rate: r.plusOrMinus(4000), Shares: true})
@@ -31,7 +31,8 @@ func Duel(seed int64) Plan {
 	}
 	for i, ttl := range []time.Duration{beat, r.between(beat, maxTTL).Truncate(ms)} {
 		p.Clients = append(p.Clients, p.drawDuelist(&r, ttl, beat))
-		for range len(p.Nodes) - p.majority() { // as many faulty links as a client should survive
+		// Make as many links faulty at once as a client should tolerate: the largest minority.
+		for range len(p.Nodes) - p.majority() {
 			p.Faults = append(p.Faults, p.drawMovingLinkFaults(&r, i, beat)...)
 		}
 	}
@@ -94,8 +95,8 @@ func (p *Plan) drawMovingLinkFaults(r *randStream, client int, beat time.Duratio
 			By:  r.between(beat, 5*beat),
 		}
 		if f.By > c.NodeTimeout && r.percent(80) {
-			// Requests would time out anyway, so refuse connections instead. The link then recovers
-			// as soon as the fault ends.
+			// The delay exceeds the node timeout, so requests would fail anyway. Refuse connections
+			// instead, which lets the link recover as soon as the fault ends.
 			f.Kind = Refuse
 		}
 		all = append(all, f)

@@ -44,8 +44,9 @@ type Fault struct {
 	By      time.Duration // the amount of a Lag, a Detour, a Sleep, a Rewind or a Leap
 	Key     int           // the lock that a Steal deletes
 
-	// Lurks makes the fault of a node wait, from At on, for a moment at which it is likely to
-	// matter: the node has just granted a lock that another node keeps for another client.
+	// Lurks delays a node's fault beyond At, until a moment when the fault is likely to matter.
+	// That is when the node has just granted a lock to one client, while another node holds the
+	// same lock for a different client.
 	Lurks bool
 }
 

@@ -6,8 +6,9 @@ import (
 )
 
 // drawSleepsAndCounters randomly adds machine suspensions and short-lived token counters to the
-// plan. Like each feature in this file it uses its own random stream, so that removing it (see
-// Former) leaves the schedules of regression seeds unchanged.
+// plan. Each feature in this file draws from its own random stream, and so does not affect the rest
+// of the plan. A regression seed therefore keeps its schedule when the feature is removed (see
+// Former).
 func (p *Plan) drawSleepsAndCounters() {
 	r := newRandStream(p.Seed, 10)
 	if r.percent(35) {
@@ -15,14 +16,14 @@ func (p *Plan) drawSleepsAndCounters() {
 			p.Faults = append(p.Faults, p.drawSleep(&r))
 		}
 	}
-	// A clock that has jumped by hours produces very large tokens. Later tokens exceed them only
-	// while the token counter exists, so it must not expire.
+	// Don't let token counters expire if clocks can jump. A clock that has jumped by hours produces
+	// very large tokens, and only the counter keeps later tokens above them.
 	leaps := p.Mode == Jump || p.Wild == Jumping
 	p.Fresh = r.percent(60) && p.Life < day && !leaps
 	if p.Wild == Jumping {
-		// In this mode the quorum may count the vote of a node whose clock has jumped ahead. Tokens
-		// then keep rising only if the token counter lasts until the other nodes' clocks have
-		// caught up.
+		// Keep token counters for a day. In this mode the quorum may count the vote of a node whose
+		// clock has jumped ahead. Later tokens are then larger only if the counter lasts until the
+		// other nodes' clocks have caught up.
 		p.Life = day
 	}
 }
@@ -102,7 +103,8 @@ func (p *Plan) drawExports() {
 // drawRevocations draws the programs that hold a lock for too long, and those that revoke it.
 func (p *Plan) drawRevocations() {
 	r := newRandStream(p.Seed, 17)
-	// Revoke needs the hold's token, which the nodes don't know if it came from a fencing.Source.
+	// Draw no revocations if tokens come from a fencing.Source. Revoke needs the hold's token,
+	// which the nodes don't know in that case.
 	if p.Revokes = r.percent(30) && !p.Source; !p.Revokes {
 		return
 	}

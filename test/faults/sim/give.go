@@ -15,8 +15,8 @@ func (u *stepRun) exportHold(ctx context.Context, h *mutex.Hold) error {
 	w.resources[exportKey].write(rec)
 	text, _, err := h.Export(ctx, w.plan.exportDuration())
 	if err != nil {
-		// A renewal that was blocked by the failed Export starts at this instant. Pause briefly, so
-		// that it does not race with Unlock.
+		// The failed Export may have blocked a renewal, which starts at this instant. Pause
+		// briefly, so that the renewal does not race with Unlock.
 		c.schedulePoint(int(opApp), 6, u.name[0], u.name[1])
 	}
 	rec.end(h.Until(), h.Err() == nil)

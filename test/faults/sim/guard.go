@@ -17,8 +17,8 @@ func (n *node) quarantineEnds() time.Duration {
 	return until
 }
 
-// Quarantined implements quorum.Guard. Like Identity, it sends one message for all calls of an
-// instant.
+// Quarantined implements quorum.Guard. As with Identity, all calls that are made at the same
+// simulated time share one message.
 func (d *driver) Quarantined(ctx context.Context) error {
 	sent := d.w.now()
 	_, err, _ := d.quarantineCalls.Do(sent.String(), func() (any, error) {
@@ -37,7 +37,8 @@ func (d *driver) Quarantined(ctx context.Context) error {
 	return err
 }
 
-// checkQuarantine notes the clock in a reply, and returns an error if the node is quarantined.
+// checkQuarantine records the node's clock reading from a reply. It returns an error if the node is
+// quarantined, or if its clock has run ahead.
 func (d *driver) checkQuarantine(r reply, sent time.Duration) error {
 	ranAhead := d.observeClock(r, sent)
 	switch {

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// hold is one critical section as its holder saw it. Goroutines of one client may
-// hold one lease one after the other.
+// hold is one critical section as its holder saw it. Several holds can share a lease, since the
+// goroutines of a client may pass the lease to each other.
 type hold struct {
 	*attempt
 	w             *world
@@ -20,7 +20,7 @@ type hold struct {
 	askedAt       time.Duration // a time that is known to precede the grant
 	grantedAt     time.Duration // when the holder learned of the grant
 	endedAt       time.Duration // when the holder unlocked, was told of the loss, or died
-	lostAt        time.Duration // when the hold's context ended by itself
+	lostAt        time.Duration // when the hold's context was cancelled because of a loss
 	maxHoldEnd    time.Duration
 	minHold       time.Duration // how long MinHold keeps the key, if the hold was unlocked in time
 	validAtUnlock bool
@@ -43,7 +43,9 @@ func (l *ledger) begin(c *client, key int, token backend.Token) *hold {
 	h := &hold{attempt: a, w: l.w, token: token, askedAt: a.askedAt, grantedAt: l.w.now(), maxHoldEnd: a.start + c.maxHold()}
 	if a.lastHold != nil { // an earlier hold has handed its lease over
 		h.maxHoldEnd = h.grantedAt + c.maxHold()
-		if l.w.plan.Excludes() { // otherwise another client may have held the key in between
+		// Count this hold as requested when the lease's previous hold ended. That is right only if
+		// the plan guarantees exclusion: otherwise another client may have held the key in between.
+		if l.w.plan.Excludes() {
 			h.askedAt = a.lastHold.endedAt
 		}
 		l.handOvers++
@@ -83,8 +85,8 @@ func (h *hold) validUntil() time.Duration {
 	return min(until, h.maxHoldEnd)
 }
 
-// check reports whether m says that it is still valid. It records a breach if m outlasts its true
-// validity, or reports a later end.
+// check reports whether m claims to be still valid. It records a breach if m claims that after its
+// true validity has ended, or if m.Until is later than the true end.
 func (h *hold) check(m *mutex.Hold, ctx context.Context) bool {
 	now := h.w.now()
 	lasts := m.Err() == nil
@@ -106,14 +108,19 @@ func (h *hold) noteLoss() {
 	h.w.log.mu.Lock()
 	h.lostAt = now
 	_, alarm := h.leaseEnds()
-	valid := min(alarm, h.maxHoldEnd) // no timer runs while a machine sleeps
+	// Use the timer's deadline and not the true end of validity, since timers stop while a machine
+	// is suspended.
+	valid := min(alarm, h.maxHoldEnd)
 	h.w.log.mu.Unlock()
-	due := max(valid, h.grantedAt+ms/10) // the hold may be over already when the holder gets it
+	// The loss can't be reported before the grant, even if the hold is already over when the holder
+	// gets it.
+	due := max(valid, h.grantedAt+ms/10)
 	if wake := h.w.resumesAt(h.client, h.grantedAt); wake > h.grantedAt {
 		due = max(due, wake+ms) // the client was paused before its Lock could return
 	}
 	if h.w.wasStopped(h.client, h.start, h.grantedAt) {
-		// A paused process learns of both the grant and the loss when it resumes, in either order.
+		// Allow a millisecond after the grant. A paused process learns of both the grant and the
+		// loss when it resumes, in either order.
 		due = max(due, h.grantedAt+ms)
 	}
 	if now > due {
@@ -121,8 +128,8 @@ func (h *hold) noteLoss() {
 	}
 }
 
-// end records that the holder is about to unlock, or has died. The arguments are what the hold
-// itself reports.
+// end records that the holder is about to unlock, or has died. The arguments are the library's view
+// of the hold: until when it is valid, and whether it is still held.
 func (h *hold) end(until time.Time, lasts bool) {
 	now := h.w.now()
 	valid := h.validUntil()
@@ -141,7 +148,8 @@ func (h *hold) checkUnlock(err error, kept time.Duration) {
 	switch {
 	case err == nil && !h.validAtUnlock:
 		h.w.log.recordBreach(Truth, "%v was unlocked without an error after its end", h.owner)
-	// Skip a client that was stopped, since the stop used up a part of MinHold.
+	// Record MinHold for the later checks, unless the client was paused before it saw the grant.
+	// Such a pause has used up a part of MinHold.
 	case err == nil && !h.w.wasStopped(h.client, h.start, h.grantedAt):
 		h.recordMinHold(kept)
 	case errors.Is(err, mutex.ErrNotLocked):

@@ -29,7 +29,8 @@ func (h *hold) keptUntil() time.Duration {
 	end := h.grantedAt + h.minHold*99/100
 	if h.key == jobKey && h.grantedAt < faultsEnd {
 		sure := h.validityEnd
-		if h.w.plan.Mode == Rough { // no node loses its data
+		// Rely on a park only in this mode, in which no node loses its data.
+		if h.w.plan.Mode == Rough {
 			sure = max(sure, h.parkedUntil)
 		}
 		end = min(end, sure)
@@ -60,8 +61,8 @@ func (u *stepRun) lead(ctx context.Context, s *mutex.Session) error {
 	return err
 }
 
-// checkJobRunsOnce has all clients start their job within one MinHold after the faults, and checks
-// that exactly one client runs it.
+// checkJobRunsOnce runs after the faults. It makes all clients try to start the job within the time
+// of one MinHold, and checks that exactly one client runs it.
 func (w *world) checkJobRunsOnce() {
 	if w.plan.Every == 0 {
 		return
@@ -94,9 +95,9 @@ func (w *world) checkJobRunsOnce() {
 	}
 }
 
-// countJobRunsSince returns how often the job has run since the given time. It ignores an extra run
-// by a client that retried after a split vote, since the retry can take longer than MinHold. The
-// Exclusion check verifies MinHold separately.
+// countJobRunsSince returns how often the job has run since the given time. After the first run, it
+// does not count runs of a client that has had a split vote. Such a client retries, and the retry
+// can take longer than MinHold. The Exclusion check verifies MinHold separately.
 func (l *ledger) countJobRunsSince(then time.Duration) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -6,8 +6,8 @@ import (
 )
 
 // keyNames has the name of each lock, by its number: single locks, the keys of the group, the keys
-// of the semaphore, and the locks of jobs. A waiter for the semaphore also looks for slots beyond
-// its size.
+// of the semaphore, and the locks of jobs. It lists more slots than the semaphore has, since a
+// waiter also looks for slots beyond the semaphore's size.
 var keyNames = [...]string{"lock0", "lock1", "a", "b", "c", "pool#0", "pool#1", "pool#2", "pool#3", "pool#4", "pool#door", "job", "leader", "gift", "stuck", "nightly", "shared", "shared#turnstile"}
 
 const (

@@ -11,15 +11,18 @@ type Law string
 const (
 	Exclusion Law = "exclusion" // no two holds of a lock are valid at the same time
 
-	// Apart says that a reader and a writer never overlap. Within one session, that is true even
-	// after a loss.
+	// Apart says that the holds of a reader and a writer never overlap. If both belong to one
+	// session, they don't overlap even after a lease was lost.
 	Apart Law = "apart"
 
 	Limit    Law = "limit"    // a semaphore never has more slots in use than its size
 	Tokens   Law = "tokens"   // a later hold has the larger token, and no two share one
 	Fence    Law = "fence"    // the resource refuses a hold's write after a later hold's write
 	Validity Law = "validity" // a majority keeps a lock until the end of the hold's validity
-	Told     Law = "told"     // a holder is told by the end of validity that it lost the lock
+
+	// Told means that a holder learns of its loss no later than the end of its validity.
+	Told Law = "told"
+
 	Truth    Law = "truth"    // the result of a call matches what has happened
 	Protocol Law = "protocol" // no request for an owner is sent after its release
 	Progress Law = "progress" // with the faults over, everybody gets the lock
@@ -47,7 +50,8 @@ func (l *ledger) checkAllHolds() {
 	}
 }
 
-// checkPair checks two holds of one key, for the case that a came before b.
+// checkPair checks two holds of one key. It only finds breaches in which a came before b, so the
+// caller must check both orders.
 func (l *ledger) checkPair(a, b *hold) {
 	p := l.w.plan
 	switch {

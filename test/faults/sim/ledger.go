@@ -75,8 +75,8 @@ func (l *ledger) recordBreach(law Law, format string, args ...any) {
 	l.record("breach", -1, -1, opApp, noOwner, 0, text)
 }
 
-// countCall records a call of the library to its backend, and returns the number of such calls for
-// this owner so far.
+// countCall records that the library has called its backend. It returns the number of calls with
+// this op and owner so far, including this call.
 func (l *ledger) countCall(op op, o owner) int {
 	l.mu.Lock()
 	a := l.attemptOf(o)

@@ -20,9 +20,9 @@ type namedSchedule struct {
 	edits                       []edit
 }
 
-// namedSchedules has the design flaws that doc/dev/background/cases.md explains, each with the test
-// that exposes it. One rule has no entry, because the nodes enforce it: only a lock's owner can
-// raise its token.
+// namedSchedules lists the design flaws that doc/dev/background/cases.md explains, each with the
+// test that exposes it. There is no entry for the rule that only a lock's owner can raise its
+// token, because the nodes enforce that rule.
 var namedSchedules = []namedSchedule{
 	{"tokens without a raise", "backend/quorum", "TestTokenIsRaisedOnAMajority", "tokens 2, then", skipTokenRaise},
 	{"a late grant counted low", "backend/quorum", "TestLateGrantAboveTheTokenDoesNotCount", "answered after", []edit{

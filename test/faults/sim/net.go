@@ -77,8 +77,9 @@ func (d *driver) drawFate(op op, o owner, nth int) messageFate {
 	return f
 }
 
-// roundTrip sends one request and waits for its answer. The request goes on after ctx has ended, as
-// on a real network. settled is false if a copy of it may still arrive.
+// roundTrip sends one request and waits for its answer. As on a real network, the request stays in
+// flight after ctx has ended. settled is false if the request, or a duplicate of it, may still
+// arrive at the node.
 func (d *driver) roundTrip(ctx context.Context, op op, o owner, do func() reply) (r reply, settled bool, err error) {
 	nth := d.countMessage(op, o)
 	f := d.drawFate(op, o, nth)
@@ -141,7 +142,7 @@ func (d *driver) arrive(f messageFate, op op, o owner, do func() reply, last boo
 	}
 }
 
-// reply delivers an answer, or the news of a release.
+// reply delivers a reply or a release notification to the client, after f.replyDelay.
 func (d *driver) reply(f messageFate, deliver func()) {
 	d.w.after(f.replyDelay, func() { d.deliver(f, deliver) })
 }

@@ -160,8 +160,8 @@ func (n *node) release(o owner, tombstone, granted bool, ticket string) reply {
 	case freed:
 		n.notifyWaiters(o.key, wakeUp{})
 	}
-	// A client omits the tombstone only if no acquire is in flight, so any later grant to this
-	// owner is a bug.
+	// Record the owner as released for good: a client omits the tombstone only if no acquire is in
+	// flight, so any later grant to this owner is a bug.
 	n.releasedUntil[o] = 1000 * day
 	if tombstone {
 		n.addTombstone(o)

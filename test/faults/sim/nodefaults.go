@@ -12,8 +12,8 @@ func (n *node) armFault(f Fault) {
 	n.armedFaults = append(n.armedFaults, f)
 }
 
-// triggerArmedFault injects the node's next armed fault, if another client has the just-granted
-// lock on some other node.
+// triggerArmedFault is called when the node has granted a lock. If a different client holds the
+// same lock on another node, it injects this node's next armed fault.
 func (n *node) triggerArmedFault(granted owner) {
 	n.mu.Lock()
 	armed := len(n.armedFaults) > 0 && n.w.now()+n.armedFaults[0].For < faultsEnd
@@ -30,7 +30,7 @@ func (n *node) triggerArmedFault(granted owner) {
 	n.applyFault(f)
 }
 
-// hasRivalOf reports whether the node keeps the owner's lock for another client.
+// hasRivalOf reports whether a client other than o's holds o's key on this node.
 func (n *node) hasRivalOf(o owner) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -13,8 +13,8 @@ func (o owner) String() string {
 	return fmt.Sprintf("%c%d.%d", 'A'+rune(o.client), o.key, o.n)
 }
 
-// owner returns the simulation's name for the bytes of an owner. The same bytes get the same name,
-// whichever client uses them.
+// owner maps the bytes of a Lease.Owner to the simulation's identifier for that owner. The same
+// bytes get the same identifier, whichever client uses them.
 func (w *world) owner(client, key int, bytes string, reader bool) owner {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -21,7 +21,7 @@ func (n *node) park(o owner, token backend.Token, d time.Duration) reply {
 // tokenOf returns the token of the lock's holder, as Inspect reports it and Revoke expects it.
 func (n *node) tokenOf(key int) backend.Token {
 	switch l := n.lock(key); {
-	case l.Holder.n < 0: // revoked
+	case l.Holder.n < 0: // a revoked lock's placeholder owner stores the negated token
 		return backend.Token(-l.Holder.n)
 	case l.ReadersToken != 0:
 		return l.ReadersToken
@@ -61,9 +61,9 @@ func (d *driver) Park(ctx context.Context, held backend.Lease, park time.Duratio
 	return nil
 }
 
-// Inspect implements backend.Inspector, but only if Plan.Parks is set or for the read-write lock.
-// The quorum uses it to recognize locks that remain on a minority of nodes, and to decide between
-// two competing transfers.
+// Inspect implements backend.Inspector. Unless Plan.Parks is set, it supports only the key of the
+// read-write lock. The quorum calls Inspect to recognize locks that remain on a minority of nodes,
+// and to decide between two competing transfers.
 func (d *driver) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if !d.w.plan.Parks && keyOf(key) != SharedKey {
 		return backend.Inspection{}, errors.ErrUnsupported
@@ -104,8 +104,9 @@ func (t *tap) Park(ctx context.Context, held backend.Lease, d time.Duration, by 
 	return err
 }
 
-// recordPark records a successful Park, and checks that a majority keeps the key locked for that
-// long. It does not extend the holder's validity, so the checks fail if package mutex wrongly does.
+// recordPark records a successful Park, and checks that a majority keeps the key locked for the
+// duration of the park. It leaves the holder's recorded validity unchanged, so the checks fail if
+// package mutex wrongly extends a hold's validity after Park.
 func (l *ledger) recordPark(o owner, start, d time.Duration) {
 	until := start + validPartOf(d) - l.w.clients[o.client].suspendedSince(start)
 	l.mu.Lock()
@@ -115,12 +116,13 @@ func (l *ledger) recordPark(o owner, start, d time.Duration) {
 	l.checkMajorityKeeps(o, until)
 }
 
-// checkNightlyJob checks, after the faults, a job whose MinHold parks its key: the key stays locked
-// for much longer than any TTL. Each run of the job has its own short-lived session.
+// checkNightlyJob runs after the faults. It checks a job whose MinHold parks its key, so that the
+// key stays locked for much longer than any TTL. Each run of the job has its own short-lived
+// session.
 //
-// The key must stay locked through restarts of a minority of the nodes, or of all nodes if the
-// session stays open. Finally the check revokes the lock while one node is down, and then removes
-// that node's stale copy.
+// The key must stay locked when a minority of the nodes restart. If the session stays open, the key
+// must survive restarts of all nodes. Finally checkNightlyJob revokes the lock while one node is
+// down, and then removes that node's stale copy.
 func (w *world) checkNightlyJob() {
 	if p := w.plan; !p.Parks || !p.promisesValidity() || p.Source || len(w.nodes) < 3 {
 		return // with an external token source, the nodes don't know the tokens
@@ -179,8 +181,9 @@ func (c *client) closeNightlySession(s *mutex.Session) {
 	c.schedulePoint(int(opApp), 19)
 }
 
-// checkStaleLockNotReportedHeld tries the job while so many nodes are down that a majority needs
-// the node with a stale copy of the lock. The error must be ErrUnavailable, not ErrHeld.
+// checkStaleLockNotReportedHeld crashes nodes until a bare majority is left, including leftover,
+// which has a stale copy of the lock. It then runs the nightly job, which must fail with
+// ErrUnavailable, not ErrHeld.
 func (c *client) checkStaleLockNotReportedHeld(leftover *node) {
 	w, crash := c.w, Fault{Kind: Crash, For: time.Hour}
 	var down []*node
@@ -194,7 +197,8 @@ func (c *client) checkStaleLockNotReportedHeld(leftover *node) {
 	for _, n := range down {
 		n.restart(crash)
 	}
-	time.Sleep(3 * w.plan.NodeTimeout) // time for the releases that these nodes missed
+	// Give the restarted nodes time to receive the releases that they missed.
+	time.Sleep(3 * w.plan.NodeTimeout)
 }
 
 // revokeNightlyLock revokes the nightly job's lock. If onAll says that every node has the lock, it
@@ -215,11 +219,12 @@ func (c *client) revokeNightlyLock(token backend.Token, onAll bool, missed *node
 		w.log.recordBreach(Progress, "client %d did not revoke the parked job: %v", c.id, err)
 	}
 	if onAll {
-		time.Sleep(2 * w.plan.NodeTimeout) // wait until no request to that node is in flight
+		// Wait until no request to the crashed node is in flight.
+		time.Sleep(2 * w.plan.NodeTimeout)
 		missed.restart(crash)
 		c.checkStaleLockNotReportedHeld(missed)
-		// Revoke returns ErrLost if that node answers late. If the lock remains there,
-		// checkNothingLeft reports it.
+		// Revoke again, to remove the restarted node's stale copy. Accept ErrLost, which Revoke
+		// returns if that node answers late. If the copy remains, checkNothingLeft reports it.
 		if err := revoke(); err != nil && !errors.Is(err, backend.ErrLost) {
 			w.log.recordBreach(Progress, "client %d did not remove the leftover: %v", c.id, err)
 		}

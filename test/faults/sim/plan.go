@@ -11,23 +11,23 @@ const (
 	maxTTL           = 400 * ms   // the longest term of any client
 	maxFloorDistance = maxTTL / 4 // how far a client's floor may be from a node's clock
 	maxClockOffset   = 25 * ms    // the largest error of a healthy node's clock
-	numSingleKeys    = 2          // the number of locks that are taken one at a time
+	numSingleKeys    = 2          // the number of keys that are locked individually
 	faultsEnd        = 1500 * ms  // counted from the start of the run
 	day              = 24 * time.Hour
 )
 
-// quarantineTime is how long the quorum ignores a node that may have lost data. It covers the
-// longest TTL, and the time until the clock has passed the lost token counters, 2*maxFloorDistance
-// + 2*maxClockOffset.
+// quarantineTime is how long the quorum ignores a node that may have lost data. It exceeds the
+// longest TTL. It also exceeds 2*maxFloorDistance + 2*maxClockOffset, the time that the clock needs
+// to pass the values of the lost token counters.
 const quarantineTime = maxTTL + maxTTL/100 + 2*ms + 4*maxClockOffset
 
-// MinCounterLife is the smallest safe Plan.Life. With it, a token counter survives on the other
-// nodes until a node that lost it is back in use.
+// MinCounterLife is the smallest safe Plan.Life. If a node loses a token counter, this is long
+// enough for the other nodes to keep their counters until that node is back in use.
 const MinCounterLife = 2*quarantineTime + maxTTL
 
-// counterLifeAfterRelease is how long a released key's token counter is kept after the clock has
-// reached its value. The added millisecond stands for redis.Options.CounterLife, and suffices
-// because no simulated clock is set back.
+// counterLifeAfterRelease is how long a node keeps a released key's token counter, counted from
+// when the node's clock reaches the counter's value. The added millisecond models
+// redis.Options.CounterLife. One millisecond suffices, because no simulated clock is set back.
 const counterLifeAfterRelease = maxFloorDistance + ms
 
 // Mode says which kinds of faults a plan has, and so which laws apply.
@@ -37,7 +37,7 @@ const (
 	Rough   Mode = iota // network and client faults, freezes, and crashes that keep all data
 	Amnesia             // like Rough, and nodes lose data and are quarantined
 	Jump                // like Rough, and one node's clock jumps far ahead
-	Beyond              // like Rough, with faults that no lease survives: see Wild
+	Beyond              // like Rough, plus faults that can break mutual exclusion: see Wild
 )
 
 // Wild is a kind of fault under which the lock can't guarantee mutual exclusion.
@@ -46,14 +46,14 @@ type Wild int
 const (
 	Tame      Wild = iota
 	Forgetful      // nodes lose data and are not quarantined
-	Racing         // clocks at rates beyond the drift allowance
+	Racing         // clocks run faster or slower than the drift allowance permits
 	Jumping        // any number of clocks jump ahead, by arbitrary amounts
 	Stealing       // locks are deleted by hand
 	numWilds
 )
 
-// Plan is one schedule: everything that is drawn before the run. The fate of each message is drawn
-// from Seed during the run.
+// Plan is one schedule: all random choices that are made before the run. What happens to each
+// message is derived from Seed during the run.
 type Plan struct {
 	Seed    int64
 	Mode    Mode
@@ -65,9 +65,9 @@ type Plan struct {
 	TTL         time.Duration
 	NodeTimeout time.Duration
 	Latency     time.Duration // the longest one-way delay of a normal message
-	Slow        int           // the percentage of messages that take up to two terms
+	Slow        int           // the percentage of messages that are delayed, by up to two TTLs
 	Twice       int           // the percentage of messages that are sent twice
-	Life        time.Duration // how long a counter outlives its last use
+	Life        time.Duration // how long a token counter is kept after its last use
 	Fresh       bool          // the initial counters also expire after Life, instead of after a day
 
 	// Shortens makes a release shorten the lifetime of the key's token counter, as
@@ -90,7 +90,7 @@ type Plan struct {
 	Batches bool // nodes take several keys in one message
 	Readers bool // clients read and write one key, during and after the faults
 	Brief   bool // the run ends with the programs, without the checks of progress
-	Source  bool // tokens come from elsewhere, through fencing.Middleware
+	Source  bool // tokens come from an external source, through fencing.Middleware
 }
 
 // NodePlan is the initial state of a node.
@@ -117,13 +117,15 @@ type ClientPlan struct {
 	Programs    [][]Step // one for each goroutine
 }
 
-// Excludes reports whether no two holds may overlap.
+// Excludes reports whether mutual exclusion is guaranteed under this plan's faults.
 func (p *Plan) Excludes() bool { return p.Wild == Tame }
 
-// promisesValidity reports whether a majority must keep a lock for as long as its holder was told.
+// promisesValidity reports whether, under this plan, a majority of the nodes must keep a lock until
+// the end of the validity that was granted to its holder.
 func (p *Plan) promisesValidity() bool { return p.Wild == Tame && p.Mode != Jump }
 
-// promisesProgress reports whether a majority of the nodes is healthy at the end.
+// promisesProgress reports whether the plan leaves a majority of the nodes healthy after the
+// faults, so that clients must be able to get locks.
 func (p *Plan) promisesProgress() bool { return !p.Clocks || p.Wild != Racing && p.Wild != Jumping }
 
 // exportDuration returns the duration that a client passes to Export.
@@ -146,7 +148,7 @@ func (p *Plan) longestPark() time.Duration {
 // majority returns how many nodes make a majority.
 func (p *Plan) majority() int { return len(p.Nodes)/2 + 1 }
 
-// Make draws the plan of a seed.
+// Make generates the random plan for a seed.
 func Make(seed int64) Plan {
 	r := newRandStream(seed, 1)
 	p := Plan{Seed: seed, Mode: []Mode{Rough, Rough, Rough, Rough, Amnesia, Amnesia, Amnesia, Jump, Beyond, Beyond}[r.intN(10)]}
@@ -198,12 +200,13 @@ func (p *Plan) drawNode(r *randStream) NodePlan {
 	}
 	if r.percent(40) {
 		// Start the token counter ahead of the clock, so that the nodes grant different tokens and
-		// the quorum has to raise the smaller ones. If the counter can get lost, put it no further
-		// ahead than a client could.
+		// the quorum has to raise the smaller ones. If the node can lose its counter, start the
+		// counter no further ahead than a client could raise it.
 		ahead := maxFloorDistance
 		switch {
 		case p.Wild == Forgetful:
-			// With a counter further ahead, tokens would go backwards when the node loses its data.
+			// Keep the counter close to the clock. If it were further ahead, tokens would go
+			// backwards when the node loses its data.
 			ahead = time.Microsecond
 		case p.Life == day && p.Mode != Amnesia:
 			ahead = 2 * faultsEnd

@@ -22,8 +22,8 @@ func faultlessPlan(nodes int, clients ...sim.ClientPlan) sim.Plan {
 	}
 }
 
-// holdOnce returns a program that takes lock 0 after a pause, and holds it for the time work, in
-// which it uses the resource n times.
+// holdOnce returns a program that sleeps for pause, and then holds lock 0 for the duration work.
+// During the hold it writes to the resource n times.
 func holdOnce(pause, work time.Duration, n int) []sim.Step {
 	return []sim.Step{{Verb: sim.Hold, Pause: pause, Timeout: 500 * ms, Writes: n, Work: work / time.Duration(n)}}
 }
@@ -53,9 +53,9 @@ var regressionPlans = map[string]func() sim.Plan{
 		p.Faults[2].Way = sim.Requests
 		return p
 	},
-	// A reserves up to 16 extra tokens, to pass the lock between its two goroutines. B reaches only
-	// one of A's nodes, and its clock is behind the counters. B's token must still exceed all of
-	// A's.
+	// Client A reserves up to 16 extra tokens, to pass the lock between its two goroutines. Client
+	// B reaches only one of A's nodes, and B's clock is behind the token counters. B's token must
+	// still exceed all of A's tokens.
 	"range of tokens": func() sim.Plan {
 		p := faultlessPlan(5, clientWith(holdOnce(ms, 10*ms, 1), holdOnce(5*ms, 10*ms, 1)), clientWith(holdOnce(80*ms, ms, 1)))
 		for i := range p.Nodes {
@@ -64,8 +64,8 @@ var regressionPlans = map[string]func() sim.Plan{
 		p.Faults = []sim.Fault{cutFault(0, 0b11000, 0, 200*ms), cutFault(1, 0b00011, 0, 200*ms)}
 		return p
 	},
-	// A, whose clock is an hour ahead, holds {0,1,2}. Node 2 loses its data and sits out its
-	// quarantine. Then B gets {2,3,4}.
+	// Client A, whose clock is an hour ahead, holds the lock on nodes {0,1,2}. Node 2 loses its
+	// data. After that node's quarantine, client B gets the lock on nodes {2,3,4}.
 	"fast clock and a wipe": func() sim.Plan {
 		a := clientWith(holdOnce(ms, 5*ms, 1))
 		a.Offset = time.Hour
@@ -77,8 +77,8 @@ var regressionPlans = map[string]func() sim.Plan{
 		}
 		return p
 	},
-	// B, whose clock is an hour ahead, holds the lock once. The counters then expire, though all
-	// nodes are healthy. A takes the lock when the faults are over.
+	// Client B, whose clock is an hour ahead, holds the lock once. The token counters then expire,
+	// though all nodes are healthy. Client A takes the lock when the faults are over.
 	"fast clock and ended counters": func() sim.Plan {
 		b := clientWith(holdOnce(ms, 5*ms, 1))
 		b.Offset = time.Hour
@@ -87,9 +87,9 @@ var regressionPlans = map[string]func() sim.Plan{
 		p.Faults = []sim.Fault{{Kind: sim.Die, Client: 1, At: 500 * ms}}
 		return p
 	},
-	// The token counters of nodes 0 and 1 are far ahead of all clocks. A locks and unlocks, which
-	// shortens the counters' lifetime. B comes after a counter without that lead would have
-	// expired, and must still get a larger token.
+	// The token counters of nodes 0 and 1 are far ahead of all clocks. Client A locks and unlocks,
+	// which shortens the counters' lifetime. Client B locks so much later that the counters would
+	// have expired if they were not ahead. B must still get a larger token.
 	"token ahead of a shortened counter": func() sim.Plan {
 		p := faultlessPlan(3, clientWith(holdOnce(ms, 5*ms, 1)), clientWith(holdOnce(400*ms, ms, 1)))
 		p.Shortens = true
@@ -105,8 +105,8 @@ var regressionPlans = map[string]func() sim.Plan{
 		p.Shortens = true
 		return p
 	},
-	// A gets different tokens from the nodes, and is stopped before it can raise them. Meanwhile
-	// its term ends and B gets the lock.
+	// Client A gets different tokens from the nodes, and is paused before it can raise the smaller
+	// tokens. During the pause A's lease expires, and client B gets the lock.
 	"pause before the raise": func() sim.Plan {
 		p := faultlessPlan(3, clientWith(holdOnce(ms, ms, 3)), clientWith(holdOnce(202*ms, 5*ms, 1)))
 		p.NodeTimeout = 400 * ms
@@ -114,8 +114,9 @@ var regressionPlans = map[string]func() sim.Plan{
 		p.Faults = []sim.Fault{{Kind: sim.Stop, Client: 0, At: 1500 * time.Microsecond, For: 250 * ms}}
 		return p
 	},
-	// A, which retries unanswered calls, is refused by {0,1,2} while B holds them. A's release on
-	// node 3 is slow. Then A is granted {2,3,4}, and C reaches {0,1,3}.
+	// Client A retries unanswered calls. Nodes {0,1,2} refuse A while client B holds the lock
+	// there, and A's release on node 3 is slow. Then nodes {2,3,4} grant A the lock, while client C
+	// can reach only nodes {0,1,3}.
 	"slow release": func() sim.Plan {
 		a := clientWith(holdOnce(10*ms, 100*ms, 1))
 		a.Retry = true
@@ -132,8 +133,8 @@ var regressionPlans = map[string]func() sim.Plan{
 		p.Faults = []sim.Fault{{Kind: sim.Lag, Node: 2, For: 4 * ms, By: 700 * ms}}
 		return p
 	},
-	// A's machine sleeps while it holds the lock, for three terms. B has the lock
-	// when A is back.
+	// Client A's machine is suspended for three terms while A holds the lock. When A resumes,
+	// client B holds the lock.
 	"sleep of a holder": func() sim.Plan {
 		p := faultlessPlan(3, clientWith(holdOnce(ms, 200*ms, 20)), clientWith(holdOnce(10*ms, 100*ms, 10)))
 		p.Faults = []sim.Fault{{Kind: sim.Sleep, Client: 0, At: 20 * ms, For: 30 * ms, By: 600 * ms}}

@@ -21,7 +21,8 @@ type scope struct {
 	function string // if set, only functions and methods of this name
 }
 
-// in narrows the scope to a function, for code that occurs elsewhere too.
+// in narrows the scope to one function. Use it if the code to replace also occurs elsewhere in the
+// package.
 func (s scope) in(function string) scope { return scope{s.dir, function} }
 
 // overlayWith returns a file for go build -overlay that applies the edits.

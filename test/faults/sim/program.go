@@ -62,14 +62,14 @@ func (u *stepRun) run() {
 	case Give:
 		var h *mutex.Hold
 		if h, err = s.Mutex(keyName(exportKey)).Hold(ctx); err == nil {
-			_ = u.exportHold(ctx, h) // faults may prevent it
+			_ = u.exportHold(ctx, h) // ignore the error: faults may make the export fail
 		}
 	case Revoke:
-		_ = u.revoke(ctx, s) // often nobody has the lock
+		_ = u.revoke(ctx, s) // ignore the error: often there is no holder to revoke
 	case Read, TryRead, ReadDo:
 		err = u.read(ctx, s.RWMutex(keyName(u.step.Key)))
 	case RevokeReaders:
-		_ = revokeReaders(ctx, s) // often nobody has the lock
+		_ = revokeReaders(ctx, s) // ignore the error: often there is no holder to revoke
 	case Lead:
 		err = u.lead(ctx, s)
 	case Do:
@@ -167,7 +167,7 @@ func (u *stepRun) useRecordedHold(rec *hold, h *mutex.Hold, unlock func(context.
 			break
 		}
 		if i == u.step.Writes-1 {
-			time.Sleep(u.step.Stop) // stopped between the check and the use
+			time.Sleep(u.step.Stop) // simulates a pause between the hold's check and the write
 		}
 		if !c.isDead() && !rec.reader {
 			c.w.resources[u.step.Key].write(rec)
@@ -219,8 +219,8 @@ func (c *client) checkGetsLock(key int) {
 	}
 	switch {
 	case err != nil && !w.plan.promisesProgress():
-		// Outlast the grace period for which the session keeps its place in the queue after missed
-		// deadlines.
+		// Wait until the session has left the queue. After missed deadlines, it keeps its place
+		// there for a grace period.
 		time.Sleep(250 * ms)
 		return
 	case err != nil:

@@ -12,15 +12,15 @@ const reservationTTL = 100 * ms
 
 // queue holds the tickets of a lock's waiters, and the ticket for which the lock is reserved.
 type queue struct {
-	tickets       []string // the first is next
+	tickets       []string // in the order in which they will be served
 	reservedFor   string
 	reservedUntil time.Duration   // measured by the node's clock
 	readers       map[string]bool // the tickets that belong to readers
 }
 
 // wakeUp is a node's notification to the waiters for a key. Without a ticket, it says that the key
-// is free. With a ticket, it says that the lock is reserved for that waiter or, if lookAgain is
-// set, that the waiter is now first in the queue.
+// is free. With a ticket, it says that the lock is reserved for that ticket's waiter. If lookAgain
+// is set too, it says only that this waiter is now first in the queue.
 type wakeUp struct {
 	ticket    string
 	lookAgain bool
@@ -33,8 +33,8 @@ type listener struct {
 	notify func(wakeUp)
 }
 
-// notifyWaiters sends x to the listeners that it concerns. n.mu is held, as in the queue's methods
-// below.
+// notifyWaiters sends x to the key's listeners, except those whose ticket differs from x's. An
+// empty ticket matches every ticket. The caller must hold n.mu, as for the queue methods below.
 func (n *node) notifyWaiters(key int, x wakeUp) {
 	for _, l := range n.waiting {
 		if l.key == key && (l.ticket == "" || x.ticket == "" || l.ticket == x.ticket) {
@@ -81,8 +81,9 @@ func (n *node) queue(key int) *queue {
 	return q
 }
 
-// admitTicket reports whether the ticket may take a free lock. It may unless the lock is reserved
-// for an earlier ticket.
+// admitTicket reports whether the ticket's waiter may take a free lock. It returns false if the
+// lock is reserved for an earlier ticket. Otherwise it clears the reservation, and removes the
+// ticket from the queue.
 func (n *node) admitTicket(key int, ticket string) bool {
 	q := n.queue(key)
 	if q.reservedFor != "" && compareTickets(q.reservedFor, ticket) < 0 {

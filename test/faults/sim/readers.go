@@ -85,7 +85,7 @@ func (u *stepRun) readDo(ctx context.Context, m *mutex.RWMutex) error {
 	return nil
 }
 
-// revokeReaders revokes whatever has the shared key.
+// revokeReaders revokes the read-write lock, whether readers or a writer hold it.
 func revokeReaders(ctx context.Context, s *mutex.Session) error {
 	seen, err := s.Inspect(ctx, keyName(SharedKey))
 	if err != nil || !seen.Held {
@@ -95,7 +95,8 @@ func revokeReaders(ctx context.Context, s *mutex.Session) error {
 }
 
 // beginRead records that a goroutine of the client starts to read. A reader has no token that
-// identifies its lease, so it may rely on the longest of its client's read leases.
+// identifies its lease, so the ledger lets the reader rely on whichever of the client's read leases
+// lasts longest.
 func (l *ledger) beginRead(c *client, maxHold time.Duration) *hold {
 	now := l.w.now()
 	h := &hold{attempt: &attempt{owner: owner{c.id, SharedKey, 0}}, w: l.w, reader: true, askedAt: now, grantedAt: now, endedAt: now, maxHoldEnd: now + maxHold}
@@ -136,7 +137,8 @@ func (h *hold) leaseEnds() (until, alarm time.Duration) {
 	return until, alarm
 }
 
-// checkPairWithReader is the part of checkPair for holds of which at least one is a reader's.
+// checkPairWithReader does the work of checkPair if at least one of the two holds belongs to a
+// reader.
 func (l *ledger) checkPairWithReader(a, b *hold) {
 	overlap := a.grantedAt <= b.grantedAt && b.grantedAt < a.endedAt && b.grantedAt < b.endedAt
 	switch {
@@ -169,9 +171,9 @@ func (w *world) checkReaders() {
 		w.readTogether(live, patience)
 	}
 	if p.Clocks && (p.Waiters && p.Queues && sharing == 0 || (p.Queues || !p.Waiters) && sharing == len(p.Nodes)) {
-		// Allow more time. A waiting writer stops new readers by locking a second key, the
-		// turnstile. With a token source each reader may get a different token, and then readers
-		// check the turnstile only once in 32 leases.
+		// Allow more time, since readers may notice the writer late. A waiting writer stops new
+		// readers by locking a second key, the turnstile. With a token source each reader may get a
+		// different token, and readers then check the turnstile only once in 32 leases.
 		if p.Source && !p.Waiters {
 			patience += 32 * p.TTL / 6
 		}
@@ -180,7 +182,8 @@ func (w *world) checkReaders() {
 	w.waitAndCheckNothingLeft()
 }
 
-// readTogether has all clients read at once, for longer than a term. Then they are revoked.
+// readTogether makes all clients hold the read lock at once, for longer than a term. It then
+// revokes their holds.
 func (w *world) readTogether(clients []*client, patience time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -217,7 +220,7 @@ func (w *world) readTogether(clients []*client, patience time.Duration) {
 	} else if slices.ContainsFunc(holds, func(h *mutex.Hold) bool { return h.Err() == nil }) {
 		w.log.recordBreach(Apart, "a reader goes on after it was revoked")
 	}
-	// A node outside the revocation's majority keeps the lock this long.
+	// Wait until the lock has expired on any node outside the majority that revoked it.
 	time.Sleep(w.plan.TTL + w.plan.TTL/50)
 }
 
@@ -253,8 +256,8 @@ func (w *world) writeAmongReaders(clients []*client, patience time.Duration) {
 	all.Wait()
 }
 
-// Inspect supports only the read-write lock. The simulation needs it there to learn the token for
-// Revoke, which a reader's hold does not expose.
+// Inspect supports only the key of the read-write lock. Revoke needs a token, and a reader's hold
+// does not expose its token, so the simulation gets it from Inspect.
 func (t *tap) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if keyOf(key) != SharedKey {
 		return backend.Inspection{}, errors.ErrUnsupported

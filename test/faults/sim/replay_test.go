@@ -18,9 +18,9 @@ var (
 
 const seedsPerChild = 100
 
-// Two runs of the same seed must produce the same events at the same times. The child processes
-// reuse this test binary to keep the race detector, which shuffles runnable goroutines and so
-// exposes any dependence on their order.
+// Two runs of the same seed must produce the same events at the same times. The child processes run
+// this same test binary, so that the race detector stays enabled. The detector shuffles runnable
+// goroutines, which exposes any dependence on their order.
 func TestReplay(t *testing.T) {
 	skipUnlessLong(t)
 	self, err := os.Executable()
@@ -37,8 +37,9 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// checkReplay runs a plan once more, and compares the result with r. The report r must have its
-// timeline, since a rare difference may not occur again.
+// checkReplay runs a plan once more, and compares the result with the report r. That report must
+// already contain its timeline, since another run to record it might not reproduce a rare
+// difference.
 func (s *tally) checkReplay(t *testing.T, p sim.Plan, r sim.Report) {
 	if second := sim.Run(t, p, true); second.Hash != r.Hash {
 		s.Broken = append(s.Broken, seedBreach{p.Seed, "replay", "two runs differ" + sim.Difference(r, second)})

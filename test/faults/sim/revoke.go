@@ -61,8 +61,8 @@ func (t *tap) Revoke(ctx context.Context, key string, token backend.Token) (time
 
 var errNobody = errors.New("nobody has the lock")
 
-// revoke takes the lock from whoever has it. When that is done, the holder must not rely on
-// it any more.
+// revoke revokes the current hold. It records a breach if the holder still considers the hold valid
+// after Revoke has succeeded.
 func (u *stepRun) revoke(ctx context.Context, s *mutex.Session) error {
 	w := u.c.w
 	h := w.log.holder(revokeKey)
@@ -120,7 +120,7 @@ func (w *world) checkRevoke() {
 		w.log.recordBreach(Progress, "client %d did not revoke the hold of client %d: %v", b.id, a.id, err)
 	}
 	all.Wait()
-	// A node outside the revocation's majority keeps the lock this long.
+	// Wait until the lock has expired on any node outside the majority that revoked it.
 	time.Sleep(w.plan.TTL + w.plan.TTL/50)
 	w.waitAndCheckNothingLeft()
 }

@@ -32,7 +32,7 @@ func (r *randStream) intN(n int) int { return int(r.next() >> 1 % uint64(n)) }
 // percent returns true with a probability of p per cent.
 func (r *randStream) percent(p int) bool { return r.intN(100) < p }
 
-// below returns a duration below d, exact to the nanosecond.
+// below returns a random duration in [0, d), with nanosecond resolution.
 func (r *randStream) below(d time.Duration) time.Duration {
 	if d <= 0 {
 		return 0

@@ -37,7 +37,7 @@ var (
 // rootDir is the module's directory.
 const rootDir = "../../.."
 
-// buildSlots limits how many faults are compiled and run at a time.
+// buildSlots limits how many binaries with a planted fault are built and run at a time.
 var buildSlots = make(chan struct{}, runtime.NumCPU())
 
 // Each subtest compiles one deliberate bug into the code. The simulation must then report a
@@ -61,7 +61,7 @@ func findFaults(t *testing.T, faults []plantedFault, plans string) {
 			defer func() { <-buildSlots }()
 			binary := buildTestBinary(t, t.Name()[strings.Index(t.Name(), "/")+1:], overlayWith(t, f.edits), simDir)
 			defer os.Remove(binary)
-			// A planted fault may hang the child.
+			// Set a timeout, since a planted fault may hang the child process.
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
 			all, err := runInChild(ctx, binary, plans, "-until="+string(f.law), fmt.Sprint("-schedules=", f.maxSeeds))
@@ -77,8 +77,9 @@ func findFaults(t *testing.T, faults []plantedFault, plans string) {
 	}
 }
 
-// Each planted fault is an edit of the source that introduces a bug, and only "make long" runs
-// them. This quick test checks that the code that they edit still exists.
+// The code that each planted fault edits must still exist. A planted fault is an edit of the source
+// that introduces a bug. Only "make long" runs the edited code; this quick test just applies the
+// edits.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
 	for _, f := range slices.Concat(plantedFaults, faultsForDuels) {
 		t.Run(f.name, func(t *testing.T) { overlayWith(t, f.edits) })

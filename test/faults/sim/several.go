@@ -73,7 +73,8 @@ func (l *ledger) beginAll(c *client, hs *mutex.Holds) (all []*hold) {
 	return all
 }
 
-// checkSemaphoreLimit checks how many slots of the semaphore were in use when b was granted.
+// checkSemaphoreLimit checks that at most semaphoreSlots slots were in use when the hold b was
+// granted.
 func (l *ledger) checkSemaphoreLimit(b *hold) {
 	n := 0
 	for _, a := range l.holds {

@@ -39,7 +39,7 @@ func planOf(seed int64) sim.Plan {
 type tally struct {
 	Schedules, Attempts, Holds, Turns, Reads, Together, Writes, Stale int
 
-	Hash   uint64 // a hash of all events; it stays the same if a change keeps the behaviour
+	Hash   uint64 // a hash of all events, to check that a refactoring keeps the behaviour
 	Net    sim.MessageCounts
 	Faults map[string]int
 	Broken []seedBreach `json:",omitempty"`
@@ -162,8 +162,8 @@ func TestSimultaneousIdentityRequestsAreDeterministic(t *testing.T) {
 func TestSeedsThatBrokeALaw(t *testing.T) {
 	skipIfSingleSeed(t)
 	for _, s := range []int64{
-		// An acquire came after a renewal had restored the lock on a node, and that restoration had
-		// been undone.
+		// A renewal restored the lock on a node, the restoration was undone, and then an acquire
+		// arrived.
 		100000293, 100000752, 100059936, 100189880,
 		100074268, 100189612, 100371180, // MinHold applied to a grant that arrived late
 		100020348, 100365712, 100029991, 100345424, // the checks reported a false violation
@@ -182,7 +182,7 @@ func TestSeedsThatBrokeALaw(t *testing.T) {
 		}
 	}
 	for _, s := range []int64{
-		8800003683, // a false alarm of the checks, with queues
+		8800003683, // the checks wrongly reported a breach in this plan, which has queues
 		1011433,    // a false alarm: the client was stopped before it learned of its grant
 	} {
 		for _, b := range sim.Run(t, sim.Make(s).Single(), false).Breaches {
@@ -202,7 +202,8 @@ func TestSeedsThatBrokeALaw(t *testing.T) {
 func wantNoBreaches(t *testing.T, all tally) {
 	t.Helper()
 	narrow := all.Stale == 0 || all.Turns == 0 || all.Together == 0
-	if len(all.Faults) == 0 || narrow && !*useDuels { // a duel has one goroutine for each client
+	// Duels are allowed narrow coverage, since a duel has only one goroutine for each client.
+	if len(all.Faults) == 0 || narrow && !*useDuels {
 		t.Errorf("the schedules show too little: %v", &all)
 	}
 	for _, b := range all.Broken {

@@ -32,13 +32,17 @@ type Step struct {
 	// first key. Job and Lead ignore it.
 	Key int
 
-	Pause   time.Duration // the wait before the step
-	Timeout time.Duration // the limit for getting the lock; also tests cancellation at any moment
-	Writes  int           // how often the step writes to the resource
-	Work    time.Duration // the wait before each write
-	Stop    time.Duration // the wait between the last check of the hold and the last write
-	Keep    bool          // the step keeps the lock until the hold ends by itself
-	Hasty   bool          // the step unlocks with a context that has ended
+	Pause time.Duration // the wait before the step
+
+	// Timeout limits the wait for the lock. It can expire at any moment, so it also tests
+	// cancellation.
+	Timeout time.Duration
+
+	Writes int           // how often the step writes to the resource
+	Work   time.Duration // the wait before each write
+	Stop   time.Duration // the wait between the last check of the hold and the last write
+	Keep   bool          // the step keeps the lock until the hold ends by itself
+	Hasty  bool          // the step unlocks with a context that has ended
 }
 
 func (p *Plan) drawProgram(r *randStream) []Step {

@@ -12,15 +12,15 @@ import (
 // suspension is a time for which a client's machine was suspended.
 type suspension struct{ at, by time.Duration }
 
-// suspend simulates a suspension of the client's machine. Its monotonic clock, which drives all of
-// the library's timers, stops meanwhile, but the nodes' clocks go on.
+// suspend simulates a suspension of the client's machine. In a real suspension the nodes' clocks
+// keep running, while the machine's monotonic clock stops, and with it all of the library's timers.
 //
-// A synctest bubble has only one clock, so suspend simulates what that machine sees: no time
-// passes, its locks on the nodes end earlier by the given time, and its kernel reports how long it
-// slept. Only these effects matter for exclusion as the client's own clock measures it, so the
-// other clocks need no change.
+// A synctest bubble has only one clock, so suspend simulates what the suspended machine sees: no
+// time passes, its locks on the nodes expire earlier by the length of the suspension, and its
+// kernel reports that length. The other clocks need no change, since only these effects matter when
+// exclusion is measured by the client's own clock.
 //
-// To let the other clients run meanwhile, a Sleep fault also stops the process for Fault.For, as a
+// To let the other clients run meanwhile, a Sleep fault also pauses the process for Fault.For, as a
 // Stop fault does.
 func (c *client) suspend(by time.Duration) {
 	c.mu.Lock()
@@ -52,7 +52,7 @@ func (c *client) replaceClock(s *mutex.Session) {
 
 // useDeterministicOwners makes the session's lease owners deterministic, with a separate random
 // stream for each key. With a single stream, Go's scheduler would decide which semaphore slot gets
-// which owner, and with it which jitter.
+// which owner. That would change the run, since jitter depends on the owner.
 func (c *client) useDeterministicOwners(s *mutex.Session) {
 	acquirer := unexportedField(reflect.ValueOf(s), "acquirer")
 	*(*func(string) string)(unexportedField(acquirer, "ownerFor").Addr().UnsafePointer()) = func(key string) string {
@@ -71,8 +71,8 @@ func (c *client) staggerBatchRequests() {
 	*(*func(string))(unexportedField(reflect.ValueOf(c.nodes), "beforeRequest").Addr().UnsafePointer()) = c.staggerByKey
 }
 
-// unexportedField returns an unexported field of the struct that v points to. The compiler does not
-// notice when that is renamed, so the panic says what to do.
+// unexportedField returns an unexported field of the struct that v points to. The compiler can't
+// catch a renamed field here, so unexportedField panics with instructions if the field is missing.
 func unexportedField(v reflect.Value, name string) reflect.Value {
 	f := v.Elem().FieldByName(name)
 	if !f.IsValid() {
@@ -98,7 +98,8 @@ func (n *node) shortenLocksOf(client int, by time.Duration) {
 	n.save()
 }
 
-// deductSuspension subtracts the length of a suspension from all times that the client may rely on.
+// deductSuspension moves the recorded end times of the client's leases and holds earlier by the
+// length of a suspension.
 func (l *ledger) deductSuspension(client int, by time.Duration) {
 	l.mu.Lock()
 	for _, a := range l.attempts {
@@ -116,9 +117,9 @@ func (l *ledger) deductSuspension(client int, by time.Duration) {
 	l.event("client", client, "slept for "+roundToMicros(by).String())
 }
 
-// reliableUntil returns the last moment so far at which the holder could rely on the hold, assuming
-// that it watches only its context. That is normally now. After a suspension, the hold may have
-// expired before the context ends.
+// reliableUntil returns until when a holder that watches only its context could rely on the hold.
+// That is normally the current time. But after a suspension the hold may have expired before its
+// context ends, and then the result is the time of that expiry.
 func (h *hold) reliableUntil() time.Time {
 	now := h.w.now()
 	if h.w.clients[h.client].suspendedSince(h.start) > 0 {

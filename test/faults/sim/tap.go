@@ -93,7 +93,8 @@ func (t *tap) Wait(ctx context.Context, want backend.Lease) (backend.Lease, erro
 // Observe adds a schedulePoint wherever package mutex calls its observer, so that a client can be
 // stopped there.
 func (t *tap) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
-	key, op := keyOf(e.Key), len(e.Op) // the lengths of the names tell the ops apart well enough
+	// The length of the operation's name serves as its number, which is distinct enough here.
+	key, op := keyOf(e.Key), len(e.Op)
 	if e.Op == mutex.OpEnded && (isMultiKeyPart(key) || e.Reader) {
 		// Don't pause here. The scheduler chooses which goroutine reports this event, so a pause
 		// would make the run nondeterministic.

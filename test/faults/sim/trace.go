@@ -13,16 +13,16 @@ import (
 type timelineEvent struct {
 	at           time.Duration
 	kind         string
-	client, node int // -1 if there is none
+	client, node int // -1 if the event involves no client, or no node
 	op           op
 	owner        owner
 	result       int
 	text         string
 }
 
-// record adds an event to the hash, and to the timeline if that is wanted. The
-// hash is a sum, so it does not depend on the order in which goroutines report
-// what happens in one instant. l.mu is held.
+// record adds an event to the hash and, if tracing is on, to the timeline. The hash is a sum, so it
+// does not depend on the order in which goroutines record events of the same instant. The caller
+// must hold l.mu.
 func (l *ledger) record(kind string, client, node int, op op, o owner, result int, text string) {
 	e := timelineEvent{l.w.now(), kind, client, node, op, o, result, text}
 	x := uint64(e.at)

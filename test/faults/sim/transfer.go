@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// transfer moves the lock from one owner to another, whose token is no smaller than least. Even if
-// that fails, the node rejects later acquires by the old owner.
+// transfer moves the lock to a new owner, with the parameter least as the floor for the new token.
+// Even if the transfer fails, the node rejects later acquires by the old owner.
 func (n *node) transfer(from, to owner, least backend.Token, term time.Duration) reply {
 	now := n.clock()
 	r := reply{status: statusNo, clock: now, quarantineEnd: n.quarantineEnds()}

@@ -16,8 +16,8 @@ func (w *world) isCut(client, node int, way Way, now time.Duration) bool {
 	return false
 }
 
-// stops reports whether the fault pauses the client's process. A Sleep does so too, because a
-// machine freezes its processes for a while before and after it is suspended.
+// stops reports whether the fault pauses the client's process. That is true of Sleep as well as
+// Stop, because a machine freezes its processes for a while before and after a suspension.
 func (f *Fault) stops(client int) bool {
 	return (f.Kind == Stop || f.Kind == Sleep) && f.Client == client
 }

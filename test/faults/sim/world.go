@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// epoch is when a bubble begins: midnight UTC, 2000-01-01.
+// epoch is the Unix time at which a synctest bubble's clock starts: midnight UTC, 2000-01-01.
 const epoch = 946_684_800 * time.Second
 
 // world is one run of a plan.
@@ -31,7 +31,7 @@ type world struct {
 	owners       map[string]owner
 	readers      map[owner]bool
 	ownerCounts  [][numLocks]int
-	sourceTokens [numLocks]backend.Token // the Source's last token for each key
+	sourceTokens [numLocks]backend.Token // the external source's last token for each key
 	sourceCalls  []int                   // how often each client has called the Source
 }
 
@@ -43,7 +43,7 @@ type Report struct {
 	Holds    int
 	Turns    int // holds that took over another goroutine's lease
 	Reads    int // holds of readers
-	Together int // pairs of overlapping readers of different clients
+	Together int // how often readers of two different clients held the lock together
 	Writes   int
 	Stale    int // writes that the resource refused
 	Net      MessageCounts
@@ -84,9 +84,9 @@ func Run(t *testing.T, p Plan, trace bool) (r Report) {
 	return r
 }
 
-// longestRun is the virtual time after which a run counts as stuck. Package synctest detects no
-// deadlock while a timer keeps firing, such as a hold's renewal timer, so the run would otherwise
-// never end.
+// longestRun is the virtual time after which a run counts as stuck. Without this limit a stuck run
+// would never end, since synctest detects no deadlock while a timer, such as a hold's renewal
+// timer, keeps firing.
 const longestRun = time.Hour
 
 func newWorld(p *Plan, trace bool) *world {
@@ -187,9 +187,10 @@ func (w *world) waitAndCheckNothingLeft() {
 	w.checkNothingLeft()
 }
 
-// close lets each client lock and unlock once more, and closes it right afterwards. Close must
-// release a lease that is kept for Linger, but not a lease that is kept for MinHold. Package
-// synctest fails the run if a goroutine is left.
+// close makes each client lock and unlock once more, and closes the client right afterwards.
+// Session.Close must release a lease that is kept for Linger. It does not release a lease that is
+// kept for MinHold, so clients with MinHold skip the last lock. Package synctest fails the run if a
+// goroutine leaks.
 func (w *world) close() {
 	for _, c := range w.clients {
 		if !c.isDead() && c.plan.MinHold == 0 && !w.plan.Brief {
@@ -225,7 +226,7 @@ func (w *world) countTokenSourceCall(client int) int {
 	return w.sourceCalls[client]
 }
 
-// nextSourceToken returns the Source's next token for a key.
+// nextSourceToken returns the next token for a key from the external token source.
 func (w *world) nextSourceToken(key int, floor backend.Token) backend.Token {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -233,7 +234,7 @@ func (w *world) nextSourceToken(key int, floor backend.Token) backend.Token {
 	return w.sourceTokens[key]
 }
 
-// Broke reports whether a law was broken; "" is any law.
+// Broke reports whether the run broke the given law, or any law if law is empty.
 func (r *Report) Broke(law Law) bool {
 	for _, b := range r.Breaches {
 		if law == "" || b.Law == law {

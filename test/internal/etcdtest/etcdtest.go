@@ -41,10 +41,10 @@ type Options struct {
 	// even without it.
 	Fsync bool
 
-	// Separable allows CutOff. The members then talk through proxies in the test's process. If that
-	// process is too busy to forward votes within an election timeout, the cluster has no leader.
-	// So a separable cluster has a longer election timeout, and therefore a longer minimum lease,
-	// and the test should not run in parallel.
+	// Separable enables CutOff, by routing the traffic between members through proxies in the test
+	// process. If that process is too busy to forward votes within an election timeout, the cluster
+	// has no leader. So the test should not run in parallel, and a separable cluster has a longer
+	// election timeout, which also lengthens the minimum lease.
 	Separable bool
 }
 
@@ -68,7 +68,8 @@ type Member struct {
 	dir            string
 	peerListenAddr string
 
-	// peerURL is where peers reach the member. In a separable cluster, it leads to a proxy.
+	// peerURL is the URL at which the other members reach this member. With Options.Separable, it
+	// is the URL of a proxy.
 	peerURL string
 
 	process *os.Process
@@ -137,7 +138,8 @@ func (c *Cluster) Endpoints() []string {
 	return all
 }
 
-// Proxy starts "etcd grpc-proxy" in front of the cluster, and returns its address when it serves.
+// Proxy starts "etcd grpc-proxy" in front of the cluster, waits until the proxy serves requests,
+// and returns its address.
 func (c *Cluster) Proxy(t testing.TB) string {
 	t.Helper()
 	m := &Member{cluster: c, name: "proxy", dir: t.TempDir(), Addr: ports.Reserve(t)}
@@ -171,8 +173,8 @@ func Connect(t testing.TB, config clientv3.Config) *clientv3.Client {
 	return client
 }
 
-// retryAfterStall repeats a lease request that etcd has refused after stalling for a second. etcd
-// has no flag to raise that limit, and the refused request has had no effect.
+// retryAfterStall repeats a lease request that etcd has refused because etcd itself stalled for a
+// second. No flag raises that timeout. Repeating is safe, since the refused request had no effect.
 func retryAfterStall(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	for {
 		if err := invoke(ctx, method, req, reply, conn, opts...); !errors.Is(err, rpctypes.ErrGRPCTimeoutWaitAppliedIndex) {
@@ -181,7 +183,8 @@ func retryAfterStall(ctx context.Context, method string, req, reply any, conn *g
 	}
 }
 
-// Leader waits until a member says that it is the leader and can prove it by a read.
+// Leader waits until a member reports that it is the leader and proves it by serving a read. It
+// returns that member.
 func (c *Cluster) Leader(t testing.TB) *Member {
 	t.Helper()
 	m, _ := c.awaitLeader(t)
@@ -243,7 +246,9 @@ func (m *Member) launch(t testing.TB, state string) {
 	for _, peer := range c.Members {
 		peers = append(peers, peer.name+"="+peer.peerURL)
 	}
-	election := "650" // etcd's minimum lease is 1.5 election timeouts
+	// The election timeout, in milliseconds, also sets etcd's minimum lease, which is 1.5 times as
+	// long.
+	election := "650"
 	if c.options.Separable {
 		election = "3000"
 	}
@@ -394,8 +399,8 @@ func (m *Member) Replace(t testing.TB) {
 		}
 	}
 	if err == nil {
-		// Wait until a second has passed since the member started, so that it gets a new ID. etcd
-		// derives the ID from the URL and the time in seconds.
+		// Wait until the old member's start is a second in the past, so that the new member gets a
+		// different ID. etcd derives the ID from the URL and the time in seconds.
 		time.Sleep(time.Until(m.started.Add(time.Second)))
 		_, err = client.MemberAdd(ctx, []string{m.peerURL})
 	}

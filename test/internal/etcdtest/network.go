@@ -8,8 +8,9 @@ import (
 	"testing"
 )
 
-// peerNetwork puts a proxy in front of each member's peer port. A member names itself in the first
-// request of each Raft connection, so the proxies can also break a member's outgoing connections.
+// peerNetwork puts a proxy in front of each member's peer port. The first request on each Raft
+// connection identifies the sender, so the proxies can cut a member's outgoing connections as well
+// as its incoming ones.
 type peerNetwork struct {
 	wg sync.WaitGroup
 
@@ -35,7 +36,7 @@ func newPeerNetwork(t testing.TB) *peerNetwork {
 	return n
 }
 
-// proxy returns a URL that leads to addr.
+// proxy starts a proxy that forwards to addr, and returns the proxy's URL.
 func (n *peerNetwork) proxy(t testing.TB, addr string) string {
 	t.Helper()
 	listener, err := net.Listen("tcp4", "127.0.0.1:0")

@@ -54,11 +54,12 @@ type Namespace struct {
 	Name   string
 	Config *rest.Config // the service account's client configuration
 
-	// Kubeconfig is the path of a file for the service account, with this namespace as its default.
+	// Kubeconfig is the path of a kubeconfig file that uses the service account and defaults to
+	// this namespace.
 	Kubeconfig string
 
 	// URL and Env are the backend URL and the environment variables for dmutex. If the test itself
-	// runs in a cluster, Env hides that cluster.
+	// runs inside a Kubernetes cluster, Env keeps dmutex from detecting that outer cluster.
 	URL string
 	Env []string
 }
@@ -123,7 +124,7 @@ func Start(t testing.TB) *Cluster {
 	return c
 }
 
-// NewNamespace creates a namespace, and applies the shipped Role to it.
+// NewNamespace creates a namespace, and applies distmutex's manifest role.yaml to it.
 func (c *Cluster) NewNamespace(t testing.TB, name string) *Namespace {
 	t.Helper()
 	role, err := os.ReadFile(Manifest("role.yaml"))
@@ -132,7 +133,8 @@ func (c *Cluster) NewNamespace(t testing.TB, name string) *Namespace {
 	token := strings.TrimSpace(c.Kubectl(t, "", "create", "token", "-n", name, "distmutex"))
 	n := &Namespace{Name: name, Config: c.restConfig(token), Kubeconfig: c.writeKubeconfig(t, name+".account.kubeconfig", name, token), URL: "kubernetes://" + name}
 	n.Env = []string{"KUBECONFIG=" + n.Kubeconfig, "KUBERNETES_SERVICE_HOST=", "KUBERNETES_SERVICE_PORT="}
-	// Wait for the rights to apply, since RBAC reads from a cache.
+	// Wait until the service account's permissions take effect. They lag, since RBAC reads from a
+	// cache.
 	for deadline := time.Now().Add(waitLimit); ; time.Sleep(20 * time.Millisecond) {
 		if _, err := httpGet(n.Config, "/apis/coordination.k8s.io/v1/namespaces/"+name+"/leases"); err == nil || time.Now().After(deadline) {
 			must(t, err)

@@ -26,13 +26,14 @@ type Edit struct {
 	Function string // if set, only functions and methods of this name are searched
 	Old, New string
 
-	// InString says that Old is a part of a string literal, such as a Lua script. It is then
-	// compared byte by byte.
+	// InString says that Old is part of a string literal, such as a Lua script. Old is then matched
+	// byte by byte, not as Go tokens.
 	InString bool
 }
 
-// Overlay writes the edited files, and returns an overlay for go build that puts them in place. It
-// fails the test if an edit does not apply.
+// Overlay writes edited copies of the source files, and returns the path of a file for go build
+// -overlay that substitutes the copies for the originals. It fails the test if an edit does not
+// apply.
 func Overlay(t *testing.T, edits ...Edit) string {
 	t.Helper()
 	edited := make(map[string]*sourceFile)

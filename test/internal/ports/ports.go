@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
-// Reserve returns an unused address on loopback. Until the test ends, no other test gets it and no
-// outgoing connection takes it, even while its server is down.
+// Reserve returns an unused loopback address. Until the test ends, neither another test nor an
+// outgoing connection can take the address, even while no server listens on it.
 func Reserve(t testing.TB) string {
 	t.Helper()
 	claim, err := network.Reserve()

@@ -21,7 +21,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/ports"
 )
 
-// These are the same on every server. The credentials have the form that Garage requires.
+// All test servers use this bucket, region and credentials. The credentials have the form that the
+// Garage server requires.
 const (
 	Bucket    = "locks"
 	Region    = "us-east-1"
@@ -45,8 +46,8 @@ type Server struct {
 // the path.
 func (s *Server) URL() string { return "http://" + s.Addr }
 
-// Env returns the variables, as NAME=value, that lead the SDK's default configuration to this
-// server and nowhere else. Give a process these and no other AWS_ variables.
+// Env returns the environment variables, as NAME=value, that make the AWS SDK's default
+// configuration use only this server. Pass no other AWS_ variables to a process that gets these.
 func (s *Server) Env() []string {
 	return []string{
 		"AWS_ENDPOINT_URL=" + s.URL(), "AWS_REGION=" + Region,

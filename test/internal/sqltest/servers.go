@@ -65,7 +65,7 @@ func PgBouncer(t testing.TB, pg *Server, settings ...string) *Server {
 			"pool_mode = transaction", "default_pool_size = 4", "max_client_conn = 500", "server_login_retry = 1",
 			"log_connections = 0", "log_disconnections = 0",
 		}, settings...)
-		// If this fails, so does the server, and its log says why.
+		// Ignore a write error: the server would then fail to start, and its log would say why.
 		_ = os.WriteFile(filepath.Join(s.dir, "pgbouncer.ini"), []byte(strings.Join(lines, "\n")+"\n"), 0o644)
 		return unprivilegedCommand(program, "pgbouncer.ini")
 	}
@@ -119,8 +119,8 @@ func MySQL(t testing.TB, options ...string) *Server {
 	return s
 }
 
-// systemTablesSQL returns the SQL that creates MariaDB's users and rights. Its own installer would
-// need the programs of further packages.
+// systemTablesSQL returns the SQL that creates MariaDB's users and privileges. It replaces
+// MariaDB's installer, which needs programs from additional packages.
 func systemTablesSQL(t testing.TB, base string) string {
 	t.Helper()
 	script := "CREATE DATABASE mysql;\nUSE mysql;\nSET @auth_root_socket=NULL;\n"

@@ -41,11 +41,11 @@ type Server struct {
 	exited     chan struct{}
 }
 
-// DSN returns the data source name for the server at addr: s.Addr, or a proxy's address. It ends
-// with a parameter, so more can be added with "&".
+// DSN returns the data source name for addr, which is s.Addr or the address of a proxy. The name
+// ends with a query parameter, so the caller can append more parameters with "&".
 func (s *Server) DSN(addr string) string { return fmt.Sprintf(s.dsnFormat, addr) }
 
-// UsePq makes lib/pq the driver of a PostgreSQL or PgBouncer.
+// UsePq selects lib/pq as the driver for a PostgreSQL or PgBouncer server.
 func (s *Server) UsePq() { s.Driver, s.dsnFormat = "postgres", postgresDSN }
 
 // Open returns a pool that is closed when the test ends.
@@ -176,8 +176,8 @@ func findProgram(t testing.TB, env, suffix string, programs ...string) string {
 	return ""
 }
 
-// runnablePath returns a path of the program that the server's user can run. If the tests run as
-// root, that user can't read root's cache, so a fetched server is copied.
+// runnablePath returns a path at which the server's user can run the program. If the tests run as
+// root, it copies a downloaded server out of root's cache, which that user can't read.
 func (s *Server) runnablePath(t testing.TB, program, tree string) string {
 	t.Helper()
 	below, ok := strings.CutPrefix(program, tree)

@@ -130,7 +130,9 @@ func BenchmarkCosts(b *testing.B) {
 				r := newMeteredRedis(b, flavour)
 				var client backend.Backend = r.Backend
 				if how != "batches" {
-					client = r // a wrapper that embeds the backend offers no batches
+					// Disable batches by passing the wrapper: a type that only embeds the backend
+					// does not offer them.
+					client = r
 				}
 				s, err := mutex.NewSession(client, &c.options)
 				if err != nil {

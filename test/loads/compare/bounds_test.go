@@ -38,7 +38,7 @@ var fixedBounds = []fixedBound{
 	{kinds: "pausing-loop/cas", figure: utilization, worstAllowed: 55},
 }
 
-// boundsFor returns the worst values that the bounds allow a kind of load.
+// boundsFor returns the worst value of each figure that fixedBounds allows for this kind of load.
 func boundsFor(kind string) map[figure]float64 {
 	worst := make(map[figure]float64)
 	for _, b := range fixedBounds {
@@ -49,7 +49,8 @@ func boundsFor(kind string) map[figure]float64 {
 	return worst
 }
 
-// missedBounds returns the figures that are absent or worse than allowed in each of maxRuns runs.
+// missedBounds returns the bounds that none of maxRuns runs has met. A run that lacks a figure does
+// not meet that figure's bound.
 func missedBounds(candidate func(n int) loadRun, worst map[figure]float64) map[figure]float64 {
 	missed := maps.Clone(worst)
 	for n := 0; n < maxRuns && len(missed) > 0; n++ {

@@ -55,8 +55,8 @@ func TestReleases(t *testing.T) {
 type comparison struct {
 	today, last *builtVersion
 
-	// baseline is nil except in "make long", because it does not affect whether the current code
-	// passes.
+	// baseline is built only in "make long", and is nil otherwise. The comparison with it does not
+	// affect whether the current code passes.
 	baseline *builtVersion
 
 	lastCommit string

@@ -28,7 +28,7 @@ func (f figure) badness(value float64) float64 {
 	return value
 }
 
-// margin returns the percentage points by which a figure may be worse than the released value.
+// margin returns by how many percentage points a figure may be worse than in the released version.
 func (f figure) margin(released float64) float64 {
 	switch f {
 	case lostLocks:
@@ -46,10 +46,11 @@ const maxRuns = 7
 
 // findRegressions returns the figures in which the candidate has regressed, each with its value in
 // the candidate's best run. A figure has regressed if that value is worse than the release's worst
-// run by more than the margin, and also worse than the accepted value, if there is one.
+// run by more than the margin. If the figure is listed in accepted, the value must also be worse
+// than the listed value.
 //
-// A seed fixes a load, but neither the order of goroutines nor the product's jitter. So both
-// versions run again for as long as a figure seems to have regressed.
+// Runs with the same seed still differ in the order of goroutines and in distmutex's jitter. So
+// findRegressions repeats the runs of both versions while a figure seems to have regressed.
 func findRegressions(candidate, release func(n int) loadRun, accepted map[figure]float64) map[figure]float64 {
 	best := make(map[figure]float64)
 	tolerated := make(map[figure]float64) // the highest tolerated badness
@@ -80,7 +81,7 @@ func TestComparisonReportsOnlyClearRegressions(t *testing.T) {
 	for _, c := range []struct {
 		name               string
 		figure             figure
-		candidate, release []float64 // the last value repeats
+		candidate, release []float64 // one value per run; later runs repeat the last value
 		accepted, want     values
 	}{
 		{"more failures", failedCalls, []float64{30, 20, 25}, []float64{1}, nil, values{failedCalls: 20}},

@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// acceptedAgainstCommit is the release to which acceptedRegressions refer. They lapse with the next
-// release, whose figures include them.
+// acceptedAgainstCommit is the release against which acceptedRegressions are allowed. They no
+// longer apply after the next release, since that release's own figures already include the
+// regressions.
 const acceptedAgainstCommit = "f4833718"
 
 // acceptedRegression is a figure that we have chosen to make worse.

@@ -38,8 +38,8 @@ func (r loadRun) mean(f figure) (mean float64, applies bool) {
 	return mean, applies
 }
 
-// unpackRelease returns a folder with the source of a released commit. Its name is the commit's
-// hash.
+// unpackRelease returns a folder with the source of a released commit. The folder's name is the
+// commit's hash.
 func unpackRelease(t *testing.T, commit string) string {
 	t.Helper()
 	return strings.TrimSpace(commandOutput(t, "../../../scripts/released.sh", commit))

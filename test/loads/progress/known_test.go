@@ -20,7 +20,7 @@ var knownMisses = []knownMiss{{
 }}
 
 type knownMiss struct {
-	systems, loads string // regular expressions for their names
+	systems, loads string // regular expressions that match the names of systems and of loads
 	figures        figures
 	cause          string
 }

@@ -60,8 +60,8 @@ func TestRecommendedMaxInFlightLosesNoLocks(t *testing.T) {
 }
 
 // With the default MaxInFlight, this load must lose locks, which proves that it overloads the
-// store. A holder can't tell an overload from a frozen store, so each error must say "no answer":
-// troubleshooting.md leads from those words to MaxInFlight.
+// store. Each error must say "no answer", since a holder can't tell an overload from a frozen
+// store. A user who looks up those words in troubleshooting.md is pointed to MaxInFlight.
 func TestLockLostInOverloadReportsNoAnswer(t *testing.T) {
 	effort.Full(t, "an overload that several processes share")
 	losses := batchJobOverload.run(t, 10*time.Second, func(int) int { return 0 })
@@ -75,7 +75,7 @@ func TestLockLostInOverloadReportsNoAnswer(t *testing.T) {
 	}
 }
 
-// run returns the errors of the holds that were lost.
+// run runs the overload scenario, and returns the error of each hold that was lost.
 func (o overload) run(t *testing.T, ttl time.Duration, maxInFlight func(heldLocks int) int) (losses []error) {
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // let the backends' last requests end
@@ -226,7 +226,8 @@ func (f *overloadRun) flood(sessions []*mutex.Session, keys int) {
 			workers.Go(func() {
 				for sleep.For(ctx, time.Millisecond) {
 					if h, err := s.Mutex(fmt.Sprint("free/", p, "/", i)).Hold(ctx); err == nil {
-						_ = h.Unlock(context.Background()) // these locks are not judged
+						// Ignore the error: the test does not check whether these locks are lost.
+						_ = h.Unlock(context.Background())
 					}
 				}
 			})
@@ -236,7 +237,7 @@ func (f *overloadRun) flood(sessions []*mutex.Session, keys int) {
 }
 
 // batchJobAndLeader floods the store with a batch job while a leader holds locks. The job's holds
-// are too short for a renewal, so the job does not notice the harm that it does.
+// are too short to need renewals, so no late renewal tells the job that it overloads the store.
 func (f *overloadRun) batchJobAndLeader() []*mutex.Hold {
 	own := f.mustLockKeys(f.newSession(20), "own/", 20, f.ttl)
 	f.flood([]*mutex.Session{f.newSession(0)}, 500)

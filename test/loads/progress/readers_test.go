@@ -56,9 +56,9 @@ func (d distantTable) newProcess(t *testing.T, layers ...backend.Middleware) *mu
 	return s.RWMutex("catalogue")
 }
 
-// startReaders starts goroutines in each process that take read locks in a loop until the test
-// ends. Each read lasts about length. After each read, done receives the time spent on locking and
-// unlocking.
+// startReaders starts goroutines in each process, which take read locks in a loop until the test
+// ends. The parameter length is the average duration of a read. After each read, the goroutine
+// calls done with the time spent on locking and unlocking.
 func startReaders(t *testing.T, open func() *mutex.RWMutex, processes, goroutines int, length time.Duration, done func(cost time.Duration)) {
 	var all sync.WaitGroup
 	for range processes {

@@ -75,7 +75,8 @@ func redisClient(t *testing.T, p *progress.Process, m *miniredis.Miniredis, node
 		Dialer:   func(context.Context, string, string) (net.Conn, error) { return dial() },
 		PoolSize: connections,
 
-		// go-redis must not pause while it holds a mutex, or no time passes in the bubble.
+		// Dial only once. go-redis would sleep between retries while it holds a mutex, which would
+		// stop virtual time in the synctest bubble.
 		DialerRetries:            1,
 		DisableIdentity:          true,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},

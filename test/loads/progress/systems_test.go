@@ -65,7 +65,8 @@ func allSystems() (all []system) {
 	for _, s := range baseSystems {
 		all = append(all, s, system{s.name + " fenced", withFencing(s.start), s.traits, effort.Long})
 	}
-	// Three servers make this the slowest system, so it does not run behind fencing too.
+	// Add the Redis quorum without a fenced variant, to save time: its three servers make it the
+	// slowest system.
 	all = append(all, system{"redis quorum", redisQuorum, orderedAndSharing, effort.Long})
 	return slices.Concat(all, degradedQuorums, moveSystems)
 }
@@ -75,7 +76,8 @@ func inMemory(*testing.T) progress.Open {
 	return func(p *progress.Process) (backend.Backend, error) { return p.Remote(store), nil }
 }
 
-// basicStore has only Acquire, Renew and Release, and knows no readers.
+// basicStore starts a store that offers only Acquire, Renew and Release, and does not support
+// shared leases.
 func basicStore(*testing.T) progress.Open {
 	store := exclusiveOnlyBackend{memory.New(nil)}
 	return func(p *progress.Process) (backend.Backend, error) { return p.Remote(store), nil }

@@ -36,8 +36,8 @@ func (r allowance) limit(u usage) int64 {
 
 // budget holds the upper limits on a process's log lines, connections, requests and spans.
 type budget struct {
-	stderr, slog       allowance // lines
-	opened, replaced   allowance // connections
+	stderr, slog       allowance // the allowed numbers of log lines
+	opened, replaced   allowance // the allowed numbers of connections
 	requests           allowance
 	spans, failedSpans allowance
 }
@@ -48,8 +48,8 @@ type usage struct {
 	longestStall time.Duration // the longest time for which the process or the test stood still
 	calls        int64
 
-	stderr, slog       []string // the lines
-	opened, closed     int64    // connections
+	stderr, slog       []string // the lines written to stderr and to slog
+	opened, closed     int64    // the numbers of connections opened and closed
 	requests           int64
 	spans, failedSpans int64
 	lastFailure        string // the name and error of the last failed span

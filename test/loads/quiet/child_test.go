@@ -31,10 +31,10 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// Each program runs in a child process. So the test sees all that any library writes to stderr, and
-// replaces no library's logger.
+// Each program runs in a child process, so that the test can capture everything that libraries
+// write to stderr without replacing their loggers.
 
-// jobEnv has the job of a child, as JSON.
+// jobEnv names the environment variable that passes a childJob to the child process, as JSON.
 const jobEnv = "DISTMUTEX_QUIET_JOB"
 
 // childJob is what a child has to do.
@@ -102,8 +102,8 @@ func (c *child) totals() childTotals {
 	return now
 }
 
-// run starts the clients, and prints the current totals for each line of its input. It returns when
-// the input ends.
+// run starts the clients, and prints the current totals each time that it reads a line of input. It
+// returns when the input ends.
 func (c *child) run(text string) error {
 	var j childJob
 	if err := json.Unmarshal([]byte(text), &j); err != nil {

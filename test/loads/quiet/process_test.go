@@ -28,7 +28,7 @@ func startProcess(t *testing.T, j childJob, proxies []*network.Proxy) *childProc
 	self, err := os.Executable()
 	mustSucceed(t, err)
 	cmd := exec.CommandContext(t.Context(), self)
-	// go-redis sizes its pools by GOMAXPROCS.
+	// Fix GOMAXPROCS, since go-redis derives the size of its connection pools from it.
 	cmd.Env = append(os.Environ(), jobEnv+"="+string(text), "GOMAXPROCS=2")
 	input, err := cmd.StdinPipe()
 	mustSucceed(t, err)
@@ -44,11 +44,12 @@ type snapshot struct {
 	childTotals
 	at             time.Time
 	lines          int
-	opened, closed int64 // connections
+	opened, closed int64 // the numbers of connections opened and closed
 }
 
 func (p *childProcess) takeSnapshot() snapshot {
-	_, _ = io.WriteString(p.input, "\n") // if the child has ended, its last lines say why
+	// Ignore a write error: if the child has exited, its last lines of output say why.
+	_, _ = io.WriteString(p.input, "\n")
 	r := snapshot{childTotals: p.nextTotals()}
 	r.at = time.Now()
 	r.lines = len(p.lines)

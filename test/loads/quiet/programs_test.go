@@ -105,8 +105,8 @@ func (c client) lockOrGiveUp(ctx context.Context) error {
 	return errors.Join(c.write(ctx), m.Unlock(ctx))
 }
 
-// errOverlap reports a violation of exclusion. A client that mistook one request's reply for the
-// next request's would cause it sooner or later.
+// errOverlap reports a violation of mutual exclusion. It would occur sooner or later if a client
+// matched a reply with the wrong request.
 var errOverlap = errors.New("the lock has too many holders")
 
 func (c client) write(context.Context) error { return c.work(1) }

@@ -111,12 +111,13 @@ func TestQuiet(t *testing.T) {
 }
 
 const (
-	// The steady state is measured in windows. A window lasts at least minWindow, and until
+	// The steady state is measured in windows. A window ends once minWindow has passed and at least
 	// minWindowCalls calls have ended.
 	minWindow      = 2500 * time.Millisecond
 	minWindowCalls = 40
 
-	// settlingTime is the time that a program gets to notice that a node is down, and to say so.
+	// settlingTime is the time that a program gets to notice that a node is down, and to log the
+	// failure.
 	settlingTime = 4 * time.Second
 
 	// If the machine stalls for harmlessStallLimit or longer, the test excuses an exceeded budget.
@@ -145,7 +146,8 @@ func checkProgram(t *testing.T, d deployment, p program, h health, b budget) {
 	if h != healthy {
 		victim := d.pickVictim(proxies)
 		victim.Refuse(true)
-		// Also break a connection that the proxy has just accepted.
+		// Point the proxy at an unused address, so that even a connection that it has just accepted
+		// fails.
 		victim.Lead(redistest.Unused(t))
 		victim.Cut()
 		before = process.measureUsage(settlingTime, 0)

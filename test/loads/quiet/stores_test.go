@@ -42,7 +42,8 @@ type deployment struct {
 	// addrs returns childJob.Addrs, given the address of each server's proxy.
 	addrs func(proxies []string) []string
 
-	// pickVictim returns the proxy of the node that goes down. It is nil if none does.
+	// pickVictim returns the proxy of the node that the test takes down. The field is nil if no
+	// test takes down a node of this store.
 	pickVictim func(proxies []*network.Proxy) *network.Proxy
 }
 

@@ -30,9 +30,10 @@ func TestEveryDependencyIsListed(t *testing.T) {
 	}
 }
 
-// moduleScopes maps each third-party module to where it is needed: "build" if programs that import
-// distmutex link it, "root" if only the root module's other code and tests do, and otherwise the
-// folder of the submodule that needs it.
+// moduleScopes maps each third-party module to its scope, which is one of:
+//   - "build", if programs that import distmutex link the module,
+//   - "root", if only the root module's other code and tests need it, or
+//   - the folder of the submodule that needs it.
 func moduleScopes(t *testing.T) map[string]string {
 	scopes := map[string]string{}
 	add := func(scope string, pkgs []listedPackage) {
@@ -56,7 +57,7 @@ func moduleScopes(t *testing.T) map[string]string {
 	return scopes
 }
 
-// libraryDependencies keeps the packages that our libraries depend on.
+// libraryDependencies returns the packages in pkgs that our libraries depend on.
 func libraryDependencies(pkgs []listedPackage) []listedPackage {
 	keep := map[string]bool{}
 	for _, p := range pkgs {

@@ -78,7 +78,8 @@ func unwantedLibraries(name string, p listedPackage) (paths []string) {
 	return paths
 }
 
-// isStandard reports whether a path belongs to the standard library. All others begin with a host.
+// isStandard reports whether an import path belongs to the standard library. All other import paths
+// begin with a host name, which contains a dot.
 func isStandard(path string) bool {
 	first, _, _ := strings.Cut(path, "/")
 	return !strings.Contains(first, ".")

@@ -105,7 +105,9 @@ func mayImport(name, imported string) bool {
 	switch {
 	case from == testLayer:
 		return true
-	case name == "backend/memory": // a copy of it has to compile outside the module
+	// The memory backend may import only the contract layer, so that a copy of it compiles outside
+	// the module.
+	case name == "backend/memory":
 		return to == contractLayer
 	// Each pool package must link only its own Redis client library.
 	case isWithin(name, redsyncPools):
@@ -124,7 +126,7 @@ func mayImport(name, imported string) bool {
 // stdlibOnlyPackages are the packages that need only the standard library.
 var stdlibOnlyPackages = []string{"backend", "backend/memory", redsyncPools}
 
-// commonLibraries are so small that every other package may import them.
+// commonLibraries are so small that any package may import them, except for stdlibOnlyPackages.
 var commonLibraries = []string{"golang.org/x/sync", "github.com/cenkalti/backoff/v4"}
 
 // confinedLibraries maps each remaining dependency of the root module to the only folders that may
@@ -137,7 +139,8 @@ var confinedLibraries = map[string][]string{
 	"github.com/anishathalye/porcupine": {"conformance"},
 }
 
-// packagesWithoutHTTP are the packages that every program links, so they must stay small.
+// packagesWithoutHTTP lists the packages that must not depend on net/http. Every program links
+// them, so they must stay small.
 var packagesWithoutHTTP = []string{"backend", "backend/cas", "backend/memory", "backend/quorum", "backend/sqldb", "retry", "fencing", "mutex"}
 
 // clientsetPath is an import that no library may use, because it links every API group of

@@ -99,8 +99,8 @@ func (b bucket) putIf(ctx context.Context, name string, o object, version string
 	return fmt.Errorf("put %s: %s", name, resp.Status)
 }
 
-// fakeS3 stores one object with the conditional writes of S3: the ETag is a hash of the content
-// alone.
+// fakeS3 stores one object, and supports conditional writes as S3 does. As in S3, the ETag is a
+// hash of the content alone.
 type fakeS3 struct {
 	mu        sync.Mutex
 	content   []byte
@@ -151,7 +151,8 @@ func TestFencedObjectRefusesAPausedWriter(t *testing.T) {
 	for name, c := range map[string]struct{ before, next string }{
 		"new-object":     {"", "report"},
 		"different-body": {"draft", "report"},
-		// With the same body, a token in the metadata would leave the ETag unchanged.
+		// This case shows why the token is part of the content. If the token were only in the
+		// metadata, writing the same body would leave the ETag unchanged.
 		"same-body": {"report", "report"},
 	} {
 		t.Run(name, func(t *testing.T) {

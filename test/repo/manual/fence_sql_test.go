@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// The statements of doc/fencing.md update no row if the token is stale or 0, and one row otherwise,
-// even if the write changes neither the body nor the token.
+// The statements of doc/fencing.md must update no row if the token is stale or 0. With a valid
+// token they must report one updated row, even if the row already has the same body and token.
 func TestSQLFenceRefusesStaleTokens(t *testing.T) {
 	statements := codeBlocks(readPages(t)["doc/fencing.md"], "sql")
 	if len(statements) != 5 {

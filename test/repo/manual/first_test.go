@@ -62,8 +62,8 @@ func TestFirstProgramOnRedis(t *testing.T) {
 	})
 }
 
-// buildFirstForRedis builds the program with the README's call for one Redis server, and with its
-// Locker. The program takes the server's address as its argument.
+// buildFirstForRedis builds the README's first program, modified to use a single Redis server and
+// mutex.Locker as the README shows. The program takes the server's address as its argument.
 func buildFirstForRedis(t *testing.T) (program string) {
 	t.Helper()
 	path, err := filepath.Abs("first/main.go")

@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/mutex/mutextest"
 )
 
-// index simulates a job under a lock. It works until takes has passed or ctx ends.
+// index simulates a job under a lock. The job lasts for the given duration, or until ctx ends.
 func index(ctx context.Context, s *mutex.Session, takes time.Duration) error {
 	return s.Mutex("index").Do(ctx, func(ctx context.Context) error {
 		select {

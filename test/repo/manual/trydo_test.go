@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// countingReport counts how often a nightly job writes it.
+// countingReport is a fake report that counts the writes of a nightly job.
 type countingReport struct{ writes int }
 
 func (p *countingReport) write(context.Context, fencing.Token, string) error {

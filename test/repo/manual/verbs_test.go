@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// methodsWithoutExamples are the methods that need no example: those of errors, getters, and what
-// only the framework calls.
+// methodsWithoutExamples lists the methods that need no example: methods of error types, getters,
+// and methods that only the framework calls.
 var methodsWithoutExamples = []string{"Error", "String", "GoString", "LogValue", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "Shares", "Batches", "Quarantined", "Deployment"}
 
 // sharedExamples maps an API name to the example that covers it, if that example has a different
@@ -24,8 +24,8 @@ var sharedExamples = map[string]string{
 	"ReleaseAfterPark": "RepeatPark", "RankOf": "RankTicket", "SentAgain": "Repeated", "Holder_Clone": "Lease_Clone",
 }
 
-// Every exported function and method has an example, which go test runs where it
-// has an output.
+// Every exported function and method must have an example. go test runs the examples that have an
+// Output comment.
 func TestEveryExportedFunctionHasAnExample(t *testing.T) {
 	for _, folder := range []string{
 		"backend", "backend/kubernetes", "backend/memory", "backend/quorum", "backend/redis", "backend/s3", "backend/sqldb", "fencing", "fencing/fencehttp", "mutex", "retry", "telemetry",

@@ -21,14 +21,15 @@ const (
 	dashboardFile = "../../../telemetry/deploy/dashboard.json"
 )
 
-// situation is an event that happens to one program, with exactly the alerts that it has to fire.
+// situation is an event that happens to one program. The event must fire the listed alerts and no
+// others.
 type situation struct {
 	name    string
 	alerts  []string
 	trigger func(*program)
 }
 
-// situations happen to a program that runs a job each minute.
+// situations lists the events that are simulated for a program that runs a job each minute.
 var situations = []situation{
 	{"a leader, a standby, and tries that are refused", nil, func(p *program) {
 		p.every(20*time.Second, func() { _ = p.Mutex("leader").TryLock(p.ctx) })
@@ -191,7 +192,7 @@ func checkWithPromtool(t *testing.T, promtool string, input []series, queries ..
 	}
 	rules, err := filepath.Abs(rulesFile)
 	must(t, err)
-	test, err := json.Marshal(map[string]any{ // JSON is YAML
+	test, err := json.Marshal(map[string]any{ // promtool reads YAML, and JSON is valid YAML
 		"rule_files": []string{rules},
 		"tests":      []map[string]any{{"interval": "1m", "input_series": input, "promql_expr_test": queries}},
 	})

@@ -101,7 +101,8 @@ type series struct {
 }
 
 // recordMetrics runs a program on a quorum of three, and returns what Prometheus would have scraped
-// from it. A busy program runs a job each minute, so its counters exist before the trouble.
+// from the program. If busy is set, the program runs a job each minute, so that its counters
+// already exist when inTrouble is called.
 func recordMetrics(t *testing.T, busy bool, inTrouble func(*program)) (all []series) {
 	synctest.Test(t, func(t *testing.T) {
 		tel, registry := newTelemetry(t)

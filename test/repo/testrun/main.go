@@ -22,7 +22,8 @@ func main() {
 	skips := flag.Bool("skips", false, "name each skipped test and case, with its reason")
 	leftOut := flag.String("left-out", "", "write to this `file` which tests were left to make full")
 	flag.Parse()
-	// Survive an interrupt. go test receives it too, and exits.
+	// Catch interrupts, so that the summary is still printed. go test receives the same interrupt,
+	// and exits.
 	signal.Notify(make(chan os.Signal, 1), os.Interrupt)
 
 	r := newReport(os.Stdout)

@@ -134,7 +134,8 @@ func (r *report) skip(id testID, why string) {
 	r.skipped[why] = append(r.skipped[why], id)
 }
 
-// failPackage counts a package as a failure, unless one of its tests accounts for that.
+// failPackage records the package as failed, unless a failure is already recorded for it or for one
+// of its tests.
 func (r *report) failPackage(pkg string) {
 	if !slices.ContainsFunc(r.failed, func(id testID) bool { return id.pkg == pkg }) {
 		r.failed = append(r.failed, testID{pkg: pkg})
@@ -173,7 +174,8 @@ func (r *report) handleTestEvent(s *packageRun, e event) {
 			r.passed++
 			r.passedCases[id.caseID()] = true
 		}
-		// A race is reported under whichever test was running at the time.
+		// Look for a data race even though the test passed: a race appears in the output of
+		// whichever test was running at the time.
 		if s.lastPassedOutput = t.printed.String(); strings.Contains(s.lastPassedOutput, "WARNING: DATA RACE") {
 			r.showFailure(e.Package+", a race while "+e.Test+" passed", s.lastPassedOutput)
 		}
@@ -188,7 +190,8 @@ func (r *report) handleTestEvent(s *packageRun, e event) {
 	delete(s.running, e.Test)
 }
 
-// notCheckedPrefix begins the reason for a skip that leaves something unchecked.
+// notCheckedPrefix starts the skip message of a test whose skipping leaves some behaviour
+// unchecked.
 const notCheckedPrefix = "not checked"
 
 // framingPattern matches the lines with which go test says that a test begins, pauses or goes on.

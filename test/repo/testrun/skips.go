@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// skipKind says what a skip means for the reader of the summary. The kinds are in the order of the
-// summary.
+// skipKind is the category under which the summary lists a skipped test. The constants are in the
+// order in which the summary prints them.
 type skipKind int
 
 const (
@@ -31,8 +31,8 @@ type skipGroup struct {
 	skips int
 }
 
-// needsHarnessPrefix starts the skip message of a conformance case that needs a field of the
-// Harness that is not set.
+// needsHarnessPrefix starts the message of a conformance case that is skipped because a required
+// field of the Harness is not set.
 const needsHarnessPrefix = notCheckedPrefix + ": set "
 
 // classifySkip returns the category of a skip message, or uncheckedHere for an unknown message.
@@ -55,8 +55,9 @@ func classifySkip(why string) (kind skipKind, ofSuite bool) {
 	return uncheckedHere, false
 }
 
-// caseID returns the last two parts of the test's name. For a conformance case, they are its ID,
-// which is the same in every run. It returns "" if the name is too short for a case.
+// caseID returns the last two parts of the test's name, or "" if the name has fewer than three
+// parts. For a conformance case, the result is the case's ID, which is the same in every run of the
+// suite.
 func (id testID) caseID() string {
 	parts := strings.Split(id.name, "/")
 	if len(parts) < 3 {

@@ -14,7 +14,8 @@ func addSkippedTest(r *report, pkg, name, why string) {
 	r.add(event{Action: "skip", Package: pkg, Test: name})
 }
 
-// summaryOfSkips returns the summary of a run with three runs of the suite, and each kind of skip.
+// summaryOfSkips returns the summary of a fake test run, which contains three runs of the
+// conformance suite and each kind of skip.
 func summaryOfSkips(t *testing.T, listAll bool) string {
 	var out strings.Builder
 	synctest.Test(t, func(*testing.T) {

@@ -11,7 +11,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// summarize ends the report. repeat is the beginning of a command that repeats a test.
+// summarize prints the final summary. For each failed test it prints a command that reruns the
+// test, and repeat is the start of that command.
 func (r *report) summarize(repeat string, listSkips bool) {
 	r.printf("\nTook %v.\n", time.Since(r.begun).Round(time.Second))
 	r.summarizeSkips(listSkips)

@@ -119,8 +119,8 @@ func newBenchSession(b *testing.B, open backendOpener) *mutex.Session {
 }
 
 // measureHandOvers passes a lock back and forth, and returns how long each hand-over took. It
-// leaves out the first two, in which the waiters connect and subscribe. The holds differ in length,
-// so that they end at all phases of a polling interval.
+// leaves out the first two hand-overs, in which the waiters connect and subscribe. It varies the
+// length of the holds, so that the releases are spread over a waiter's polling interval.
 func measureHandOvers(b *testing.B, holder, waiter mutex.Mutex) (took []time.Duration) {
 	const warmUp, rounds = 2, 15
 	must(b, holder.Lock(b.Context()))

@@ -45,7 +45,7 @@ var buildDmutex = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// host starts dmutex as cron does, in a folder of its own.
+// host simulates a machine with its own working directory, and starts dmutex there as cron would.
 type host struct {
 	t       *testing.T
 	program string
@@ -154,8 +154,8 @@ func (h host) mustRunWithRetryAndStderr(wantStderr string, args ...string) strin
 	return p.wantExit(0, wantStderr)
 }
 
-// startWatch starts dmutex watch, and waits for its first line. A server time-out before that line
-// makes dmutex exit, so startWatch then starts it again.
+// startWatch starts dmutex watch, and waits for its first line of output. If the server times out
+// before that line, dmutex exits, and startWatch restarts dmutex.
 func (h host) startWatch(args ...string) (p *dmutexProcess) {
 	h.t.Helper()
 	waitFor(h.t, "line from watch", func() bool {
@@ -183,8 +183,9 @@ func (h host) wantLockFails(code int, wantStderr string, flags ...string) {
 	}
 }
 
-// wantDoctorReport checks the exit code of dmutex doctor, and that each pattern matches a verdict
-// and its text. If the code is not zero, exactly one finding has to be broken.
+// wantDoctorReport runs dmutex doctor, and checks its exit code. Each pattern must match a finding
+// in the report, which is a verdict followed by its text. If code is not zero, exactly one finding
+// must have the verdict BROKEN.
 func (h host) wantDoctorReport(code int, patterns ...string) {
 	h.t.Helper()
 	var report string
@@ -226,7 +227,8 @@ func (p *dmutexProcess) hasEnded() bool {
 	}
 }
 
-// awaitOutput waits until the output of a process that goes on running matches pattern.
+// awaitOutput waits until the process's output matches pattern. It fails the test if the process
+// exits.
 func (p *dmutexProcess) awaitOutput(pattern string) {
 	p.t.Helper()
 	waitFor(p.t, fmt.Sprintf("%q from dmutex %q", pattern, p.Args[1:]), func() bool {
@@ -263,8 +265,9 @@ func (p *dmutexProcess) wantExit(code int, wantStderr string) string {
 	return p.stdout.String()
 }
 
-// outputFile holds what a process has printed so far. A pipe would not do: a job that outlives
-// dmutex would keep it open, and a time limit on reading it would lose output when the test stalls.
+// outputFile is a file that collects a process's output. With a pipe, reading could block, because
+// a job that outlives dmutex would keep the pipe open. A time limit on such a read would lose
+// output whenever the test stalls.
 type outputFile struct{ path string }
 
 func (o *outputFile) create(t *testing.T) *os.File {

@@ -1,3 +1,4 @@
-// Package command runs dmutex on every store with only its URL changed, checks how it connects to
-// each and what dmutex doctor says there, and measures what a lock costs on each.
+// Package command tests dmutex on every store, changing only the store's URL. It also checks how
+// dmutex connects to each store and what dmutex doctor reports there, and measures the cost of a
+// lock.
 package command

@@ -20,8 +20,8 @@ func TestDmutexBehavesAlikeOnEveryStore(t *testing.T) {
 			t.Parallel()
 			url, env := s.start(t)
 			newHost(t, url, env...).mustRunWithRetry("declare-new")
-			// The first lock creates the table. Otherwise status and watch would report it as
-			// missing.
+			// Take a lock first, to create the table. Otherwise the commands status and watch would
+			// report the table as missing.
 			newHost(t, url, env...).wantLockSucceeds()
 			for name, test := range map[string]func(*testing.T, host){
 				"exclusion and tokens": testExclusionAndTokens,
@@ -48,8 +48,9 @@ func mustParseInt(t *testing.T, text string) int64 {
 	return n
 }
 
-// startHolder starts a dmutex, and returns once it holds its lock. It keeps the lock until the file
-// NAME.end exists. The file NAME contains its token and the end of its first term.
+// startHolder starts a dmutex process, and returns once the process holds its lock. The process
+// writes its token and the end of its first term to a file with the given name. It keeps the lock
+// until the file name+".end" exists.
 func (h host) startHolder(name string, args ...string) (p *dmutexProcess, token, expires int64) {
 	h.t.Helper()
 	job := `echo $DMUTEX_TOKEN $DMUTEX_EXPIRES >"$0"; while [ -e "$0" ] && [ ! -e "$0.end" ]; do sleep 0.2; done`
@@ -64,7 +65,8 @@ func (h host) startHolder(name string, args ...string) (p *dmutexProcess, token,
 	return p, mustParseInt(h.t, first), mustParseInt(h.t, second)
 }
 
-// Each job but the first begins while others are waiting, so the log shows any overlap.
+// The first job holds the lock until the other jobs are waiting for it. Each job logs its beginning
+// and its end, so the log shows any overlap.
 func testExclusionAndTokens(t *testing.T, h host) {
 	const jobs = 4
 	job := `echo begin $DMUTEX_TOKEN >>log; while [ ! -e go ]; do sleep 0.2; done; sleep 0.2; echo end $DMUTEX_TOKEN >>log`
@@ -98,8 +100,8 @@ func testExclusionAndTokens(t *testing.T, h host) {
 	}
 }
 
-// After a holder is killed, both a waiter and a process that does not wait can get its lock, but
-// only once the term is over.
+// After a holder is killed, another process must get the lock, but not before the holder's term is
+// over. That applies both to a process that waits and to one that tries repeatedly without waiting.
 func testKilledHolder(t *testing.T, h host) {
 	const job = `echo $DMUTEX_TOKEN $(date +%s)`
 	for name, take := range map[string]func(host, string) string{
@@ -116,7 +118,8 @@ func testKilledHolder(t *testing.T, h host) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := host{t, h.program, h.dir, h.env}
-			// The job has to start within the term, so the term is long enough to outlast a stall.
+			// Use a TTL that outlasts a stall of the machine, since the holder's job has to start
+			// before the term ends.
 			holder, token, expires := h.startHolder(name, "--ttl", "10s", "--kill-after", "50ms", "killed-"+name)
 			holder.kill()
 			next, at, _ := strings.Cut(take(h, "killed-"+name), " ")

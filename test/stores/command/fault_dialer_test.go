@@ -75,8 +75,8 @@ func (w *faultDialer) peakStreamCount() int {
 	return w.peakStreams
 }
 
-// silence makes the open connections lose all that is sent on them, as after a NAT gateway has
-// forgotten them. New ones work.
+// silence makes the open connections drop all data that is sent on them, as if a NAT gateway had
+// forgotten them. Connections that are opened later still work.
 func (w *faultDialer) silence() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -85,7 +85,8 @@ func (w *faultDialer) silence() {
 	}
 }
 
-// cut makes the server's side end the open connections, and refuses new ones until heal is called.
+// cut ends the open connections as if the server had closed them, and refuses new connections until
+// heal is called.
 func (w *faultDialer) cut() (heal func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -126,7 +127,7 @@ func (c *faultConn) Write(p []byte) (int, error) {
 }
 
 func (c *faultConn) Close() error {
-	c.silent.Store(false) // from now on a write fails
+	c.silent.Store(false) // writes after Close must fail, not be dropped silently
 	c.dialer.mu.Lock()
 	delete(c.dialer.open, c)
 	c.dialer.mu.Unlock()

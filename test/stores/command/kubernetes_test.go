@@ -66,8 +66,9 @@ func testKubernetesCredentials(t *testing.T, c *kubetest.Cluster) {
 	})
 }
 
-// testShippedCronJob runs the command from cronjob.yaml twice, as two Jobs in one night would.
-// Kubernetes marks a Job as failed unless its exit code is 0.
+// testShippedCronJob runs the command from cronjob.yaml twice, as two Jobs in one night would. The
+// second run must skip the work and exit with code 0, since Kubernetes would otherwise mark that
+// Job as failed.
 func testShippedCronJob(t *testing.T, c *kubetest.Cluster) {
 	n := c.NewNamespace(t, "cronjob")
 	command := c.Kubectl(t, "", "create", "-n", n.Name, "-f", kubetest.Manifest("cronjob.yaml"), "-o", "jsonpath={..containers[0].command[*]}")

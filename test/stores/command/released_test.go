@@ -49,7 +49,9 @@ var buildReleased = sync.OnceValues(func() (string, error) {
 		build.Args = append(build.Args, "-race")
 	}
 	build.Dir = filepath.Join(strings.TrimSpace(string(dir)), "cmd/dmutex")
-	build.Env = append(os.Environ(), "GOWORK=") // the checkout's go.work names its other modules
+	// Clear GOWORK, so that the build finds the release's other modules through the checkout's own
+	// go.work.
+	build.Env = append(os.Environ(), "GOWORK=")
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building the released dmutex: %w\n%s", err, out)
 	}
@@ -154,7 +156,8 @@ func testInteropWithOldCas(t *testing.T, checkout string) {
 	for _, source := range sources {
 		files[root+"/internal/releasedcas/"+filepath.Base(source)] = source
 	}
-	// The released package may import helpers that have moved since.
+	// Also add the release's internal packages that have since moved, because the released package
+	// may import them.
 	helpers, err := filepath.Glob(filepath.Join(checkout, "internal/*/*.go"))
 	must(t, err)
 	for _, source := range helpers {

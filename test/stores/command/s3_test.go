@@ -24,7 +24,8 @@ func TestS3CredentialsAndDoctor(t *testing.T) {
 	t.Parallel()
 	s := s3test.MinIO(t)
 	const bucket = "s3://" + s3test.Bucket
-	// The endpoint is a host name, to which the SDK would by default prepend the bucket's name.
+	// Use a host name as the endpoint, to check that the bucket's name is not prepended to it, as
+	// the SDK would do by default.
 	h := newHost(t, bucket, "AWS_ENDPOINT_URL="+strings.Replace(s.URL(), "127.0.0.1", "localhost", 1))
 	h.wantLockFails(69, "there are no credentials in AWS_ACCESS_KEY_ID")
 	h.writeFile(".aws/credentials", fmt.Sprintf("[locks]\naws_access_key_id = %s\naws_secret_access_key = %s\n", s3test.AccessKey, s3test.SecretKey))

@@ -98,7 +98,8 @@ func testInspectionCreatesNothing(t *testing.T, s *deployment) {
 	}
 	const quarantine = 30 * time.Second // how long a quorum distrusts a newly started server
 	before := 0
-	// New servers look as if they had lost their locks, so they can't prove that a key is free.
+	// On a quorum, status and list must report the quarantine. New servers look like servers that
+	// have lost their locks, so they can't prove that a key is free.
 	if len(s.redisAddrs) > 1 {
 		for _, args := range [][]string{{"status", "a"}, {"list"}} {
 			waitFor(t, "word of the quarantine", func() bool {
@@ -162,8 +163,8 @@ func hostBehindProxy(t *testing.T, f *tlsProxy) (h host, flags []string) {
 	return h.withURL(strings.Join(urls, " ")), flags
 }
 
-// The test replaces the authority and both certificates. Old and new are both trusted for a while,
-// as in a real rotation.
+// The test replaces the certificate authority, and the certificates of server and client. For a
+// while both the old and the new authority are trusted, as in a real rotation.
 func testRenewedCertificates(t *testing.T, s *deployment) {
 	old, renewed, f := newCertificates(t), newCertificates(t), &tlsProxy{t: t, deployment: s}
 	f.useCertificates(old, old, renewed)
@@ -179,7 +180,8 @@ func testRenewedCertificates(t *testing.T, s *deployment) {
 	install("key.pem", mustReadFile(t, renewed.key))
 	direct := s.host(t)
 	credential := direct.mustRun("acquire", "--for", "1h", "renewed")
-	// After this output, no connection is still being set up with the old files.
+	// Wait for this output, so that no connection is still being set up with the old certificate
+	// files.
 	watch.awaitOutput("renewed  held")
 
 	// On Kubernetes, keep the old server certificate, since the test can't control when client-go

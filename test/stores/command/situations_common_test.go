@@ -64,8 +64,8 @@ func testSilentConnections(t *testing.T, s *deployment) {
 		})
 	})
 	w.silence()
-	// Count only the tries that failed on a silent connection. Others can fail because the machine
-	// stalls.
+	// Count only the attempts that failed on a silent connection, since an attempt can also fail
+	// just because the machine stalls.
 	wasted := 0
 	must(t, retryWhileUnavailable(t, func() error {
 		before := w.droppedWrites.Load()
@@ -238,9 +238,9 @@ func testTokensFollowClock(t *testing.T, s *deployment) {
 	}
 }
 
-// wantStandbyLeadsAfter checks that a standby that waits in Lead survives a disturbance, and leads
-// once the lock is free. disturb must return when the standby has run into the disturbance, or when
-// ended reports that Lead has returned.
+// wantStandbyLeadsAfter calls disturb while a standby waits in Lead. The standby must keep waiting,
+// and become the leader once the lock is free. The function disturb must return once its fault has
+// hit the standby, or once its argument ended reports that Lead has returned.
 func wantStandbyLeadsAfter(t *testing.T, leader, standby backend.Backend, key string, disturb func(ended func() bool)) {
 	t.Helper()
 	locks := openSession(t, leader, mutex.Options{})
@@ -259,8 +259,8 @@ func wantStandbyLeadsAfter(t *testing.T, leader, standby backend.Backend, key st
 	}
 }
 
-// wantAcquiredByPolling checks that a client which can't be woken gets a lock that another
-// releases.
+// wantAcquiredByPolling checks that waiter, which receives no notifications, still gets the lock
+// after holder releases it.
 func wantAcquiredByPolling(t *testing.T, holder, waiter backend.Backend, key string) {
 	t.Helper()
 	held, err := openSession(t, holder, mutex.Options{}).Mutex(key).Hold(t.Context())
@@ -270,16 +270,16 @@ func wantAcquiredByPolling(t *testing.T, holder, waiter backend.Backend, key str
 	select {
 	case err := <-ended:
 		t.Fatalf("Do returned %v while the lock was held", err)
-	// After a stall, the waiter may not be waiting yet. The test then proves less, but does not
-	// fail.
+	// Give the waiter a second to start waiting. If the machine stalls, that may be too short; the
+	// test then proves less, but does not fail.
 	case <-time.After(time.Second):
 	}
 	must(t, held.Unlock(t.Context()))
 	must(t, <-ended)
 }
 
-// wantGivesUpOnConflicts checks that a try gives up on a store that refuses each write as a
-// conflict, although the record does not change.
+// wantGivesUpOnConflicts checks that Acquire fails after a limited number of writes. The store
+// behind b must reject every write as a conflict, although the record never changes.
 func wantGivesUpOnConflicts(t *testing.T, b backend.Backend, key string, writes *atomic.Int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)

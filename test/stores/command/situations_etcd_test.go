@@ -194,8 +194,8 @@ func testEtcdInspectionCreatesNothing(t *testing.T, s *deployment) {
 	}
 }
 
-// Our keys block a concurrency.Mutex if our prefix lies below its name. The documentation of
-// Options.Prefix warns of this.
+// Our keys block a concurrency.Mutex if our prefix is a subpath of that mutex's name, such as
+// "below/locks" for the name "below". The documentation of Options.Prefix warns of this.
 func testEtcdBesideConcurrencyMutex(t *testing.T, s *deployment) {
 	e := newEtcdFixture(t, s.etcd.Endpoints(), "app")
 	old, err := concurrency.NewSession(e.Client, concurrency.WithTTL(int(longTTL.Seconds())))
@@ -214,7 +214,8 @@ func testEtcdBesideConcurrencyMutex(t *testing.T, s *deployment) {
 }
 
 func testEtcdAuthTokensExpire(t *testing.T, _ *deployment) {
-	// Start a separate cluster, since another test's change to any user can cause a login.
+	// Start a separate cluster, since this test counts logins. On the shared cluster, another test
+	// could cause an extra login by changing any user.
 	s, user := deployEtcd(t), "app"
 	e, ctx := newEtcdFixture(t, s.etcd.Endpoints(), user), t.Context()
 	b, held := e.newBackend(), make([]backend.Lease, 300)
@@ -285,7 +286,8 @@ func testEtcdReloginAfterADeadConnection(t *testing.T, s *deployment) {
 }
 
 func testEtcdWaitersShareOneLogin(t *testing.T, _ *deployment) {
-	// Start a separate cluster, since another test's change to any user can cause a login.
+	// Start a separate cluster, since this test counts logins. On the shared cluster, another test
+	// could cause an extra login by changing any user.
 	e, ctx := newEtcdFixture(t, deployEtcd(t).etcd.Endpoints(), "app"), t.Context()
 	b := e.newBackend()
 	const depth = 10 // waiters per key; more than the backend's queueFrontSize
@@ -375,7 +377,7 @@ func testEtcdProxy(t *testing.T, s *deployment) {
 	}
 	turn()
 
-	// A holder hangs, and its connection stays open.
+	// If a holder hangs, its lock must expire even though its connection stays open.
 	short := backend.Lease{Key: "hung", TTL: 2 * time.Second}
 	waitFor(t, "a renewal of a short term", func() bool {
 		short.Owner = rand.Text()
@@ -388,8 +390,8 @@ func testEtcdProxy(t *testing.T, s *deployment) {
 	})
 }
 
-// Holders and waiters must reuse the same etcd keys. Until a compaction, each read of a queue makes
-// etcd visit every key that the queue has ever had.
+// Holders and waiters must reuse the same etcd keys. New keys would slow down each read of the
+// queue, since etcd also visits the queue's deleted keys until a compaction.
 func testEtcdKeysAreReused(t *testing.T, s *deployment) {
 	e, ctx := newEtcdFixture(t, s.etcd.Endpoints(), "app"), t.Context()
 	var keys []string
@@ -489,8 +491,9 @@ func testEtcdTokenOffsetFollowsTheClock(t *testing.T, s *deployment) {
 		held = next
 	}
 
-	// A token is an etcd revision plus a stored offset. Each backend raises that offset only once,
-	// to bring tokens up to its clock, and not at all if they are already ahead.
+	// A token is an etcd revision plus a stored offset. Each backend raises the offset once, so
+	// that tokens catch up with the backend's clock. If the tokens are already ahead of that clock,
+	// the backend leaves the offset unchanged.
 	before := offset()
 	if e.mustAcquire(b, "later"); offset() != before {
 		t.Errorf("a second grant has changed the offset from %s to %s", before, offset())

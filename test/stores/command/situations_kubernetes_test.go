@@ -97,7 +97,8 @@ func (s *deployment) namespaceWithRulesAndInterceptor(t *testing.T, namespace, r
 		return openKubernetes(t, withInterceptor(n.Config, f), namespace, &kubernetes.Options{Timeout: waitLimit})
 	}
 	b := open()
-	waitFor(t, "new Role", func() bool { // the server reads Roles from a cache
+	// Wait until the new Role takes effect, since the server reads Roles from a cache.
+	waitFor(t, "new Role", func() bool {
 		_, err := b.List(t.Context(), "")
 		return err != nil && strings.Contains(err.Error(), "forbidden")
 	})
@@ -152,7 +153,8 @@ func testLockingWithoutPatchPermission(t *testing.T, s *deployment) {
 	}
 	wantAcquiredByPolling(t, b, open(), name)
 
-	// The Lease changes between the read and the update.
+	// A rival acquires the Lease between another client's read and its update. Only the rival may
+	// get the lock.
 	rival, want := open(), backend.Lease{Key: name, Owner: "rival", TTL: longTTL}
 	var held backend.Lease
 	var rivalErr error
@@ -171,9 +173,9 @@ func testKubernetesWithoutWatch(t *testing.T, s *deployment) {
 	wantAcquiredByPolling(t, open(), open(), "a")
 }
 
-// Candidates of client-go before v0.27 ignore leaseDurationSeconds, and take a Lease whose spec has
-// not changed for their own LeaseDuration. So the manual's advice holds only if each renewal
-// changes the spec.
+// Each renewal must change the Lease's spec, since the manual's advice on older candidates relies
+// on that. A candidate that uses client-go before v0.27 ignores leaseDurationSeconds. It takes over
+// a Lease once the spec has stayed unchanged for the candidate's own LeaseDuration.
 func testRenewalChangesTheLeaseSpec(t *testing.T, s *deployment) {
 	b := s.connect(t, clientConfig{})
 	held, err := b.Acquire(t.Context(), backend.Lease{Key: "older-candidate", Owner: "leader", TTL: longTTL})

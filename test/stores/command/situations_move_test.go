@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// testMove moves a fleet from a Redis quorum to the store, and back.
+// testMove migrates a fleet's locks from a Redis quorum to the store under test, and back.
 func testMove(t *testing.T, s *deployment) {
 	quorum := deployRedis(t, 3)
 	alone := func(s *deployment) backend.Backend { return s.connect(t, clientConfig{}) }
@@ -48,7 +48,8 @@ func (r *moveStep) runJobOf(other *moveStep) error {
 	return job.TryDo(r.t.Context(), func(context.Context) error { return nil })
 }
 
-// takeOverFrom takes over from the process of the step before, if there is one.
+// takeOverFrom makes r the leader in place of the previous step's process. In the first step,
+// before is nil.
 func (r *moveStep) takeOverFrom(before *moveStep) {
 	t, election := r.t, r.locks.Mutex("move-leader").With(mutex.LockOptions{Label: r.name})
 	elected, stop, ended := make(chan backend.Token, 1), make(chan struct{}), make(chan error, 1)

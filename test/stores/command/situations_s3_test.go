@@ -38,9 +38,9 @@ func deployS3(t *testing.T) *deployment {
 		transport := &http.Transport{DialContext: c.dialer.DialContext, MaxIdleConnsPerHost: 10}
 		t.Cleanup(transport.CloseIdleConnections)
 		return openS3(t, &s3.Options{Timeout: c.timeout}, server.Client(t, func(o *awss3.Options) {
-			// Count the requests in flight, which the backend limits, instead of open connections.
-			// The pool belongs to the program, and net/http may dial for a request that then gets
-			// another connection.
+			// Count requests in flight, which the backend limits, instead of open connections,
+			// which it can't limit. The connection pool belongs to the program, and net/http may
+			// dial a new connection for a request but then send the request on a different one.
 			var inUse atomic.Int64
 			var tooMany sync.Once
 			o.HTTPClient = &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {

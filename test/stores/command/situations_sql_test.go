@@ -62,7 +62,7 @@ func openSQL(t *testing.T, db *sql.DB, d sqldb.Dialect, c clientConfig) backend.
 	return openTable(t, db, d, sqldb.Options{Timeout: c.timeout})
 }
 
-// openTable returns a backend that is closed with its pool when the test ends.
+// openTable returns a backend on db. When the test ends, it closes both the backend and db.
 func openTable(t *testing.T, db *sql.DB, d sqldb.Dialect, o sqldb.Options) *cas.Backend {
 	t.Helper()
 	t.Cleanup(func() { db.Close() })
@@ -174,8 +174,8 @@ func testLeakedSearchPath(t *testing.T, s *deployment) {
 		}
 	}
 
-	// A dump's SQL empties search_path. The table's name is still unambiguous as long as only one
-	// schema has it.
+	// Empty search_path, as restoring a dump does. Locks must keep working as long as only one
+	// schema has a table of this name.
 	for _, empty := range []string{"SET search_path = ''", "SELECT pg_catalog.set_config('search_path', '', false)"} {
 		mustExec(t, pooler.Open(t), empty)
 		must(t, creator.Renew(t.Context(), held))
@@ -273,7 +273,8 @@ func contendThroughPooler(t *testing.T, pooler *sqltest.Server, table string, po
 	const key = "\xff" + label
 	app := fillPool(t, pooler.Open(t))
 	mustExec(t, app, "CREATE TABLE "+table+"_events (a text, b text, c text, d text)")
-	mustRunConcurrently(t, poolSize, func(int) error { // the pooler opens several connections
+	// Run concurrent queries, so that the pooler opens several connections to the server.
+	mustRunConcurrently(t, poolSize, func(int) error {
 		_, err := app.Exec("SELECT pg_sleep(0.1)")
 		return err
 	})
@@ -363,8 +364,8 @@ func checkPqDropsADeadConnection(t *testing.T, s *deployment, wrap func(driver.C
 	must(t, b.Renew(t.Context(), held))
 }
 
-// readOnlyRole creates a user whose new sessions are read-only until promote is called. Existing
-// sessions stay read-only, like connections to a former primary.
+// readOnlyRole creates a user whose database sessions are read-only. Sessions opened after a call
+// of promote can write. Older sessions stay read-only, like connections to a former primary.
 func readOnlyRole(t *testing.T, s *deployment, name string) (dsn string, promote func()) {
 	admin := s.sql.Open(t)
 	mustExec(t, admin, "CREATE USER "+name+" SUPERUSER PASSWORD '"+testPassword+"'", "ALTER ROLE "+name+" SET default_transaction_read_only = on")
@@ -405,7 +406,8 @@ func testMySQLSwitchover(t *testing.T, _ *deployment) {
 	if !strings.HasPrefix(first.Version, "MariaDB") {
 		t.Skip("not checked: the test sets up replication as MariaDB does")
 	}
-	// Skip error 1007, since both servers have created the database.
+	// Let the replica ignore error 1007 (database exists), since both servers have created the
+	// database.
 	second := sqltest.MySQL(t, "--server-id=2", "--read-only", "--slave-skip-errors=1007")
 	primary, replica := first.Open(t), second.Open(t)
 	_, port, _ := net.SplitHostPort(first.Addr)

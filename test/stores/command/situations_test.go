@@ -21,10 +21,12 @@ import (
 type situation struct {
 	name string
 
-	// requiredTraits are the traits that a store must all have for the situation to occur.
+	// requiredTraits selects the stores: the situation occurs only on a store that has all of these
+	// traits.
 	requiredTraits storeTrait
 
-	// commonTest runs on all such stores. If it is nil, each store needs a storeTest.
+	// commonTest runs on every store that has the requiredTraits. If commonTest is nil, each of
+	// those stores needs a storeTest.
 	commonTest func(*testing.T, *deployment)
 }
 
@@ -38,9 +40,13 @@ const (
 	traitReplicas                                   // a former primary can stay up as a replica
 	traitExpiringCredentials                        // the store's credentials can expire
 	traitNativeLock                                 // the ecosystem's own lock uses the same names
-	traitNotifications                              // the means of waking waiters may be forbidden
-	traitConditionalWrites                          // a gateway can refuse each conditional write
-	traitToolSettings                               // native tools take parameters, files or headers
+
+	// traitNotifications means that the store wakes waiters with notifications, which a client may
+	// be forbidden to use.
+	traitNotifications
+
+	traitConditionalWrites // a gateway can refuse each conditional write
+	traitToolSettings      // native tools take parameters, files or headers
 )
 
 var (
@@ -104,8 +110,8 @@ var storeKinds = []storeKind{
 	{name: "S3", traits: traitNetworked | traitExpiringCredentials | traitConditionalWrites | traitToolSettings, start: deployS3},
 }
 
-// storeTest is a test of a situation that only some stores can run. A situation may have several on
-// one store, beside its common test.
+// storeTest is a store-specific test of a situation. On one store, a situation may have several
+// storeTests in addition to its commonTest.
 type storeTest struct {
 	situation *situation
 

@@ -131,8 +131,8 @@ func TestDoctorDiagnosesPostgreSQL(t *testing.T) {
 	h.withURL("postgres://postgres@"+pg.Addr+"/postgres?table=other.distmutex_locks").wantDoctorReport(0, "AT RISK .*ALTER TABLE other.distmutex_locks SET LOGGED")
 	h.withURL("postgres://postgres@"+pg.Addr+"/postgres?default_transaction_read_only=on").wantDoctorReport(69, "BROKEN +is read-only")
 
-	// The same server comes back as a standby. Of several hosts, dmutex uses the one that takes
-	// writes.
+	// Restart the server as a standby. If the URL lists several hosts, dmutex must use the host
+	// that accepts writes.
 	primary := sqltest.PostgreSQL(t)
 	mustExec(t, db, "COPY (SELECT 1) TO PROGRAM 'cat >standby.signal'", "CHECKPOINT")
 	pg.Kill()

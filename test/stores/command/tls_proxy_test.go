@@ -24,8 +24,8 @@ type tlsProxy struct {
 	conns  []net.Conn
 }
 
-// useCertificates makes the proxy present the certificate in own on new connections, and trust the
-// authorities in clients.
+// useCertificates configures new connections. The proxy presents own's certificate, and accepts
+// client certificates that were issued by the authority of any element of clients.
 func (f *tlsProxy) useCertificates(own certificates, clients ...certificates) {
 	pair, err := tls.LoadX509KeyPair(own.cert, own.key)
 	must(f.t, err)
@@ -121,7 +121,8 @@ func relayMySQLLogin(raw, client, server net.Conn) error {
 		return err
 	}
 	greeting := func(p []byte) {
-		// Find the end of the server's version. An ID, 8 bytes of a nonce and a filler follow it.
+		// Set the SSL capability flag. The flags come after the server's NUL-terminated version
+		// string, a 4-byte ID, 8 bytes of a nonce, and a filler byte.
 		end := 5
 		for p[end] != 0 {
 			end++
@@ -132,8 +133,8 @@ func relayMySQLLogin(raw, client, server net.Conn) error {
 		relay(raw, server, greeting),
 		relay(io.Discard, raw, func([]byte) {}),
 		relay(server, client, func(p []byte) { p[3], p[5] = p[3]-1, p[5]&^ssl }),
-		// The server's reply ends the login with an OK packet, since the user has the default
-		// authentication plugin.
+		// Relay the server's OK packet, which ends the login. No further exchange is needed, since
+		// the user has the default authentication plugin.
 		relay(client, server, func(p []byte) { p[3]++ }),
 	)
 }

@@ -98,8 +98,8 @@ func newServers(t *testing.T) (urls []string) {
 func lockOnce(t *testing.T, key string, urls []string) {
 	_, _ = io.Copy(io.Discard, os.Stdin)
 	var o redis.Options
-	// Use a long timeout if there are too few processes to cause an overload. A late answer then
-	// only means that the machine has stalled.
+	// Use a long timeout if there are too few processes to overload the servers. In that case a
+	// late answer only means that the machine has stalled, which should not fail the test.
 	if maxUnconfirmedUnlocks() == 0 {
 		o.Quorum.NodeTimeout = serverTimeout
 	}

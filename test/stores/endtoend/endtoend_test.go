@@ -20,12 +20,13 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// serverTimeout is how long a server may take to answer. A healthy server may need a few seconds on
-// a busy machine, which is still easy to tell from a call that waits for a frozen server.
+// serverTimeout is how long a server may take to answer. It is far above the few seconds that a
+// healthy server may need on a busy machine, so a call that waits for a frozen server is easy to
+// recognize.
 const serverTimeout = 20 * time.Second
 
-// openBackend creates the clients and the backend of one process. Apart from the time-outs,
-// go-redis has its defaults, and not the settings of Open.
+// openBackend creates the clients and the backend of one process. Except for the timeouts, the
+// clients use go-redis's defaults, not the settings that redis.Open would choose.
 func openBackend(t testing.TB, servers []*redistest.Server) backend.Backend {
 	t.Helper()
 	return openBackendWith(t, servers, redis.Options{})
@@ -119,8 +120,8 @@ func TestHoldSurvivesACrashingOrFrozenNode(t *testing.T) {
 		sick := servers[2]
 		for _, disturb := range []func(){sick.Kill, sick.Restart, sick.Freeze, sick.Thaw, sick.Kill, sick.Restart} {
 			disturb()
-			// Wait for several renewals, and several attempts by the intruder. The first renewal
-			// and the first attempt may have begun before the fault.
+			// Wait for several renewals, and several attempts by the intruder. One of each would
+			// not be enough, since they may have begun before the fault.
 			for range 3 {
 				for until, tried := h.Until(), tries.Load(); !h.Until().After(until) || tries.Load() == tried; {
 					select {
@@ -150,7 +151,7 @@ func TestHoldSurvivesACrashingOrFrozenNode(t *testing.T) {
 	})
 }
 
-// Nobody waits for a frozen minority.
+// Lock and Unlock must not wait for frozen nodes while those nodes are a minority.
 func TestFrozenMinorityIsNotWaitedFor(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -190,7 +191,8 @@ func timeCycles(t testing.TB, m *mutex.Leased, n int) []time.Duration {
 	return took
 }
 
-// wantKeyGone waits for pending calls, and checks that no server has the key.
+// wantKeyGone checks that the key disappears from every server. It allows serverTimeout for
+// requests that are still in flight.
 func wantKeyGone(t testing.TB, servers []*redistest.Server, key string) {
 	t.Helper()
 	deadline := time.Now().Add(serverTimeout)
@@ -205,8 +207,8 @@ func wantKeyGone(t testing.TB, servers []*redistest.Server, key string) {
 	}
 }
 
-// Clients with connections of their own never lose an update of a counter that only the lock
-// protects, on one node and on five.
+// Several clients, each with its own connections, increment a counter that only the lock protects.
+// No increment may be lost, whether the lock is on one node or on five.
 func TestCounterLosesNoUpdate(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -227,8 +229,9 @@ func TestCounterLosesNoUpdate(t *testing.T) {
 								counted = true
 								return nil
 							})
-							// On a busy machine a release may time out, and its retry may find the
-							// next holder's lock.
+							// Tolerate ErrLost if the counter was incremented. On a busy machine a
+							// release may time out, and its retry may find that the next holder has
+							// the lock.
 							if err != nil && !(counted && errors.Is(err, mutex.ErrLost)) {
 								t.Error(err)
 								return
@@ -257,8 +260,8 @@ func TestPlainClientIsExcluded(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, s := range servers {
-			// A majority of the servers has the key when Lock returns, and all have it a moment
-			// later.
+			// Wait until this server has the key. Lock returns as soon as a majority has it, and
+			// the other servers follow a moment later.
 			for end := time.Now().Add(10 * time.Second); s.Look().Exists(t.Context(), "shared").Val() == 0 && time.Now().Before(end); {
 				time.Sleep(time.Millisecond)
 			}

@@ -59,7 +59,7 @@ func TestNightlyJobRunsOnce(t *testing.T) {
 // runNightlyHost is one process of TestNightlyJobRunsOnce. It exits without closing anything.
 func runNightlyHost(t *testing.T, urls []string) {
 	o := redis.Options{MaxTTL: nightlyMaxTTL}
-	// A host tries only once, so one late answer would fail the test.
+	// Use a long timeout. A host tries to lock only once, so a single timeout would fail the test.
 	o.Quorum.NodeTimeout = serverTimeout
 	b, err := redis.Open(t.Context(), &o, urls...)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Many goroutines wait for a lock while its server restarts, with its data. None of them gets an
-// error in place of the lock, and neither does the holder who unlocks.
+// Many goroutines wait for a lock while the server restarts with its data intact. Every waiter must
+// get the lock without an error, and the holder's Unlock must succeed too.
 func TestWaitersOutliveARestart(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)

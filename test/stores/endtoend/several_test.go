@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Processes transfer between accounts, in both directions, and share the slots of a semaphore,
-// on one server and on a quorum.
+// Processes lock groups of accounts, as for money transfers in both directions, and share the slots
+// of a semaphore. The test runs on one server and on a quorum.
 func TestGroupsAndSemaphoresLimitConcurrencyOnServers(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -54,9 +54,9 @@ func TestGroupsAndSemaphoresLimitConcurrencyOnServers(t *testing.T) {
 	})
 }
 
-// lostInAStall reports whether a call lost its lock, and took long enough for a stall to explain
-// the loss. A server passes a lock on to a waiter with a first term of two seconds, whatever the
-// TTL.
+// lostInAStall reports whether a call lost its lock, and took so long that a stall of the machine
+// explains the loss. A stall of about two seconds suffices whatever the TTL, since that is the
+// first term that a server grants when it passes a lock on to a waiter.
 func lostInAStall(err error, began time.Time) bool {
 	const passedTerm = 2 * time.Second
 	return errors.Is(err, mutex.ErrLost) && time.Since(began) >= passedTerm-backend.Drift(passedTerm)

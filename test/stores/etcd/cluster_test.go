@@ -135,9 +135,9 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, pickMember func(test
 	call(func(bool) error { return b.Renew(ctx, held) })
 }
 
-// newRetrierForElections returns a function that makes a call and requires it to succeed. A stall
-// of the leader causes an election, so the function repeats a failed call if, and only if, an
-// election has taken place.
+// newRetrierForElections returns a function that runs a call and fails the test if the call fails.
+// The function retries a failed call only if an election has taken place meanwhile, as happens when
+// the leader stalls.
 func newRetrierForElections(t *testing.T, c *etcdtest.Cluster) func(call func(again bool) error) {
 	term := c.Term(t)
 	return func(call func(again bool) error) {

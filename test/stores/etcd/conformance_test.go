@@ -24,7 +24,8 @@ func TestConformance(t *testing.T) {
 		conformance.Run(t, newHarness(c, c.Endpoints(), "one member"))
 		return
 	}
-	// A new member that has to replay a long log takes many seconds to start.
+	// Take frequent snapshots to keep the log short. A new member that has to replay a long log
+	// takes many seconds to start.
 	c := etcdtest.Start(t, etcdtest.Options{Members: 3, Flags: []string{"--snapshot-count=1000", "--snapshot-catchup-entries=500"}})
 	h := newHarness(c, c.Endpoints(), "three members")
 	h.Faults.Minority = func(t testing.TB, _ backend.Backend) func() {
@@ -44,7 +45,9 @@ func TestConformanceBehindProxy(t *testing.T) {
 	effort.Long(t, "the contract behind etcd's gRPC proxy")
 	c := etcdtest.Start(t, etcdtest.Options{})
 	h := newHarness(c, []string{c.Proxy(t)}, "behind its gRPC proxy")
-	h.Faults.Crash = nil // the proxy reconnects with gRPC's own pauses, of up to two minutes
+	// Skip the crash cases: the proxy reconnects with gRPC's own backoff, which can take up to two
+	// minutes.
+	h.Faults.Crash = nil
 	conformance.Run(t, h)
 }
 

@@ -120,8 +120,9 @@ func memberClient(t *testing.T, m *etcdtest.Member) *clientv3.Client {
 	return etcdtest.Connect(t, clientv3.Config{Endpoints: []string{m.Addr}, DialOptions: []grpc.DialOption{grpc.WithStaticStreamWindowSize(1 << 16)}})
 }
 
-// startDefragmentation begins a defragmentation that lasts until finish is called. It keeps a
-// snapshot download open, during which etcd can't replace the database.
+// startDefragmentation begins a defragmentation that lasts until finish is called. It stalls the
+// defragmentation by keeping a snapshot download open, since etcd can't replace its database during
+// a download.
 func startDefragmentation(t *testing.T, m *etcdtest.Member) (finish func()) {
 	t.Helper()
 	client := memberClient(t, m)

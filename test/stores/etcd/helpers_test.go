@@ -19,7 +19,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	_ = flag.Set("test.parallel", "16") // most tests wait for whole seconds to pass
+	// Run many tests in parallel, since most of them just wait for whole seconds to pass.
+	_ = flag.Set("test.parallel", "16")
 	os.Exit(m.Run())
 }
 

@@ -112,9 +112,9 @@ func testLateAcquire(t *testing.T, s fixture) {
 	}
 }
 
-// A member or a proxy may cancel a request that still takes effect after the etcd client has
-// retried it. The late request must leave no entry, since later locks would reuse the entry's etcd
-// lease and keep it alive.
+// A member or a proxy may report a request as cancelled, so that the etcd client retries it. The
+// original request can still arrive after the retry, and must then leave no queue entry. Otherwise
+// later locks would reuse the entry's etcd lease, and so keep the entry alive.
 func testClientRetryLeavesNoEntry(t *testing.T, s fixture) {
 	s.cancelWrite.Store(true)
 	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newLease("key", longTTL))))
@@ -149,8 +149,9 @@ func (s fixture) newResendingBackend(t *testing.T, timeout time.Duration) (*etcd
 	return newBackend(t, p.client, etcd.Options{Prefix: s.prefix, Timeout: timeout}), p
 }
 
-// If writes take more than a tenth of Timeout, the backend resends each write after it has taken
-// effect, and gets only the second reply. Park must still succeed.
+// Park must succeed even if each write is sent again after it has taken effect, and only the second
+// reply arrives. That happens when writes take more than a tenth of Timeout, after which the
+// backend resends them.
 func testParkSurvivesResentWrites(t *testing.T, s fixture) {
 	b, p := s.newResendingBackend(t, time.Minute)
 	held := mustAcquire(t, b, newLease("key", longTTL))
@@ -178,7 +179,8 @@ func testSilentStream(t *testing.T, s fixture) {
 	defer wg.Wait()
 	defer cancel()
 	wg.Go(func() {
-		for want := newLease("key", longTTL); ctx.Err() == nil; { // a stall can end the call
+		// Call Wait in a loop, since a stall of the machine can make a call return early.
+		for want := newLease("key", longTTL); ctx.Err() == nil; {
 			_, _ = b.Wait(ctx, want)
 		}
 	})
@@ -263,9 +265,9 @@ func testLateTransfer(t *testing.T, s fixture) {
 	must(t, s.peer.Renew(t.Context(), from))
 }
 
-// A delayed Release request must not free a lock that was renewed in the meantime. The test also
-// acquires through s.peer, to simulate that s.b has forgotten the lease. That happens when a lock
-// stays parked for a long time.
+// A delayed Release request must not free a lock that was renewed in the meantime. The case
+// "forgotten" acquires through s.peer, so that s.b does not know the lease. A backend really
+// forgets a lease when the lock stays parked for a long time.
 func testLateRelease(t *testing.T, s fixture) {
 	for key, granter := range map[string]*etcd.Backend{"known": s.b, "forgotten": s.peer} {
 		held := mustAcquire(t, granter, newLease(key, longTTL))
@@ -292,8 +294,9 @@ func testReleaseOfAnUnknownOwner(t *testing.T, s fixture) {
 	must(t, s.b.Release(ctx, newLease("key", longTTL)))
 }
 
-// A backend normally brings tokens up to the clock at its first grant. If that grant only repeats
-// an existing one, it keeps the old token, so the next new grant has to catch up with the clock.
+// A backend normally raises tokens to the current time at its first grant. But if that first
+// Acquire is for an owner that already holds the key, the token must stay the same. The backend
+// must then raise tokens at its next new grant.
 func testTokenFollowsClockAfterARepeatedGrant(t *testing.T, s fixture) {
 	began, want := backend.Token(time.Now().UnixMicro()), newLease("key", longTTL)
 	want.Token = 1 << 40
@@ -305,8 +308,9 @@ func testTokenFollowsClockAfterARepeatedGrant(t *testing.T, s fixture) {
 	}
 }
 
-// If the first copy of a Release request gets no answer and another owner has the key, Release
-// returns ErrLost. The error says whether that copy may have freed the key.
+// Release sends its request again if the first copy gets no answer. If the second copy finds that
+// another owner has the key, Release returns ErrLost. The error must say whether the first copy may
+// have freed the key.
 func testReleaseSentAgain(t *testing.T, s fixture) {
 	ctx := t.Context()
 	b, p := s.newResendingBackend(t, time.Minute)
@@ -338,8 +342,8 @@ func testReleaseSentAgain(t *testing.T, s fixture) {
 	}
 }
 
-// The first copy of the release request frees the key for the waiter, and the second copy finds
-// that waiter holding it. Unlock must not report a loss.
+// The client sends its release request twice. The first copy frees the key for the waiter, so the
+// second copy finds the key held by that waiter. Unlock must not report a loss.
 func testUnlockSentAgain(t *testing.T, s fixture) {
 	b, p := s.newResendingBackend(t, time.Minute)
 	h, err := newSession(t, b, &mutex.Options{TTL: longTTL}).Mutex("key").Hold(t.Context())
@@ -419,8 +423,8 @@ func testSpareLeaseIsRenewed(t *testing.T, s fixture) {
 	s.wantLockedForTerm(t, mustAcquire(t, s.b, newLease("key", longTTL)))
 }
 
-// If a spare etcd lease is reused without a keep-alive, the granted term must not include the time
-// that the lease has already run.
+// If Acquire reuses a spare etcd lease without sending a keep-alive, it must shorten the granted
+// term by the time that the lease has already run.
 func testReusedLeaseShortensTerm(t *testing.T, s fixture) {
 	first := mustAcquire(t, s.b, newLease("key", longTTL))
 	ends := time.Now().Add(longTTL)
@@ -468,8 +472,9 @@ func testShorterTerm(t *testing.T, s fixture) {
 	}
 }
 
-// Waiters must get the lock in order, even though there are more of them than the backend's
-// queueFrontSize, some give up, holders raise their tokens, and etcd's history is compacted.
+// Waiters must get the lock in order. The test queues more waiters than the backend's
+// queueFrontSize. Meanwhile some waiters give up, holders raise their tokens, and etcd's history is
+// compacted.
 func testWaitersAreServedInOrder(t *testing.T, s fixture) {
 	ctx := t.Context()
 	held := mustAcquire(t, s.b, newLease("key", longTTL))
@@ -552,13 +557,15 @@ func testSilentWatch(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.peer, newLease("key", longTTL))
 	turn := startWaiter(t.Context(), t, s.b, newLease("key", longTTL))
 	<-watching
-	time.Sleep(200 * time.Millisecond) // the waiter may read the queue after its watch starts
+	// Delay the release: the waiter may still read the queue after its watch has started, and would
+	// see the release that way.
+	time.Sleep(200 * time.Millisecond)
 	must(t, s.peer.Release(t.Context(), held))
 	awaitGrant(t, turn)
 }
 
-// A waiter keeps its place for longer than its own term. If the machine stalls for a whole term,
-// the test tries again with a longer term.
+// A waiter must keep its place in the queue even if it waits for longer than its own TTL. If the
+// machine stalls for a whole TTL, the test tries again with a longer TTL.
 func testLongWait(t *testing.T, s fixture) {
 	for ttl := 4 * time.Second; ttl < time.Minute; ttl *= 3 {
 		held := mustAcquire(t, s.peer, newLease(ttl.String(), 2*longTTL))

@@ -58,12 +58,13 @@ func mustRunConcurrently(t *testing.T, n int, f func(i int) error) {
 	must(t, errors.Join(errs...))
 }
 
-// A thousand readers fill more than one page of a scan, and more than one transaction of Revoke.
+// With a thousand readers, a scan needs several pages, and Revoke needs several transactions.
 func testThousandReaders(t *testing.T, s fixture) {
 	readers := make([]backend.Lease, 1000)
 	mustRunConcurrently(t, len(readers), func(i int) (err error) {
 		want := newReader()
-		// Nobody renews these leases, and a busy machine takes minutes for the requests.
+		// Use a long TTL: nobody renews these leases, and on a busy machine the requests take
+		// minutes.
 		want.TTL = time.Hour
 		readers[i], err = s.b.Acquire(t.Context(), want)
 		return err
@@ -123,7 +124,7 @@ func testReaderFinishesARevoke(t *testing.T, s fixture) {
 	wantHeld(t, s.peer, "key")
 }
 
-// expireReaderLeases does what the cluster does when the terms of all readers are over.
+// expireReaderLeases revokes the etcd leases of all readers, to simulate their expiry.
 func expireReaderLeases(t *testing.T, s fixture) {
 	t.Helper()
 	resp, err := s.client.Get(t.Context(), s.prefix+"locks/key/queue/~read1/", clientv3.WithPrefix())
@@ -166,7 +167,8 @@ func testReadersEnterTogether(t *testing.T, s fixture) {
 	gone := mustAcquire(t, s.b, newReader())
 	must(t, s.b.Release(t.Context(), gone))
 	writer := startWaiter(t.Context(), t, s.peer, newLease("key", longTTL))
-	must(t, s.b.Release(t.Context(), gone)) // no ErrLost, since the writer is only waiting
+	// A repeated Release must not return ErrLost, since the writer does not hold the key yet.
+	must(t, s.b.Release(t.Context(), gone))
 	var readers []<-chan waitResult
 	for range 12 {
 		readers = append(readers, startWaiter(t.Context(), t, s.b, newReader()))
@@ -247,7 +249,8 @@ func testReaderCostsWhatAWriterDoes(t *testing.T, s fixture) {
 	}
 }
 
-// Each of a session's readers overlaps the next. They must end up sharing one lease.
+// A session takes a series of read locks, each before it unlocks the previous one. The overlapping
+// readers must end up sharing one lease.
 func testSessionReadsUnderOneLease(t *testing.T, s fixture) {
 	rw := newSession(t, s.b, &mutex.Options{TTL: longTTL}).RWMutex("key")
 	previous, err := rw.RHold(t.Context())
@@ -268,7 +271,8 @@ func testSessionReadsUnderOneLease(t *testing.T, s fixture) {
 	must(t, previous.Unlock(t.Context()))
 }
 
-// Readers may have the same token only if no writer came between them, since sessions rely on that.
+// Two readers must have different tokens if a writer held the lock between them. Sessions rely on
+// this rule.
 func testReadersTokens(t *testing.T, s fixture) {
 	ctx := t.Context()
 	wantToken := func(what string, got, of backend.Lease, same bool) {

@@ -51,7 +51,8 @@ func (s fixture) termAndParkLeases(t *testing.T) (term, park clientv3.LeaseID) {
 func testEntryOnAnotherLease(t *testing.T, s fixture) {
 	want := newLease("key", longTTL)
 	mustAcquire(t, s.peer, want)
-	time.Sleep(2100 * time.Millisecond) // long enough to show despite Inspect's rounding
+	// Age the etcd lease enough that a shortened term would show despite Inspect's rounding.
+	time.Sleep(2100 * time.Millisecond)
 	want.Start = time.Now()
 	held := mustAcquire(t, s.b, want)
 	s.wantLockedForTerm(t, held)
@@ -73,9 +74,9 @@ func testSpareLeaseAfterFailedRenewal(t *testing.T, s fixture) {
 	s.wantLockedForTerm(t, mustAcquire(t, s.b, newLease("key", longTTL)))
 }
 
-// A waiter that joined the queue with a short term, and then asks for a longer term, gets the
-// longer term. That takes extra requests after its turn has come, and its entry may expire before
-// they arrive.
+// A waiter that joined the queue with a short term, and then asks for a longer term, must get the
+// longer term. Extending the term takes extra requests after the waiter's turn has come. The test
+// also covers the case that the waiter's queue entry expires before those requests arrive.
 func testWaitForLongerTerm(t *testing.T, s fixture) {
 	for _, ends := range []bool{false, true} {
 		held, want := mustAcquire(t, s.peer, newLease("key", longTTL)), newLease("key", longTTL)
@@ -116,9 +117,9 @@ func testWaitForLongerTerm(t *testing.T, s fixture) {
 	}
 }
 
-// Behind a proxy, a waiter renews its queue entry with a write that moves it to a new etcd lease.
-// If one such write is delayed until just before the next, the entry ends up on the older of the
-// two leases. The granted term must then count from the start of that older lease.
+// Behind a proxy, each renewal of a waiter's queue entry is a write that moves the entry to a new
+// etcd lease. If one such write is delayed until just before the next write, the entry ends up on
+// the older of the two leases. The granted term must then count from the start of that older lease.
 func testDelayedWaiterRenewalBeforeGrant(t *testing.T, s fixture) {
 	ctx := t.Context()
 	s.imitateProxy.Store(true)
@@ -148,7 +149,8 @@ func testDelayedWaiterRenewalBeforeGrant(t *testing.T, s fixture) {
 	}
 }
 
-// The watch reports nothing, so the waiter finds its entry gone only when it renews its place.
+// The watch delivers no events, so the waiter notices that its queue entry was deleted only when it
+// tries to renew the entry.
 func testWaiterDeletedWithoutAWatchEvent(t *testing.T, s fixture) {
 	s.silentStreams.Store(1 << 30)
 	testDeletedWaiter(t, s)

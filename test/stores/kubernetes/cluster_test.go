@@ -170,8 +170,8 @@ func mustAcquire(t testing.TB, b backend.Backend, key, owner string) backend.Lea
 	return held
 }
 
-// startWaiter starts a waiter, and returns when it is the only one in the queue. served waits for
-// its grant.
+// startWaiter starts a waiter, and returns once that waiter is alone in the queue. The returned
+// function waits for the grant.
 func startWaiter(t testing.TB, b *cas.Backend, key, owner string) (served func() backend.Lease) {
 	t.Helper()
 	var got backend.Lease

@@ -22,7 +22,9 @@ import (
 func testConformance(t *testing.T, c testCluster) {
 	var ahead atomic.Int64
 	var anonymous atomic.Bool
-	lists := c.NewNamespace(t, "lists") // List reads every Lease, and the other cases leave many
+	// The list cases get their own namespace. List reads every Lease in a namespace, and the other
+	// cases leave many Leases behind.
+	lists := c.NewNamespace(t, "lists")
 	h := faultnet.Harness(func(t testing.TB, link *faultnet.Link) backend.Backend {
 		namespace := c.Namespace
 		if strings.Contains(t.Name(), "/list") {

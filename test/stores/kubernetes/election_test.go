@@ -98,7 +98,8 @@ func testClientGoLeaderExcludesDistmutex(t *testing.T, c testCluster) {
 		}
 	}
 	leader.resign()
-	if got := served(); got.Token == 0 { // long before the leader's term would end
+	// The waiter must get the lock now, long before the leader's term would have ended.
+	if got := served(); got.Token == 0 {
 		t.Error("the waiter has no token")
 	}
 }
@@ -117,7 +118,8 @@ func testDistmutexExcludesClientGoCandidate(t *testing.T, c testCluster) {
 		renewal.Start, renewal.TTL = time.Now(), 2*time.Second
 		if err := b.Renew(t.Context(), renewal); err == nil {
 			held = renewal
-		} else if !held.Ended(time.Now()) { // otherwise the machine has stalled
+			// Renew may fail only if the term has ended, which happens if the machine stalls.
+		} else if !held.Ended(time.Now()) {
 			t.Fatalf("Renew within the term: %v", err)
 		}
 	}
@@ -186,7 +188,7 @@ func testDeadLeader(t *testing.T, c testCluster) {
 	leader.kill()
 	renewed := c.storedLease(t, electionKey).Spec.RenewTime.Time
 
-	// Each attempt is a new process, as the runs of a cron job are.
+	// Use a new backend for each attempt, to simulate the separate processes of a cron job.
 	eventually(t, "a process that tries once gets the lock", func() bool {
 		time.Sleep(500 * time.Millisecond)
 		_, err := c.newBackend(t, kubernetes.Options{}).Acquire(t.Context(), newLease(electionKey, "job"))

@@ -106,7 +106,8 @@ func testQuota(t *testing.T, c testCluster) {
 	mustAcquire(t, c.newBackend(t, kubernetes.Options{}), "old", "a new process")
 }
 
-// testThrottled has API Priority and Fairness refuse the requests of the service account.
+// testThrottled configures the Kubernetes feature API Priority and Fairness to reject the service
+// account's requests.
 func testThrottled(t *testing.T, c testCluster) {
 	var mu sync.Mutex
 	var sent []time.Time

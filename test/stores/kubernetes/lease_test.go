@@ -91,7 +91,8 @@ func testRecreatedLease(t *testing.T, c testCluster) {
 		t.Errorf("token %d after %d, want a larger one", next.Token, held.Token)
 	}
 
-	// After etcd was restored, a new Lease can have the resourceVersion of an old one.
+	// Simulate a restore of etcd, after which a new Lease can have the same resourceVersion as an
+	// old Lease.
 	held = mustAcquire(t, b, "recreated", "a")
 	old := c.storedLease(t, "recreated")
 	c.deleteLease(t, "recreated")
@@ -117,8 +118,8 @@ func testRecreatedLease(t *testing.T, c testCluster) {
 	wantError(t, err, cas.ErrBadRecord)
 }
 
-// withClockADayAhead returns a copy of config with which the server's clock seems a day ahead, so
-// that a sweep is due.
+// withClockADayAhead returns a copy of config that shifts the Date header of each reply. The
+// server's clock then seems a day ahead, so that a sweep is due.
 func withClockADayAhead(config *rest.Config) *rest.Config {
 	var ahead atomic.Int64
 	ahead.Store(int64(24 * time.Hour))
@@ -190,9 +191,9 @@ func receiveError(t *testing.T, reported <-chan error) error {
 	}
 }
 
-// testWatchWakes checks that the watch wakes a waiter, without measuring how fast. After a while, a
-// waiter that is not woken reads only once a second. From then on, a read that comes sooner must be
-// due to the watch.
+// testWatchWakes checks that the watch wakes a waiter, without measuring how fast. A waiter also
+// polls the Lease, but after a while only once a second. From then on, a read that comes less than
+// a second after the previous read must have been triggered by the watch.
 func testWatchWakes(t *testing.T, c testCluster) {
 	holder := c.newBackend(t, kubernetes.Options{})
 	for key, free := range map[string]func(backend.Lease){

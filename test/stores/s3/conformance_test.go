@@ -28,10 +28,11 @@ func TestConformance(t *testing.T) {
 			o.HTTPClient = shiftedClockClient{unsignedClient{o.HTTPClient, &anonymous}, &offset}
 			o.DisableClockSkewCorrection = true // MinIO checks signatures by its real clock
 		})
-		// Only one machine answers, so there is no clock skew. Allowing for skew would only make
-		// the cases slower.
+		// Set Skew to almost zero: the server is a single machine, so there is no clock skew. A
+		// larger Skew would only make the cases slower.
 		o := &s3.Options{Timeout: 10 * time.Second, Skew: time.Nanosecond}
-		// List may read every object, and the other cases leave many.
+		// Give the list cases their own prefix. List may read every object under its prefix, and
+		// the other cases leave many objects behind.
 		if strings.Contains(t.Name(), "/list") {
 			o.Prefix = "lists"
 		}

@@ -1,3 +1,3 @@
-// Package s3 tests the backend for S3 on real servers: MinIO, and Garage, which it must refuse.
-// With -short nothing runs.
+// Package s3 tests the S3 backend on real servers. The backend must work on MinIO, and must refuse
+// to use Garage. With -short no test runs.
 package s3

@@ -119,9 +119,9 @@ func testVersionedBucket(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// Release writes without reading first, so it may send If-Match for a deleted object. Some versions
-// of MinIO accept that PUT and create the object again, which must neither free another holder's
-// lock nor lower a token.
+// Release writes without reading first, so it may send a PUT with If-Match for an object that was
+// deleted. Some versions of MinIO accept that PUT, and create the object again. Even then, Release
+// must not free another holder's lock, and tokens must keep rising.
 func testDeletedObject(t *testing.T, server *s3test.Server) {
 	client, bucket := server.Client(t), newBucket(t, server, "deleted")
 	one, err := s3.New(client, *bucket, withLongTimeout(nil))
@@ -155,8 +155,9 @@ func testDeletedObject(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// The client's clock is in the year 2000, under synctest, so the server rejects its first
-// signature. Locking must work with the SDK's clock correction, and fail with advice without it.
+// Under synctest the client's clock is in the year 2000, so the server rejects the client's first
+// signature. With the SDK's clock correction, locking must still work. Without that correction,
+// locking must fail with an error that gives advice.
 func testSkewedClient(t *testing.T, server *s3test.Server) {
 	o := &s3.Options{Prefix: "skewed"}
 	skewed := func(correct bool) *awss3.Client {
@@ -186,7 +187,8 @@ func testSkewedClient(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// A wrong configuration must not look like an outage, since Lock would wait for it to end.
+// A configuration error must not be reported as an outage. Otherwise Lock would wait for the store
+// to recover.
 func testMisconfiguration(t *testing.T, server *s3test.Server) {
 	const secret = "a-wrong-secret"
 	for _, c := range []struct {
@@ -215,8 +217,8 @@ func openBackend(t testing.TB, client *awss3.Client, o *s3.Options) *cas.Backend
 	return b
 }
 
-// withLongTimeout returns a copy of o. If o has no Timeout, the copy has one that a busy machine
-// can meet.
+// withLongTimeout returns a copy of o in which Timeout defaults to a minute, which is long enough
+// for a busy machine.
 func withLongTimeout(o *s3.Options) *s3.Options {
 	own := *cmp.Or(o, &s3.Options{})
 	own.Timeout = cmp.Or(own.Timeout, time.Minute)

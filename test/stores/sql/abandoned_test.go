@@ -15,8 +15,9 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// testAbandonedStatements cancels a call whose statement is blocked by another client. That
-// statement has to end on the server, while the same statement of another process keeps waiting.
+// testAbandonedStatements blocks the statements of two processes with a database lock, and then
+// cancels one process's call. The cancelled call's statement must end on the server, while the
+// other process's statement keeps waiting.
 func testAbandonedStatements(t *testing.T, d *database) {
 	const lockRows = "UPDATE {table} SET version = version"
 	if d.dialect == sqldb.PostgreSQL {
@@ -87,7 +88,9 @@ func checkAbandonedStatement(t *testing.T, d *database, blockingSQL string, open
 	const key = "\xff\xfe is no UTF-8"
 	options := sqldb.Options{Table: uniqueName(), Retain: -1, Report: func(err error) { t.Error(err) }}
 	admin := d.primary.Open(t)
-	admin.SetMaxIdleConns(0) // only the end of its connection undoes LOCK TABLES
+	// Keep no idle connections, so that a connection is closed after use. Only that releases the
+	// locks taken by LOCK TABLES.
+	admin.SetMaxIdleConns(0)
 	must(t, d.newBackend(t, d.openPool(t, ""), options).Check(t.Context()))
 	newProcess := func() backend.Backend {
 		db := open()

@@ -109,8 +109,8 @@ func benchmarkCycles(b *testing.B, open func(*testing.B, *statementCounter) lock
 	}
 }
 
-// benchmarkHandOvers measures from the beginning of an Unlock until a waiter has the lock, after
-// holds that are long enough for polling to be at its slowest.
+// benchmarkHandOvers measures the time from the start of an Unlock until a waiter has the lock.
+// Each hold lasts long enough for the waiter's polling interval to reach its maximum.
 func benchmarkHandOvers(b *testing.B, open func(*testing.B, *statementCounter) lockFunc) {
 	holder, waiter := open(b, new(statementCounter)), open(b, new(statementCounter))
 	var took []time.Duration

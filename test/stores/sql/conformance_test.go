@@ -88,7 +88,8 @@ func testConformance(t *testing.T, d *database) {
 		return func() { rename("renamed TO version") }
 	}
 	h.Server, h.Wakes = d.version, listens
-	// "postgres" is lib/pq. The stored reports come from the runs with pgx.
+	// Store no report for lib/pq, whose driver name is "postgres". The stored reports come from the
+	// runs with pgx.
 	if d.driver != "postgres" {
 		product, _, _ := strings.Cut(d.version, " ")
 		h.Dir = storereport.Dir(t, strings.ToLower(product))

@@ -21,7 +21,8 @@ import (
 // programDir is the folder of the cookbook's programs. TestMain removes it.
 var programDir string
 
-// buildPrograms builds the programs as they are, except for the function that opens the backend.
+// buildPrograms builds the example programs, and replaces only their function that opens the
+// backend.
 var buildPrograms = sync.OnceValue(func() (err error) {
 	if programDir, err = os.MkdirTemp("", "distmutex-cookbook-"); err != nil {
 		return err
@@ -33,7 +34,9 @@ var buildPrograms = sync.OnceValue(func() (err error) {
 	}
 	args := []string{"build", "-overlay", overlay, "-ldflags=-s -w", "-o", programDir}
 	if info, _ := debug.ReadBuildInfo(); slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		args = append(args, "-race") // otherwise SQLite would be compiled a second time
+		// Use -race if this test does, so that the build reuses the SQLite package that is already
+		// compiled.
+		args = append(args, "-race")
 	}
 	for _, name := range []string{"cron", "leader", "pool"} {
 		args = append(args, "github.com/distmutex/distmutex/examples/"+name)
@@ -58,7 +61,8 @@ func testCookbook(t *testing.T, d *database) {
 		t.Parallel()
 		done := map[string]bool{}
 		d.runAndKillOne(t, "cron", func(l outputLine, _ bool) bool {
-			// A process that is late by more than MinHold, half a second, may do the job again.
+			// Count a repeated job as an error only within MinHold, which is half a second. A
+			// process that comes later than that may run the job again.
 			now := time.Now()
 			inMinHold := strings.HasSuffix(l.text, now.Format(time.TimeOnly)) && now.Nanosecond() < int(450*time.Millisecond)
 			if done[l.text] && inMinHold {

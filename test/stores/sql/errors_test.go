@@ -133,7 +133,8 @@ func testPgBouncerErrors(t *testing.T, d *database) {
 	o := sqldb.Options{Table: uniqueName()}
 	wantPermanentError(t, d.tryAcquire(t, strings.Replace(d.dsn, "/postgres?", "/other?", 1), o), "08P01")
 
-	// The pooler's only connection is busy.
+	// While a transaction occupies the pooler's only connection, Acquire must return
+	// ErrUnavailable.
 	small := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1", "query_wait_timeout = 1")
 	tx, err := small.Open(t).Begin()
 	must(t, err)

@@ -18,7 +18,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// If migrateEnv is set, the test binary migrates the database with that DSN.
+// migrateEnv names an environment variable that holds a DSN. If the variable is set, the test
+// binary migrates that database.
 const migrateEnv = "DISTMUTEX_TEST_MIGRATE"
 
 // Three processes migrate through PgBouncer, and the first to reach migration 2 is killed there.
@@ -83,7 +84,8 @@ func runMigrations(dsn string) error {
 					time.Sleep(time.Hour)
 				}
 			}
-			// Without a lock, the other survivor would now run the migration too.
+			// Pause, so that the other surviving process would start this migration too if the lock
+			// did not work.
 			time.Sleep(100 * time.Millisecond)
 			return err
 		}}, nil))

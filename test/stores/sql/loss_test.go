@@ -44,7 +44,8 @@ func TestLocksSurviveACrashWithSynchronousCommitOff(t *testing.T) {
 	d.wantLockAndListWork(t, strings.Replace(d.dsn, "postgres@", "app@", 1), o.Table)
 }
 
-// A write that is not preceded by a read must notice that synchronous_commit has been turned off.
+// The backend must notice that synchronous_commit has been turned off, even if it writes without
+// reading first.
 func testSwitchToAsyncCommit(t *testing.T, d *database) {
 	db := d.openPool(t, "")
 	db.SetMaxOpenConns(1)
@@ -60,7 +61,8 @@ func testSwitchToAsyncCommit(t *testing.T, d *database) {
 	must(t, err)
 }
 
-// A holder must not go on renewing in a file that nobody else can open.
+// After the database file is deleted, a holder must not keep renewing its lock in that file, which
+// no other process can open any more.
 func testDeletedFile(t *testing.T, d *database) {
 	if runtime.GOOS == "windows" {
 		t.Skip("an open file can't be deleted")

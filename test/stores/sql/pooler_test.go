@@ -43,7 +43,7 @@ func testModesOfPgx(t *testing.T, d *database) {
 	defer mustExec(t, admin, "ALTER DATABASE postgres RESET bytea_output")
 	pooler := sqltest.PgBouncer(t, d.primary, "server_round_robin = 1", "max_prepared_statements = 0")
 	app := pooler.Open(t)
-	var busy [3]*sql.Tx // the pooler opens a connection for each
+	var busy [3]*sql.Tx // each open transaction makes the pooler open a server connection
 	for i := range busy {
 		var err error
 		busy[i], err = app.Begin()
@@ -72,8 +72,8 @@ func testModesOfPgx(t *testing.T, d *database) {
 	}
 }
 
-// Another client has left its role on the pooler's connection, which changes what $user in the
-// default search_path means. The backend must refuse to create its table there.
+// Another client has left its role on the pooler's connection, so $user in the default search_path
+// now names that role's schema. The backend must refuse to create its table in that schema.
 func testFirstUseAfterALeakedRole(t *testing.T, d *database) {
 	pooler := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1")
 	stranger := pooler.Open(t)
@@ -91,8 +91,8 @@ func testFirstUseAfterALeakedRole(t *testing.T, d *database) {
 	wantError(t, try(d.primary.Open(t)), backend.ErrHeld)
 }
 
-// Every connection of this login starts with its default role, so $user in the default search_path
-// means that role.
+// The login user has a default role, which every connection assumes from the start. So $user in the
+// default search_path stands for that role, not for the login user.
 func testLoginWithADefaultRole(t *testing.T, d *database) {
 	server := sqltest.PostgreSQL(t)
 	admin := server.Open(t)

@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// mustHandOver acquires a key through holder, and waits for it through b. It calls beforeRelease,
-// releases the key, and checks that the wait succeeds.
+// mustHandOver acquires a key on the backend holder, and starts a Wait for that key on b. It then
+// calls beforeRelease, releases the key, and checks that the Wait succeeds.
 func mustHandOver(t *testing.T, holder, b *cas.Backend, beforeRelease func()) {
 	t.Helper()
 	key := uniqueName()
@@ -82,7 +82,8 @@ func testListen(t *testing.T, d *database) {
 	}
 }
 
-// Through a pooler no notification arrives. The backend says so, and its waiters poll.
+// Notifications do not pass through a pooler. The backend must report that problem, and its waiters
+// must fall back on polling.
 func testListenerBehindPooler(t *testing.T, d *database) {
 	pooled := make(chan error, 1)
 	b := d.newBackend(t, d.openPool(t, ""), sqldb.Options{Table: uniqueName(), Listen: listenTo(d.dsn), Report: func(err error) { pooled <- err }})

@@ -18,7 +18,7 @@ func testClosedDB(t *testing.T, d *database) {
 	checkSessionClosesAfterClient(t, d.newBackend(t, db, sqldb.Options{Table: uniqueName(), Retain: -1}), func() { must(t, db.Close()) })
 }
 
-// testClosedPgxPool closes the pool below a *sql.DB, which stays open.
+// testClosedPgxPool closes the pgx pool that underlies a *sql.DB, but leaves the *sql.DB open.
 func testClosedPgxPool(t *testing.T, d *database) {
 	pool, err := pgxpool.New(t.Context(), d.dsn)
 	must(t, err)
@@ -27,8 +27,9 @@ func testClosedPgxPool(t *testing.T, d *database) {
 	checkSessionClosesAfterClient(t, d.newBackend(t, db, sqldb.Options{Table: uniqueName(), Retain: -1}), pool.Close)
 }
 
-// checkSessionClosesAfterClient closes the client during a hold, and then closes the session. The
-// term is so long that, if Close waited for it, Close's context would expire first.
+// checkSessionClosesAfterClient closes the database client during a hold, and then closes the
+// session. Session.Close must not wait for the hold's term to end. The term is so long that Close's
+// context would expire during such a wait.
 func checkSessionClosesAfterClient(t *testing.T, b backend.Backend, closeClient func()) {
 	s, err := mutex.NewSession(b, &mutex.Options{TTL: 5 * time.Minute, Report: func(string, error) {}})
 	must(t, err)

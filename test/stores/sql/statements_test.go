@@ -72,10 +72,12 @@ func testStatementCounts(t *testing.T, d *database) {
 	}
 	b, ctx := d.newBackend(t, db, sqldb.Options{Table: uniqueName()}), t.Context()
 	must(t, b.Check(ctx))
-	// expect checks that f normally takes want statements. It repeats f until it has seen ten pairs
-	// of consecutive calls with exactly that count, because some calls take more: a slow request
-	// invalidates the estimate of the server's clock, Acquire reads the row once a second, and the
-	// backend rechecks whether MySQL is writable.
+	// expect checks that a call of f normally sends want statements. It repeats f until it has seen
+	// ten pairs of consecutive calls with exactly that count. Some calls send more statements,
+	// because:
+	//   - a slow request invalidates the estimate of the server's clock,
+	//   - Acquire reads the row once a second, or
+	//   - the backend rechecks whether MySQL is writable.
 	//
 	// TestFreeKeyIsLockedAndReleasedWithoutARead in package cas counts all calls, in virtual time.
 	expect := func(what string, want int64, f func()) {
@@ -104,7 +106,7 @@ func testStatementCounts(t *testing.T, d *database) {
 		}
 	}
 	cycle, renewal := int64(2), int64(2)
-	// On MySQL a grant reads first, and a query follows each write.
+	// MySQL needs more statements: Acquire reads the row first, and a query follows each write.
 	if d.dialect == sqldb.MySQL {
 		cycle, renewal = 5, 3
 	}
@@ -143,14 +145,15 @@ func testAcquireFailsWhenWritesStopCommitting(t *testing.T, d *database) {
 	}
 }
 
-// Tokens must keep rising after the rows are deleted, since they come from the database's clock,
-// whether or not Acquire reads first.
+// Tokens must keep rising after the rows are deleted, since tokens come from the database's clock.
+// That holds whether or not Acquire reads the row before it writes.
 func testTokensAfterDeletions(t *testing.T, d *database) {
 	db, o := d.openPool(t, ""), sqldb.Options{Table: uniqueName()}
 	clients := []backend.Backend{d.newBackend(t, db, o), d.newBackend(t, db, o)}
 	var last backend.Token
 	for i := range 20 {
-		// Use a new key. If a client last saw a key held, its Acquire reads the row before writing.
+		// Use a new key, so that Acquire can write without reading first. If a client last saw a
+		// key held, its Acquire reads the row before writing.
 		key := uniqueName()
 		for _, b := range []backend.Backend{clients[i%2], clients[1-i%2]} {
 			held := mustAcquire(t, b, key, "a")

@@ -12,9 +12,11 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// List and the sweep go through more than one page, with a pool of one connection.
+// List and the sweep must work with a pool of only one connection, even if they need several pages
+// of rows.
 func testListAndSweep(t *testing.T, d *database) {
-	// With sql_safe_updates, MySQL refuses a DELETE for which it would read the whole table.
+	// Turn on sql_safe_updates for MySQL, so that the test fails if a DELETE would scan the whole
+	// table.
 	db, table := d.openPool(t, map[sqldb.Dialect]string{sqldb.MySQL: "&sql_safe_updates=1"}[d.dialect]), uniqueName()
 	db.SetMaxOpenConns(1)
 	b := d.newBackend(t, db, sqldb.Options{Table: table})
@@ -58,7 +60,8 @@ func testListAndSweep(t *testing.T, d *database) {
 	next := d.newBackend(t, db, sqldb.Options{Table: table, Report: func(err error) { t.Error(err) }})
 	mustAcquire(t, next, "new", "a")
 	used := len(keys) + 2
-	// Wait in steps, since the time for the whole sweep depends on the machine.
+	// Wait for 1,000 deleted rows at a time, each step with its own time limit, since the time for
+	// the whole sweep depends on the machine.
 	for left := unused; left > 0; left -= 1000 {
 		eventually(t, "the sweep goes on", func() bool { return countRows(t, db, table) <= used+left })
 	}

@@ -16,7 +16,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// Many clients find no table at the same time. One of them gets the lock, and none fails.
+// Several clients try to lock at the same time, before the table exists. One client must get the
+// lock, and all others must get ErrHeld.
 func testFirstUse(t *testing.T, d *database) {
 	for range 3 {
 		table, dsn := uniqueName(), d.dsn
@@ -84,7 +85,9 @@ func testIsolation(t *testing.T, d *database) {
 		},
 		sqldb.SQLite: {"", "&_pragma=busy_timeout(1000)"},
 	}[d.dialect]
-	if d.server != d.primary { // the pooler passes no settings on
+	// A pooler does not forward the DSN's settings, so start a server that has the isolation level
+	// as its default.
+	if d.server != d.primary {
 		pg := sqltest.PostgreSQL(t, "default_transaction_isolation=serializable")
 		d, variants = newServerDatabase(d.dialect, sqltest.PgBouncer(t, pg), pg), []string{""}
 	}

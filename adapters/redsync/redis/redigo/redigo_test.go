@@ -10,7 +10,8 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync/redis/redigo"
 )
 
-// test/compat/dropin compares the other calls with the original's.
+// The pool's other calls are tested in test/compat/dropin, which compares them with the original
+// library.
 func TestLoadedScriptRunsByItsHash(t *testing.T) {
 	server := miniredis.RunT(t)
 	lender := &client.Pool{Dial: func() (client.Conn, error) { return client.Dial("tcp", server.Addr()) }}

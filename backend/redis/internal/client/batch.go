@@ -7,7 +7,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// A Batch makes one command for several requests. Its values are compared with ==.
+// A Batch merges several requests into one command. Batch values are compared with ==.
 type Batch interface {
 	Command(ctx context.Context, parts []*Part) goredis.Cmder
 }
@@ -26,8 +26,8 @@ type Part struct {
 }
 
 const (
-	// maxParts bounds the time for which one command blocks the server, to about half a
-	// millisecond.
+	// maxParts is the most requests that are merged into one command, so that the command blocks
+	// the server for at most about half a millisecond.
 	maxParts = 128
 
 	// minBatchedRequests is the smallest number of concurrent requests for which batches cost less

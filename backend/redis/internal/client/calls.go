@@ -22,8 +22,8 @@ func (c *Client) Begin() error {
 // Done ends a call that Begin has counted.
 func (c *Client) Done() { c.calls.End() }
 
-// Continue runs the rest of a call on another goroutine, and Drain waits for it as for the call. It
-// is called between Begin and Done.
+// Continue runs f, the rest of a call, on another goroutine. Drain waits for f just as it waits for
+// a call. Call Continue only between Begin and Done.
 func (c *Client) Continue(f func()) {
 	c.calls.Join()
 	go func() {
@@ -53,12 +53,12 @@ func (c *Client) GoUntilClosed(ctx context.Context, f func(context.Context)) {
 	})
 }
 
-// Await runs f and returns its result. When ctx ends first, it returns an error that
-// Abandoned recognizes, and f goes on. It is called between Begin and Done.
+// Await runs f and returns its result. If ctx ends first, Await returns an error that Abandoned
+// recognizes, and f keeps running. Call Await only between Begin and Done.
 //
-// The context of f has no deadline, since go-redis closes the connection at a deadline, and
-// a request on it could then arrive out of order. The end of ctx still keeps f from sending
-// what it has not sent yet.
+// The context of f has no deadline. At a deadline go-redis would close the connection, and a
+// request already written to it could then arrive after later requests. Once ctx has ended, f still
+// can't send any further request.
 func Await[T any](ctx context.Context, c *Client, f func(ctx context.Context) (T, error)) (v T, err error) {
 	if ctx.Done() == nil {
 		return f(ctx)

@@ -54,7 +54,7 @@ type Client struct {
 	owned               bool      // Close also closes the go-redis client
 	spare               spareClient
 	poolsBeingFlushed   sync.Map    // the set of connPools that are being flushed
-	credentialsAccepted atomic.Bool // a server has accepted the credentials once
+	credentialsAccepted atomic.Bool // set once any server has accepted the credentials
 
 	// helloProbeAnswered is set once the server has answered a probe of RefusesHello, which shows
 	// that the client's TLS settings are right.
@@ -84,9 +84,9 @@ func newOwning(redis goredis.UniversalClient) *Client {
 	return c
 }
 
-// Do sends commands in order, and returns when each has its reply or an error of its own. They may
-// then be sent again. When ctx ends, Do returns an error that Abandoned recognizes, and the
-// commands must not be read any more.
+// Do sends commands in order, and returns when each has its reply or its own error. After that, the
+// caller may send the same commands again. If ctx ends first, Do returns an error that Abandoned
+// recognizes. The request may then still be running, so the caller must not read the commands.
 func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 	if m := c.memberOf(ctx); m != nil {
 		return m.send(cmds, nil)
@@ -105,8 +105,8 @@ func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 	return err
 }
 
-// CredentialsLapsed reports whether err says that credentials which have worked have expired, or
-// that new ones could not be fetched. Neither can happen with a fixed password.
+// CredentialsLapsed reports whether err says that previously accepted credentials have expired, or
+// that new credentials could not be fetched. Neither can happen with a fixed password.
 func (c *Client) CredentialsLapsed(err error) bool {
 	if !c.credentialsAccepted.Load() {
 		return false
@@ -158,9 +158,9 @@ func (c *Client) EachPrimary(ctx context.Context, f func(context.Context, goredi
 	return f(ctx, c.Redis)
 }
 
-// Drain refuses new calls, and waits until ctx ends for those in progress. It then waits for the
-// work in the background, but only for finishGrace: nobody needs the results, and go-redis can't
-// be stopped while it reads from a silent server.
+// Drain refuses new calls, and waits until the calls in progress have finished or ctx ends. It then
+// waits for background work, but for at most finishGrace: nobody needs the results, and go-redis
+// can't be stopped while it reads from a silent server.
 func (c *Client) Drain(ctx context.Context) error {
 	c.calls.Close()
 	if c.calls.Wait(ctx) > 0 {
@@ -198,7 +198,7 @@ func openConns(c goredis.UniversalClient) int {
 	return int(open)
 }
 
-// closedConns counts the closed connections of both pools: go-redis has a separate pool for
+// closedConns counts the closed connections of the client's main pool and of its separate pool for
 // pipelines.
 func closedConns(c goredis.UniversalClient) uint32 {
 	stats := c.PoolStats()

@@ -15,8 +15,8 @@ func (c *Client) NodeRetired(err error) bool {
 }
 
 // isOpen reports whether a client of several nodes is known to be open. go-redis has no method for
-// that. So isOpen begins a call whose context has ended: that sends nothing, and a closed client
-// refuses it first.
+// that, so isOpen makes a call with a cancelled context. The call sends nothing, and a closed
+// client reports that it is closed before it checks the context.
 func (c *Client) isOpen() bool {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()

@@ -13,10 +13,10 @@ import (
 // pipeline, which delays all other keys.
 const pipelineBypassDuration = time.Second
 
-// SlotMoves reports whether a call has failed because its slot is between two nodes. Each node
-// refuses a command unless it has all of the command's keys, so only a command with a single key is
-// sure to be served. A client with one address follows no redirection, so for it the key is simply
-// elsewhere.
+// SlotMoves reports whether a call has failed because its slot is being moved between two nodes.
+// During the move, each node refuses a command unless it has all of the command's keys, so only a
+// command with a single key is sure to be served. The result is false for a client with one
+// address: it follows no redirections, so the error just means that the key is on another server.
 func (c *Client) SlotMoves(err error) bool { return !c.Single() && IsRedirect(err) }
 
 // doInCluster implements Do for a node of a cluster. A command that is redirected or fails
@@ -58,9 +58,9 @@ func (c *Client) executeShared(ctx context.Context, cmds []goredis.Cmder, pipeli
 	c.execute(ctx, cmds, pipelined)
 }
 
-// noRetryCmd is a command that go-redis redirects, but does not retry. If the first command of a
-// cluster's pipeline fails, go-redis would otherwise send all commands again, and a redirected
-// command to two nodes at once.
+// noRetryCmd is a command that go-redis redirects, but does not retry. Without this wrapper, if the
+// first command of a cluster's pipeline failed, go-redis would resend the whole pipeline. A command
+// that was also redirected would then go to two nodes at once.
 type noRetryCmd struct{ goredis.Cmder }
 
 func (noRetryCmd) NoRetry() bool { return true }

@@ -11,23 +11,23 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// checkedConn is a connection of a client that FromURL makes. Before go-redis uses a connection
-// again, it checks whether the server has closed it. That is a system call, which takes a sixteenth
-// of the time of a short call. And go-redis does not check TLS connections, so the first call after
-// an idle time would fail.
+// checkedConn is the connection type of the clients that FromURL makes. Before go-redis reuses a
+// connection, it checks whether the server has closed it. That check has two flaws. It is a system
+// call, which takes a sixteenth of the time of a short call. And it skips TLS connections, so the
+// first call on a connection that was closed while idle would fail.
 //
 // So checkedConn skips the check if the connection was used a moment ago, and always checks an idle
-// connection, even with TLS. The exception is a connection from which nothing was read yet: with
-// TLS, its unread data are part of the handshake.
+// connection, even with TLS. It also skips the check if nothing was read yet, since with TLS the
+// unread data is then part of the handshake.
 type checkedConn struct {
 	net.Conn
 	lastRead          time.Time // zero if nothing was read yet
 	certificateWanted bool      // the server asked for a certificate, and the client has none
 }
 
-// skipCheckWindow is for how long after the last read a connection is not checked. It covers
-// calls that follow each other at once, and no more: servers and proxies close connections
-// at any time, and a call after that must not fail.
+// skipCheckWindow is how long after its last read a connection is reused without a check. It is
+// just long enough for back-to-back calls. Servers and proxies may close a connection at any time,
+// so a longer window would let calls fail on closed connections.
 const skipCheckWindow = time.Millisecond
 
 // Dialer returns a function that connects as go-redis does by default. A time-out that is not

@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// hasUnread reports whether unread data have arrived, or the end of the connection.
+// hasUnread reports whether c has unread data, or was closed by the other side.
 func hasUnread(c net.Conn) (yes bool) {
 	sc, ok := c.(syscall.Conn)
 	if !ok {

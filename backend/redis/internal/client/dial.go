@@ -16,10 +16,10 @@ const (
 	holderDialInterval = 50 * time.Millisecond // the interval if a holder needs the server
 )
 
-// dialPacer is a hook that limits how often a dead server is dialed, which go-redis's pool would
-// otherwise do. Like the pool, it dials only once a second after PoolSize failures in a row. Unlike
-// the pool, it dials sooner for a holder, which would otherwise lose its lock if the server
-// returned in the last second of the term.
+// dialPacer is a hook that limits how often a dead server is dialed. It replaces the limit of
+// go-redis's pool. Like the pool, it dials only once a second after PoolSize failures in a row.
+// Unlike the pool, it dials sooner for a lock's holder. Otherwise the holder would lose its lock if
+// the server came back in the last second of the term.
 type dialPacer struct {
 	unpacedFailures int // how many dials may fail in a row before the pacing begins
 
@@ -93,17 +93,19 @@ func (d *dialPacer) endDial(err error) {
 // failedConn stands for a connection that could not be made. go-redis gets the dial's error when it
 // writes its greeting, so no request is ever written to a failedConn.
 type failedConn struct {
-	net.Conn // leads nowhere, and only provides the other methods
+	net.Conn // an unconnected pipe, which only supplies the remaining methods
 	err      error
 }
 
 func newFailedConn(dialErr error) net.Conn {
 	unconnected, _ := net.Pipe()
-	return &failedConn{unconnected, fmt.Errorf("%w", dialErr)} // go-redis unwraps this error once
+	// Wrap dialErr in an extra layer, because go-redis unwraps this error once.
+	return &failedConn{unconnected, fmt.Errorf("%w", dialErr)}
 }
 
 func (c *failedConn) Read([]byte) (int, error)  { return 0, c.err }
 func (c *failedConn) Write([]byte) (int, error) { return 0, c.err }
 
-// SyscallConn fails, so that the pool discards a failedConn whose caller did not wait for the dial.
+// SyscallConn always fails. A failedConn ends up in the pool if the caller stopped waiting for the
+// dial, and this error makes the pool discard it.
 func (c *failedConn) SyscallConn() (syscall.RawConn, error) { return nil, c.err }

@@ -23,8 +23,9 @@ func IsReply(err error) bool {
 	return ok
 }
 
-// Cause returns err as the caller of a call with ctx should see it. go-redis wraps a
-// context's error in time-outs of its own, which must not pass for the caller's deadline.
+// Cause returns the error to report for a call with ctx. If err is a context error and ctx has
+// ended, that is ctx.Err(). If ctx has not ended, the context error comes from a timeout of
+// go-redis, so Cause masks it, or the caller would mistake it for its own deadline.
 func Cause(ctx context.Context, err error) error {
 	switch {
 	case !errmask.IsContext(err):
@@ -59,8 +60,9 @@ func IsTemporary(err error) bool {
 	return !errmask.IsContext(err) && !IsRefusal(err) && isNetworkError(err)
 }
 
-// IsFull reports whether a server refused a write because it is out of memory or can't write to
-// its disk. Redis 6 puts other words first if the write is a script's.
+// IsFull reports whether a server refused a write because it is out of memory or can't write to its
+// disk. Matching a prefix is not enough: if a script made the write, Redis 6 puts other words
+// before the error code.
 func IsFull(err error) bool {
 	reply, ok := errors.AsType[goredis.Error](err)
 	return ok && serverFullPattern.MatchString(reply.Error())
@@ -68,8 +70,8 @@ func IsFull(err error) bool {
 
 var serverFullPattern = regexp.MustCompile(`(^|: -?)(OOM|MISCONF) `)
 
-// IsRefusal reports whether the server refused a call for good, by a reply or by ending the
-// TLS handshake, or whether the client refused the server's certificate.
+// IsRefusal reports whether err is a permanent refusal: an error reply that is not temporary, a TLS
+// handshake that the server has ended, or a server certificate that the client has rejected.
 func IsRefusal(err error) bool {
 	if IsReply(err) {
 		return !IsTemporary(err)

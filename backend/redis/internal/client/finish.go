@@ -1,12 +1,12 @@
 package client
 
-// A request is allowed to finish after its context has ended. Our own code ends contexts all the
-// time while nothing is wrong: a quorum stops waiting for its slowest node, a semaphore has got
-// another slot, or Unlock interrupts a renewal. Stopping such a request would cost its connection,
-// and go-redis logs each dial that is cancelled.
+// A request is allowed to finish after its context has ended. Our own code often cancels contexts
+// when nothing is wrong: a quorum stops waiting for its slowest node, a semaphore has got another
+// slot, or Unlock interrupts a renewal. Stopping such a request would close its connection, and
+// go-redis logs each dial that is cancelled.
 //
-// So the call returns at once, with an error that Abandoned recognizes, and the request goes on for
-// finishGrace.
+// So the call returns at once, with an error that Abandoned recognizes, and the request keeps
+// running for up to finishGrace.
 
 import (
 	"context"

@@ -8,8 +8,8 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// silentConnTimeout is how long a request may lack a reply before the idle connections are flushed.
-// It is less than the second that one attempt of a renewal gets.
+// silentConnTimeout is how long a request may go unanswered before the idle connections are
+// flushed. It is shorter than the one-second timeout of a renewal attempt.
 const silentConnTimeout = 750 * time.Millisecond
 
 // connPool names one of the two pools that go-redis has for a server.

@@ -15,9 +15,10 @@ import (
 var ErrNoHello = errors.New("a proxy closes the connection at HELLO, the client's first command: " +
 	"set the URL or Addr to the server itself, or to a proxy that answers HELLO")
 
-// RefusesHello reports whether a call failed with err because the address closes connections at
-// HELLO, although it serves other commands. A load balancer without a server closes them too, and
-// so does a restart. So another connection has to be served both before and after the HELLO.
+// RefusesHello reports whether a call failed with err because the other side closes connections at
+// HELLO, although it serves other commands. A restart, or a load balancer without a server, also
+// closes connections. To rule those out, RefusesHello requires that a second connection is served
+// both before and after the HELLO.
 func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 	if !IsHangUp(err) || ctx.Err() != nil || c.credentialsAccepted.Load() || !c.Single() {
 		return false
@@ -40,7 +41,8 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 			c.helloProbeAnswered.Store(true)
 			conns[i] = nc
 		}
-		// A restart that closes the newer connection closes the older too.
+		// Send HELLO on the newer connection. If that connection is closed while the older one
+		// still works, the cause was HELLO, since a restart would have closed both.
 		older, newer := conns[0], conns[1]
 		_, err := exchange(newer, "*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n")
 		return IsHangUp(err) && respondsToReadCommand(older), nil

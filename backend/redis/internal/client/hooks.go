@@ -21,9 +21,9 @@ func (c *Client) execute(ctx context.Context, cmds []goredis.Cmder, pipelined bo
 	execute(ctx, c.Redis, c.pinAll(cmds), pipelined)
 }
 
-// pinAll protects each command that has a key against getting a hook's prefix twice (see pin), if
-// go-redis may rerun the client's hooks. Commands without a key are not wrapped, since a cluster
-// needs their types to combine the replies of its nodes.
+// pinAll wraps each command that has a key with pin, if go-redis may run the client's hooks more
+// than once. Otherwise a hook could prefix a key twice. Commands without a key are not wrapped,
+// since a cluster client needs their concrete types to combine the replies of its nodes.
 func (c *Client) pinAll(cmds []goredis.Cmder) []goredis.Cmder {
 	// These kinds of client run their hooks only once, even if they retry.
 	if c.Below == Direct || c.Below == Sentinels {
@@ -51,9 +51,9 @@ func saveArgs(cmds []goredis.Cmder) []any {
 	return saved
 }
 
-// restoreArgs gives the commands the arguments that saveArgs has saved. It writes only to commands
-// that have changed, since a hook may still be logging the others. All arguments of ours are
-// comparable.
+// restoreArgs restores the arguments that saveArgs has saved. It does not write to unchanged
+// commands, since a hook may still be reading them for its log. The comparison can't panic, since
+// all our arguments are comparable.
 func restoreArgs(cmds []goredis.Cmder, saved []any) {
 	for _, cmd := range cmds {
 		args := cmd.Args()

@@ -21,13 +21,13 @@ var (
 	// ErrSentinel is the error for a URL that leads to a sentinel instead of a server.
 	ErrSentinel = errors.New("the server is a sentinel: begin its URL with redis+sentinel://, and end it with the name of the primary")
 
-	// ErrClusterNode is the error for a single server that is a node of a cluster, and so has only
-	// a part of the keys.
+	// ErrClusterNode reports that a server that was configured as a single server is really a node
+	// of a cluster, and so has only some of the keys.
 	ErrClusterNode = errors.New("the server is a node of a cluster: begin its URL with redis+cluster://, or use a goredis.ClusterClient")
 )
 
-// ExplainKind adds an explanation to err, the error of a first call, if the server is not of the
-// kind that its URL says. Otherwise it returns nil.
+// ExplainKind takes err, the error of a client's first call. If the server is not of the kind that
+// its URL says, ExplainKind returns err with an explanation added. Otherwise it returns nil.
 func (c *Client) ExplainKind(ctx context.Context, err error) error {
 	kind := c.kindMismatch(ctx, err)
 	if kind == nil && c.RefusesHello(ctx, err) {
@@ -63,9 +63,9 @@ func (c *Client) kindMismatch(ctx context.Context, err error) error {
 	return nil
 }
 
-// sentinelsRefuseLogin reports whether the text of an error, in lower case, says that a sentinel
-// wants other credentials. Sentinels use the same replies as a primary, and go-redis calls them
-// unreachable then.
+// sentinelsRefuseLogin reports whether text, a lower-cased error message, says that a sentinel has
+// rejected the credentials. A sentinel sends the same replies as a primary, so the only sign is
+// that go-redis also reports all sentinels as unreachable.
 func sentinelsRefuseLogin(text string) bool {
 	refused := strings.Contains(text, "noauth ") || strings.Contains(text, "wrongpass ")
 	return refused && strings.Contains(text, "all sentinels")

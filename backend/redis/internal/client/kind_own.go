@@ -1,7 +1,8 @@
 package client
 
-// This file explains the errors of a program's own go-redis client that does not fit its server.
-// Open finds the same mistakes in a URL. New sends nothing, so here they show at the first calls.
+// This file explains the errors that occur when a program passes New a go-redis client whose
+// settings don't match its server. Open detects the same mistakes in a URL. New sends no request,
+// so here the mistakes appear only at the first calls.
 
 import (
 	"context"

@@ -91,7 +91,8 @@ func (p *pinnedCmd) undoRepeatedPrefixes() {
 }
 
 // isRepeatedPrefix reports whether e adds a prefix that the argument still has from an earlier
-// attempt. If the hook has removed its prefix in between, the result is the same as before.
+// attempt. A hook that removes its prefix and adds it again produces exactly the earlier edit,
+// which does not count as a repeat.
 func (p *pinnedCmd) isRepeatedPrefix(e prefixEdit) bool {
 	samePrefix := func(earlier prefixEdit) bool { return earlier.index == e.index && earlier.prefix == e.prefix }
 	return p.attempted && slices.ContainsFunc(p.edits, samePrefix) && !slices.Contains(p.edits, e)

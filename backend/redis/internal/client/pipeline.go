@@ -13,11 +13,12 @@ import (
 	"github.com/distmutex/distmutex/internal/lazy"
 )
 
-// pipeline is one or more requests that are sent together. A separate goroutine sends it, so that
-// the callers can return when their contexts end, which go-redis does not allow.
+// pipeline is one or more requests that are sent together. go-redis may keep blocking after a
+// context has ended, so a separate goroutine sends the pipeline, and each caller can return when
+// its own context ends.
 type pipeline struct {
 	requests []request
-	inline   [1]request // backs requests, so that one request needs no allocation
+	inline   [1]request // the backing array of requests; saves an allocation for one request
 	sends    int        // how often send was called
 
 	mu sync.Mutex
@@ -26,10 +27,14 @@ type pipeline struct {
 	// allocation if the reply is prompt and the caller's context is lazy (see contextWatchDelay).
 	done chan struct{}
 
-	doneOrSlow sync.WaitGroup // ends with the pipeline, or after contextWatchDelay if that is earlier
-	slowTimer  *time.Timer
+	// doneOrSlow unblocks its waiters when the pipeline has finished, or after contextWatchDelay if
+	// that is earlier.
+	doneOrSlow sync.WaitGroup
 
-	// users counts the callers that have not given up, and one more while requests can be added.
+	slowTimer *time.Timer
+
+	// users counts the callers that have not given up, plus one until the pipeline is sent, since
+	// more callers may join until then.
 	users atomic.Int32
 
 	// expired is closed once the users count has been zero for the duration finishGrace.
@@ -37,7 +42,8 @@ type pipeline struct {
 }
 
 // contextWatchDelay is how long a caller with a lazy context waits for a reply before it also
-// watches for cancellation. A lazy context allocates its Done channel only when it is watched.
+// watches for cancellation. The delay saves an allocation on quick calls, since a lazy context
+// creates its Done channel only when it is watched.
 const contextWatchDelay = 10 * time.Millisecond
 
 // newPipeline returns an empty pipeline with room for size requests. It calls onSuspect if the
@@ -86,7 +92,8 @@ func (p *pipeline) wait(ctx context.Context) error {
 	return nil
 }
 
-// dropUser decrements users. Once no user is left, the pipeline has finishGrace to finish.
+// dropUser decrements p.users. When the count reaches zero, it arranges for the pipeline's context
+// to end after finishGrace.
 func (p *pipeline) dropUser() {
 	if p.users.Add(-1) == 0 {
 		time.AfterFunc(finishGrace, func() { close(p.expired) })
@@ -103,7 +110,8 @@ func (p *pipeline) doneChan() <-chan struct{} {
 	return p.done
 }
 
-// closedChan is the done channel of each pipeline that has ended before anybody asked for one.
+// closedChan is an already closed channel. A pipeline that ends before doneChan is called uses it
+// as its done channel.
 var closedChan = func() chan struct{} {
 	c := make(chan struct{})
 	close(c)
@@ -125,15 +133,17 @@ func (p *pipeline) end() {
 }
 
 // pipelineContext is the context that go-redis gets for a pipeline. It has the values of the first
-// request, and ends finishGrace after the last caller has given up. go-redis then stops retrying
-// and waiting for a connection. There is no deadline, at which go-redis would close the connection.
+// request's context, and ends finishGrace after the last caller has given up. go-redis then stops
+// retrying, and stops waiting for a connection. The context has no deadline, because go-redis would
+// close the connection at a deadline.
 type pipelineContext struct{ p *pipeline }
 
 func (c pipelineContext) Deadline() (time.Time, bool) { return time.Time{}, false }
 func (c pipelineContext) Done() <-chan struct{}       { return c.p.expired }
 func (c pipelineContext) Value(key any) any           { return c.p.requests[0].ctx.Value(key) }
 
-// String keeps loggers and mocks that print a context from reading its fields.
+// String returns a fixed name. Without it, a logger or mock that prints the context would read its
+// fields by reflection.
 func (c pipelineContext) String() string { return "client.pipelineContext" }
 
 func (c pipelineContext) Err() error {
@@ -189,11 +199,13 @@ func (p *pipeline) send(execute executor, pipelined bool) (cmds []goredis.Cmder)
 	return cmds
 }
 
-// A WriteWitness is an argument of a command that knows whether go-redis has written it.
+// A WriteWitness is a command argument that records whether go-redis has written it to a
+// connection.
 type WriteWitness interface{ IsUnwritten() bool }
 
 // gotNoConnection reports whether commands have failed for lack of a connection. The error alone
-// often does not show that: a server that has too many clients just hangs up.
+// often does not show that, since a server that has too many clients just hangs up. So it also asks
+// any WriteWitness among the arguments whether the command was written.
 func gotNoConnection(cmds []goredis.Cmder) bool {
 	isUnwritten := func(arg any) bool {
 		witness, ok := arg.(WriteWitness)
@@ -227,7 +239,8 @@ func execute(ctx context.Context, client goredis.UniversalClient, cmds []goredis
 	}
 	if len(cmds) == 1 && !pipelined {
 		_ = client.Process(ctx, cmds[0])
-		// Err blocks until the reply arrives. With an AsyncAutoPipeline, Process returns earlier.
+		// Call Err to wait for the reply. With an AsyncAutoPipeline, Process returns before the
+		// reply has arrived.
 		_ = cmds[0].Err()
 		return
 	}
@@ -235,7 +248,8 @@ func execute(ctx context.Context, client goredis.UniversalClient, cmds []goredis
 	_ = pipe.BatchProcess(ctx, cmds...)
 	sent, err := pipe.Exec(ctx)
 	if err != nil && !slices.ContainsFunc(sent, func(c goredis.Cmder) bool { return c.Err() != nil }) {
-		// If the server refuses the connection, go-redis gives the commands no error.
+		// If the server refuses the connection, go-redis returns the error without setting it on
+		// the commands, so set it here.
 		setErrors(sent, err)
 	}
 }

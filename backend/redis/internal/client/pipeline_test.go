@@ -173,8 +173,8 @@ func (c watchedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// contextWaitingHook is a hook that waits for the end of the context of a pipeline, after it has
-// called begun.
+// contextWaitingHook is a hook that calls begun with a pipeline's context, and then blocks until
+// that context ends.
 type contextWaitingHook struct {
 	goredis.Hook
 	begun func(context.Context)
@@ -188,8 +188,9 @@ func (h contextWaitingHook) ProcessPipelineHook(next goredis.ProcessPipelineHook
 	}
 }
 
-// The context of a lone request has the values of its caller's context, and ends after it. It does
-// not use the caller's Done channel, which a lazy context would have to create.
+// A request that is sent alone gets a context that has the caller's values, and ends after the
+// caller's context does. It must not use the caller's Done channel, since that would force a lazy
+// context to create the channel.
 func TestLoneRequestEndsWithItsCaller(t *testing.T) {
 	t.Parallel()
 	type key struct{}

@@ -10,28 +10,32 @@ import (
 )
 
 // pipeliner sends the requests of many goroutines to one server, over a few connections. A request
-// is sent at once while there is room. Requests share a pipeline if they are made together, or
-// while there is no room.
+// is sent at once if a connection is free. Requests share a pipeline if they are made together, or
+// while all connections are busy.
 //
-// A sender is a goroutine that sends one pipeline after another, and ends when none waits. It uses
-// one connection at a time.
+// A sender is a goroutine that sends one pipeline after another, and ends when no pipeline is
+// waiting. It uses one connection at a time.
 type pipeliner struct {
 	client *Client
 	redis  *goredis.Client
 
-	// These functions are made once, and not for each request.
+	// These closures are created once, to avoid allocating them for each request.
 	runSender func()
 	flushIdle func()
 
-	mu                sync.Mutex
-	senders           int
-	readySenders      int         // senders that are about to take a waiting pipeline
-	overdueSenders    int         // senders that are so slow that new requests don't wait for them
-	lastSize          int         // the number of requests in the last pipeline
-	requests          int         // the number of requests in all pipelines that wait or are in flight
-	waiting           []*pipeline // the pipelines that are not sent yet, oldest first
-	singleSenderUntil time.Time   // only one sender runs until then, as another got no connection
-	spareTimer        *time.Timer // runs startSpare when a pipeline has waited for spareSenderDelay
+	mu             sync.Mutex
+	senders        int
+	readySenders   int         // senders that are about to take a waiting pipeline
+	overdueSenders int         // senders that are so slow that new requests don't wait for them
+	lastSize       int         // the number of requests in the last pipeline
+	requests       int         // the number of requests in all pipelines that wait or are in flight
+	waiting        []*pipeline // the pipelines that are not sent yet, oldest first
+
+	// singleSenderUntil is set when a sender gets no connection. Until that time, only one sender
+	// runs.
+	singleSenderUntil time.Time
+
+	spareTimer *time.Timer // runs startSpare when a pipeline has waited for spareSenderDelay
 }
 
 const (
@@ -43,11 +47,12 @@ const (
 	spareSenders     = 2
 	spareSenderDelay = 100 * time.Millisecond
 
-	// singleSenderTime is for how long all requests share one connection after a further one could
-	// not be made, as when the server has reached maxclients.
+	// singleSenderTime is how long all requests share one connection after opening an additional
+	// connection has failed, for example because the server has reached maxclients.
 	singleSenderTime = 10 * time.Second
 
-	// Many requests are split evenly among the senders, within these limits for one pipeline.
+	// A burst of requests is split evenly among the senders. These are the lower and upper limits
+	// on the resulting capacity of one pipeline.
 	minCapacity = 8
 	maxCapacity = 256
 
@@ -64,8 +69,9 @@ func newPipeliner(c *Client, server *goredis.Client) *pipeliner {
 	return p
 }
 
-// avoidsMainPool reports whether even a single command uses go-redis's pool for pipelines. A
-// program may block all connections of its own client's main pool.
+// avoidsMainPool reports whether even a single command uses go-redis's pool for pipelines. That is
+// so if the client belongs to the program, whose own commands may occupy all connections of the
+// main pool.
 func (p *pipeliner) avoidsMainPool() bool { return !p.client.owned }
 
 // do adds a request to a pipeline, and waits until it is answered or its context ends.
@@ -100,7 +106,8 @@ func (p *pipeliner) capacity() int {
 	return min(max(p.requests/maxSenders, minCapacity), maxCapacity)
 }
 
-// findSender starts a sender for a new pipeline, if it needs one and there is room. p.mu is held.
+// findSender starts a sender for a new pipeline, if no sender is about to take it and the limit on
+// senders allows another. p.mu is held.
 func (p *pipeliner) findSender() {
 	switch {
 	case p.countUnclaimedPipelines() <= 0:
@@ -130,8 +137,8 @@ func (p *pipeliner) startSender() {
 	p.client.Go(p.runSender)
 }
 
-// resetSpareTimer gives the senders spareSenderDelay from now to take another pipeline. p.mu is
-// held.
+// resetSpareTimer schedules startSpare for spareSenderDelay from now, replacing any earlier
+// schedule. p.mu is held.
 func (p *pipeliner) resetSpareTimer() {
 	if p.spareTimer == nil {
 		p.spareTimer = time.AfterFunc(spareSenderDelay, p.startSpare)
@@ -191,8 +198,8 @@ func (p *pipeliner) takeNext() (next *pipeline) {
 }
 
 // putBack requeues a pipeline that could not get a new connection, and limits the pipeliner to one
-// sender for a while. Extra connections are only an optimization, so their lack must not fail a
-// request that an open connection can serve.
+// sender for a while. Extra connections are only an optimization, so a failure to open one must not
+// fail a request that an existing connection can serve.
 func (p *pipeliner) putBack(unsent *pipeline) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

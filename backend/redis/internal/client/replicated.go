@@ -9,19 +9,20 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// confirmTimeout bounds a WAIT, which blocks its connection.
+// confirmTimeout is the longest time that a WAIT command waits for replicas. WAIT blocks its
+// connection meanwhile.
 const confirmTimeout = readTimeout / 2
 
-// Replicated is a command that fails unless the given number of replicas confirm it. It has to
-// write whenever its reply matters, since WAIT covers only the writes of its own connection. It is
-// not for a cluster.
+// Replicated is a command that fails unless the given number of replicas confirm it. WAIT confirms
+// only the writes made on its own connection, so the command must write something whenever its
+// reply needs confirmation. Don't use Replicated on a cluster.
 type Replicated struct {
 	goredis.Cmder
 	Replicas int
 }
 
-// TooFewReplicas is the temporary error of a primary that too few replicas follow. It counts as a
-// reply, since its request is over.
+// TooFewReplicas is a temporary error that says that too few replicas follow the primary. IsReply
+// treats it as a server's reply, since the request is no longer in flight.
 type TooFewReplicas struct{ Got, Want int }
 
 func (e TooFewReplicas) Error() string {
@@ -48,7 +49,7 @@ func withWait(ctx context.Context, cmds []goredis.Cmder) ([]goredis.Cmder, *gore
 func failUnconfirmed(cmds []goredis.Cmder, wait *goredis.IntCmd) {
 	n, err := wait.Result()
 	if IsReply(err) && (goredis.HasErrorPrefix(err, "UNBLOCKED") || strings.Contains(err.Error(), "WAIT cannot be used")) {
-		// The server has become a replica.
+		// The server has become a replica, so treat the WAIT as if no replica had confirmed.
 		n = 0
 		err = nil
 	}

@@ -50,9 +50,9 @@ type shardNodes struct {
 	closed bool // no subscriber may start
 }
 
-// maxShards limits the nodes that the client keeps, and is more than the primaries of any cluster.
-// go-redis does not say when a server has left, so all nodes are made anew when that many have
-// accumulated.
+// maxShards limits how many Nodes the client caches, and exceeds the number of primaries in any
+// cluster. go-redis does not say when a server has left, so stale Nodes accumulate. At this limit
+// the client discards all Nodes, and recreates them as needed.
 const maxShards = 2048
 
 // Route returns the node that has a key, as far as the client knows, and never blocks. It returns
@@ -68,7 +68,8 @@ func (c *Client) Route(key string) *Node {
 func (c *Client) routeUnwrapped(key string) *Node {
 	var server *goredis.Client
 	switch {
-	// Ask a cluster only after its first reply. Before that, go-redis may block to fetch the slots.
+	// Look up a cluster's master only once the cluster has answered a request. Before that,
+	// MasterForKey may block to fetch the slot map.
 	case c.Below == Cluster && c.credentialsAccepted.Load():
 		server, _ = c.cluster.MasterForKey(context.Background(), key)
 	case c.Below == Ring:

@@ -17,8 +17,8 @@ const maxShardTags = 1 << 16
 
 func taggedKey(prefix string, tag int) string { return prefix + "{" + strconv.Itoa(tag) + "}" }
 
-// ShardKey finds the shard that has key, and returns that shard's key for prefix. It returns false
-// if the shard has no such key, or the client is not for a cluster.
+// ShardKey returns the first key of the form prefix{n} that is on the same shard as key. It returns
+// false if it finds no such key, or if the client is not for a cluster.
 func (c *Client) ShardKey(ctx context.Context, prefix, key string) (string, bool) {
 	if c.Topology != Cluster {
 		return "", false
@@ -34,8 +34,8 @@ func (c *Client) ShardKey(ctx context.Context, prefix, key string) (string, bool
 	return "", false
 }
 
-// ShardKeys returns the keys with that prefix of up to n shards, or none if the client is not for a
-// cluster.
+// ShardKeys returns one key of the form prefix{tag} for each of up to n shards. It returns nil if
+// the client is not for a cluster.
 func (c *Client) ShardKeys(ctx context.Context, prefix string, n int) (keys []string) {
 	if c.Topology != Cluster {
 		return nil

@@ -32,14 +32,15 @@ func (c *Client) OtherShardsServe(key string) bool {
 		return false
 	}
 	if c.survey.running.CompareAndSwap(false, true) {
-		go c.surveyShards(key) // it changes nothing, so Drain need not wait for it
+		go c.surveyShards(key) // not c.Go: Drain need not wait, since a survey writes nothing
 	}
 	return c.survey.othersServe.Load()
 }
 
-// surveyShards checks whether other shards still work, and stores the result. It sends a read of
-// key to a few primaries: one that lacks the key's slot answers MOVED, unless the whole cluster is
-// down. The read needs no more permissions than a lock does.
+// surveyShards checks whether other shards still work, and stores the result. It asks a few
+// primaries to read key. A primary that does not own the key's slot answers MOVED unless the whole
+// cluster is down, so MOVED shows that its shard works. The read needs no more permissions than a
+// lock does.
 func (c *Client) surveyShards(key string) {
 	ctx, cancel := context.WithTimeout(context.Background(), surveyInterval)
 	defer cancel()

@@ -32,7 +32,7 @@ func handshakeTLS(ctx context.Context, raw net.Conn, addr string, c *tls.Config,
 	if len(c.Certificates) == 0 && c.GetClientCertificate == nil {
 		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			secured.certificateWanted = true
-			return new(tls.Certificate), nil // the server may accept a client without one
+			return new(tls.Certificate), nil // send no certificate; the server may not require one
 		}
 	}
 	if len(hosts) > 0 && !c.InsecureSkipVerify && !named {
@@ -83,7 +83,8 @@ func verifyCertificate(s tls.ConnectionState, roots *x509.CertPool, hosts []stri
 	return nil, &tls.CertificateVerificationError{UnverifiedCertificates: s.PeerCertificates, Err: err}
 }
 
-// explain adds what is known of the reason if the server refuses the connection.
+// explain adds advice to err if the server has refused the connection for lack of a client
+// certificate.
 func (c *checkedConn) explain(err error) error {
 	if c.certificateWanted && c.lastRead.IsZero() && isTLSAlert(err) {
 		return fmt.Errorf("%w, so set one in Options.TLS: %w", ErrClientCertificate, err)

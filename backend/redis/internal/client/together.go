@@ -7,12 +7,12 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// Together runs n calls concurrently, and sends their requests in one pipeline: the first request
-// of each, then the second of those that need one, and so on. It returns when all calls have
-// returned.
+// Together runs n calls concurrently, and pipelines their requests in rounds. The first pipeline
+// has each call's first request, the next has any second requests, and so on. It returns when all
+// calls have returned.
 //
-// A call has to pass its context to Do or Share as it is; with any other context, its request is
-// sent by itself. A call that blocks on anything else delays the others.
+// A call must pass its context unchanged to Do or Share; with any other context, its request is
+// sent separately. A call that blocks outside Do and Share delays the other calls.
 func (c *Client) Together(ctx context.Context, n int, call func(ctx context.Context, i int)) {
 	arrivals := make(chan *memberContext, n) // a nil element means that a call has returned
 	members := make([]memberContext, n)
@@ -72,8 +72,8 @@ func (m *memberContext) send(cmds []goredis.Cmder, part *Part) error {
 	return <-m.answer
 }
 
-// commandsOf returns the commands of one round. It puts a request with a script's text first, since
-// the other requests may have only that script's hash.
+// commandsOf returns the commands of one round. It puts EVAL requests first, since they load
+// scripts that the other requests may name only by hash.
 func commandsOf(ctx context.Context, round []*memberContext) (cmds []goredis.Cmder) {
 	var parts []*Part
 	for _, m := range round {

@@ -15,7 +15,7 @@ import (
 type Topology int
 
 const (
-	Opaque    Topology = iota // not known: an AutoPipeliner, or a type of the program
+	Opaque    Topology = iota // unknown: an AutoPipeliner, or the program's own client type
 	Direct                    // the client has one address
 	Sentinels                 // the client asks sentinels for the primary
 	Cluster                   // the key's hash slot chooses a node of a Redis Cluster

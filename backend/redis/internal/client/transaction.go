@@ -15,8 +15,9 @@ type spareClient struct {
 	closed bool
 }
 
-// Watch is like Watch of go-redis, and gives f a connection of its own. It does not wait for a
-// connection that the program is using, since a renewal would come too late.
+// Watch is like go-redis's Watch, and gives f a connection of its own. If the program is using all
+// of its client's connections, Watch uses the spare client instead of waiting, since waiting could
+// make a renewal too late.
 func (c *Client) Watch(ctx context.Context, f func(*goredis.Tx) error, keys ...string) error {
 	if c.single != nil && !c.owned {
 		return c.spare.choose(c.single).Watch(ctx, f, keys...)
@@ -24,8 +25,8 @@ func (c *Client) Watch(ctx context.Context, f func(*goredis.Tx) error, keys ...s
 	return c.Redis.Watch(ctx, f, keys...)
 }
 
-// choose returns the client for a transaction: the program's client until that is first found
-// busy, and the spare after that.
+// choose returns the client for a transaction. That is own, the program's client, until choose
+// first finds all of its connections busy. From then on it is the spare client.
 func (s *spareClient) choose(own *goredis.Client) *goredis.Client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -39,7 +40,7 @@ func (s *spareClient) choose(own *goredis.Client) *goredis.Client {
 		o.MinIdleConns = 0
 		o.ClientSideCache = nil
 		o.ClientSideCacheConfig = nil
-		// Don't share this config, since the program's client changes it.
+		// Give the spare client its own config, since the program's client modifies the original.
 		o.MaintNotificationsConfig = noMaintNotifications()
 		s.client = goredis.NewClient(&o)
 	}

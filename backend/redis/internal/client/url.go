@@ -25,8 +25,9 @@ const (
 	// retries take a little less than a second.
 	maxRedirects = 5
 
-	// sentinelDialSteps is how many time-outs a dial behind sentinels may take. Within that dial
-	// go-redis waits three times for a silent sentinel, asks another, and connects to the primary.
+	// sentinelDialSteps is the timeout of a dial through sentinels, as a multiple of the normal
+	// timeout. In one such dial, go-redis may time out three times on a silent sentinel, then ask
+	// another sentinel, and then connect to the primary.
 	sentinelDialSteps = 5
 )
 
@@ -48,9 +49,9 @@ func noMaintNotifications() *maintnotifications.Config {
 	return &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 }
 
-// FromURL makes a client with settings that suit locks, unless the URL has others. If base is not
-// nil, the URL has to ask for TLS, and each connection uses a copy of base's result. No error
-// contains any part of the URL.
+// FromURL returns a client for the URL. Settings that the URL omits get defaults that suit locks.
+// If base is not nil, the URL must ask for TLS, and each connection uses a copy of the TLS
+// configuration that base returns. Errors never contain any part of the URL.
 func FromURL(rawURL string, base TLSSource) (c *Client, err error) {
 	rawURL = strings.TrimSpace(rawURL) // a file or a secret often ends with a newline
 	defer func() {
@@ -108,9 +109,9 @@ func newServerClient(rawURL string, base TLSSource) (*Client, error) {
 	return newOwning(goredis.NewClient(o)), nil
 }
 
-// hostMayBePassword reports whether a password, or part of one, was parsed as a host: an @ follows
-// a character that ends the host, or the host has a colon and is not an IPv6 address in brackets.
-// Hosts are printed in names and errors, so none may be a password.
+// hostMayBePassword reports whether the parsed host may really be a password or part of one, which
+// would then leak into names and errors. There are two signs: the URL has an @ but no user was
+// parsed, or the host has a colon and is not an IPv6 address in brackets.
 func hostMayBePassword(u *url.URL, raw string) bool {
 	cut := u.User == nil && u.Scheme != "unix" && strings.Contains(raw, "@")
 	strayColon := strings.Contains(u.Hostname(), ":") && !strings.HasPrefix(u.Host, "[")
@@ -147,8 +148,9 @@ func newClusterClient(scheme, rest string, base TLSSource) (*Client, error) {
 	setDefaultTimeouts(&o.DialTimeout, &o.ReadTimeout)
 	o.TLSConfig, o.Dialer = base.apply(withoutServerName(o.TLSConfig), o.DialTimeout, hostsOf(o.Addrs)...)
 	o.MaintNotificationsConfig = noMaintNotifications()
-	// Turn routing policies off, since all commands name their keys. With policies, go-redis would
-	// send COMMAND before each command if the user lacks the right to COMMAND.
+	// Turn routing policies off. They are not needed, since all our commands name their keys. With
+	// them on, if the Redis user may not run COMMAND, go-redis would retry COMMAND before every
+	// command.
 	o.DisableRoutingPolicies = true
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // see newServerClient
 	return newOwning(goredis.NewClusterClient(o)), nil
@@ -201,8 +203,9 @@ func newSentinelClient(scheme, rest string, base TLSSource) (*Client, error) {
 	return c, nil
 }
 
-// parseMultiHostURL parses what follows the scheme of a URL with a list of hosts. In the URL
-// returned, all hosts but the first are options, as go-redis wants them.
+// parseMultiHostURL parses rest, the part after the scheme of a URL that lists several hosts. The
+// returned URL has only the first host, and the others as query parameters, which is the form that
+// go-redis expects.
 func parseMultiHostURL(scheme, rest, port string) (*url.URL, error) {
 	end := strings.IndexAny(rest, "/?#")
 	if end < 0 {
@@ -279,8 +282,8 @@ func mergeTLSConfig(fromURL, base *tls.Config) *tls.Config {
 	return c
 }
 
-// withoutServerName changes c so that it verifies each server by the name at which it is dialed, in
-// place of the name of the first server.
+// withoutServerName clears c.ServerName, so that each server's certificate is verified against the
+// name at which that server is dialed, not against the first server's name.
 func withoutServerName(c *tls.Config) *tls.Config {
 	if c != nil {
 		c.ServerName = ""

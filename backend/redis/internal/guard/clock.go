@@ -8,10 +8,11 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// clockWatch compares a server's clock with our monotonic one. Each reply bounds how far the server
-// is ahead, since the server read its clock between the request and the reply.
+// clockWatch compares a server's clock with our monotonic clock. The server reads its clock after
+// we send a request and before we get the reply, so each reply gives a lower and an upper bound on
+// how far that clock is ahead.
 type clockWatch struct {
-	low, high time.Duration // the bounds of the last reply
+	low, high time.Duration // bounds on the clock's offset, from the last reply
 	known     bool
 	recent    offsetWindow
 	previous  offsetWindow
@@ -23,12 +24,13 @@ type offsetWindow struct {
 	high  time.Duration
 }
 
-// longTermDriftDivisor sets the allowed long-term drift, which is the elapsed time divided by this
-// number. backend.Drift for the length of a lease is allowed in addition.
+// longTermDriftDivisor sets how far a server's clock may drift over time. The allowance is the
+// elapsed time divided by this number, plus backend.Drift of a lease's length.
 const longTermDriftDivisor = 2000
 
-// observe records the bounds of a reply. It returns how far the server's clock has run ahead of
-// ours since earlier replies, beyond the allowed drift. length is the longest term of a lease.
+// observe records low and high, the bounds on the server's clock offset that one reply has shown.
+// It returns how much the server's clock has gained on ours since earlier replies, minus the
+// allowed drift. length is the longest term of a lease.
 func (w *clockWatch) observe(low, high time.Duration, now time.Time, length time.Duration) (by time.Duration) {
 	for _, past := range []offsetWindow{w.previous, w.recent} {
 		if !past.begin.IsZero() {
@@ -114,9 +116,9 @@ func (c *quorumClocks) bounds(server, sent, got time.Time) (low, high time.Durat
 	return at - got.Sub(c.epoch), at - sent.Sub(c.epoch)
 }
 
-// noteRanAhead notes that a server's clock ran ahead. If the clocks of a majority did, all by the
-// same amount, it was our clock that had stopped, as when a machine is suspended. Then it returns
-// the guards of those servers, whose clocks are right.
+// noteRanAhead records that a server's clock has jumped ahead. If a majority of the clocks have
+// jumped by the same amount, they are right, and our own clock had stopped, as when a machine is
+// suspended. In that case noteRanAhead returns the guards of those servers.
 func (c *quorumClocks) noteRanAhead(g *Guard, by time.Duration, now time.Time) (accurate []*Guard) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -28,14 +28,14 @@ func (g *Guard) noteUse(s snapshot, known lastSeen) {
 func (s snapshot) provesPriorUse(known lastSeen) bool {
 	switch {
 	case known.generation != "" && known.generation != s.marker.generation:
-		return true // it has lost the data that this client saw
+		return true // the server has lost the data that this client saw
 	case s.markerText == "":
 		return s.hasKeys || s.promoted
 	}
 	return !s.hasSameData() || s.age(s.marker) >= Quarantine(s.marker.maxTTL)
 }
 
-// CheckNew returns an error if the server can't be new.
+// CheckNew returns an error if the server's state shows that it is not a new server.
 func (g *Guard) CheckNew(ctx context.Context) error {
 	_, err := g.onConn(ctx, func(conn *goredis.Tx) error {
 		s, err := g.snapshot(ctx, conn)
@@ -64,8 +64,8 @@ func (g *Guard) DeclareNew(ctx context.Context) error {
 		if err != nil || s.unguardableReason != "" {
 			return err
 		}
-		// Try DBSIZE before the script does, since a missing right has no error code within a
-		// script.
+		// Call DBSIZE directly, to check that the user may use it. The script below calls it too,
+		// but inside a script a missing right yields no error code.
 		if err := conn.DBSize(ctx).Err(); err != nil {
 			return err
 		}

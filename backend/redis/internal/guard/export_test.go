@@ -64,8 +64,8 @@ func GenerationOf(m string) string { return parseMarker(m).generation }
 // ClockWatch follows a server's clock.
 type ClockWatch struct{ w clockWatch }
 
-// Observe records that the server's clock is ahead by between low and high, and reports whether it
-// has run ahead since the earlier replies.
+// Observe records that the server's clock is ahead of ours by at least low and at most high. It
+// reports whether the clock has gained time since the earlier replies.
 func (w *ClockWatch) Observe(low, high time.Duration, now time.Time, length time.Duration) bool {
 	return w.w.observe(low, high, now, length) > 0
 }

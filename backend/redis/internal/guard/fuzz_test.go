@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// Whatever is stored at the marker's key, the quarantine does not end early unless it is a marker
-// of this very process.
+// No value at the marker's key can end the quarantine early, except a marker that was written for
+// this same server process.
 func FuzzMarker(f *testing.F) {
 	server := time.UnixMicro(1_795_000_000_000_000)
 	old := server.Add(-time.Hour)

@@ -34,8 +34,8 @@ type Config struct {
 	MaxTTL  time.Duration // the longest term of this client's locks
 	Durable bool          // the operator vouches that a restart loses nothing
 
-	// Optional makes it a warning instead of an error if the server denies the guard's commands or
-	// is too old for them. The server is then used without quarantines.
+	// Optional makes the guard log a warning instead of returning an error if the server denies the
+	// guard's commands or is too old for them. The server is then used without quarantines.
 	Optional bool
 
 	// Scripts returns the texts of the scripts for one server process: for one lock, and for many.
@@ -79,7 +79,8 @@ type Process struct {
 	generation string // the generation of the marker
 }
 
-// Unguarded reports whether the process can't be guarded. All of its replies then count.
+// Unguarded reports whether the server process can't be guarded. Such a process is never
+// quarantined, so the quorum counts all of its replies.
 func (p *Process) Unguarded() bool { return p.Script == "" }
 
 // New returns the guards of the servers of one quorum.
@@ -101,8 +102,8 @@ func (g *Guard) Known() *Process {
 	return g.current
 }
 
-// Identify finds out which process answers, and prepares it. Calls at the same time share
-// one check.
+// Identify finds out which server process answers at the address, writes the marker if needed, and
+// loads the scripts. Concurrent calls share one check.
 func (g *Guard) Identify(ctx context.Context) (*Process, error) {
 	v, err, _ := g.identifying.Do("", func() (any, error) { return g.identify(context.WithoutCancel(ctx)) })
 	if err != nil {
@@ -120,7 +121,8 @@ func (g *Guard) Changed(p *Process) {
 	}
 }
 
-// Failed notes a call without a reply: another process may answer the next one.
+// Failed records that a call got no reply. It marks the cached identity as stale, since another
+// server process may answer the next call.
 func (g *Guard) Failed() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -48,10 +48,12 @@ func (g *Guard) identify(ctx context.Context) (p *Process, err error) {
 	return p, err
 }
 
-// onConn calls f with a connection of its own, and so with one server process, or returns why the
-// node can't be guarded. The connection is a Tx that watches nothing, since a goredis.Conn has a
-// data race with its client when both connect. A client of several servers refuses such a Tx,
-// whatever type is wrapped around that client.
+// onConn calls f with a dedicated connection, so that all of f's commands reach the same server
+// process. If the node can't be guarded, onConn returns the reason.
+//
+// The connection is a Tx that watches no key. A goredis.Conn would have a data race with its client
+// when both connect. The Tx also detects a client of several servers, which refuses a Tx without
+// keys even if the client is wrapped in another type.
 func (g *Guard) onConn(ctx context.Context, f func(*goredis.Tx) error) (unguardable string, err error) {
 	called := false
 	err = g.Watch(ctx, func(conn *goredis.Tx) error {
@@ -67,7 +69,8 @@ func (g *Guard) onConn(ctx context.Context, f func(*goredis.Tx) error) (unguarda
 		return "", nil
 	// Match the text, since go-redis has no type for this error.
 	case strings.Contains(err.Error(), "Watch requires at least one key"):
-		// The marker and a lock may be on different servers.
+		// Such a client can't be guarded, since it may store the marker and a lock on different
+		// servers.
 		return "the client reaches several servers", nil
 	case g.Optional && isGuardUnsupported(err):
 		return err.Error(), nil

@@ -18,7 +18,7 @@ var (
 // Info is a server's reply to INFO.
 type Info string
 
-// Field returns the value of a line; empty if there is none.
+// Field returns the value of the named INFO field, or "" if the field is missing.
 func (i Info) Field(name string) string {
 	for line := range strings.Lines(string(i)) {
 		if v, ok := strings.CutPrefix(line, name+":"); ok {
@@ -28,7 +28,7 @@ func (i Info) Field(name string) string {
 	return ""
 }
 
-// Calls returns how often the server has run a command, by the section commandstats.
+// Calls returns how often the server has run a command, according to INFO's commandstats section.
 func (i Info) Calls(command string) (n int) {
 	// A command that never ran has no line, which leaves n zero.
 	_, _ = fmt.Sscanf(i.Field("cmdstat_"+command), "calls=%d", &n)
@@ -38,7 +38,8 @@ func (i Info) Calls(command string) (n int) {
 // InCluster reports whether the server is a node of a cluster.
 func (i Info) InCluster() bool { return i.Field("cluster_enabled") == "1" }
 
-// Unfit returns an error that wraps ErrReplica or ErrEviction, or nil.
+// Unfit returns ErrReplica if the server is a replica, and an error that wraps ErrEviction if the
+// server may evict keys. Otherwise it returns nil.
 func (i Info) Unfit() error {
 	limit := i.Field("maxmemory")
 	policy := i.Field("maxmemory_policy")

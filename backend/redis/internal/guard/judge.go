@@ -12,18 +12,18 @@ const (
 	// allowedSkew is the largest tolerated difference between the clocks of two machines.
 	allowedSkew = time.Second
 
-	// maxMarkerWriteDelay is the longest time that writing a new marker may take. Other clients
-	// still see the previous marker meanwhile, so the new marker's timestamp may be that much
-	// before their last reply.
+	// maxMarkerWriteDelay is the longest time that writing a new marker may take. Until the write
+	// arrives, other clients still see the old marker. So a new marker's timestamp may be up to
+	// this much earlier than the time at which a client last saw the old marker.
 	maxMarkerWriteDelay = time.Second
 
-	// maxMarkerAge is the age of a marker whose server has never lost locks. It is longer than any
-	// lock lasts.
+	// maxMarkerAge is the age given to the marker of a server that has never lost locks. It exceeds
+	// the term of any lock.
 	maxMarkerAge = 1000 * backend.MaxTTL
 )
 
-// Quarantine is the time for which a server does not count after it may have lost locks: until the
-// longest lease has ended by all clocks, drift and rounding included.
+// Quarantine returns how long a quorum ignores a server that may have lost locks. That is long
+// enough for the longest lease to end by all clocks, allowing for drift and rounding.
 func Quarantine(maxTTL time.Duration) time.Duration {
 	return maxTTL + backend.Drift(maxTTL) + time.Second + allowedSkew
 }
@@ -56,11 +56,11 @@ func snapshotOf(info Info, durable bool) snapshot {
 	return s
 }
 
-// lastSeen is this process's memory of a server.
+// lastSeen records which marker this client last saw on a server, and when.
 type lastSeen struct {
 	generation string    // the last marker's generation; empty if none was seen
-	serverTime time.Time // when that marker was last seen, by the server's clock
-	localTime  time.Time // the same moment by our clock
+	serverTime time.Time // when the client last saw the marker, by the server's clock
+	localTime  time.Time // when the client last saw the marker, by its own clock
 }
 
 // judge decides whether the server may have lost data since the client last saw it. It returns the
@@ -71,17 +71,20 @@ func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact 
 	older := m.generation != known.generation && known.generation != "" && m.serverTime.Add(maxMarkerWriteDelay).Before(known.serverTime)
 	switch {
 	case s.markerText == "" && known.generation == "" && s.hasLongUptime(maxTTL):
-		// The server was never used and has been up for long, so it needs no quarantine. If this
-		// client has seen a marker there, it does not trust the uptime: a step of the clock changes
-		// it, and a server that is emptied keeps it.
+		// The server was never used and has been up for long, so it needs no quarantine.
+		//
+		// This case excludes a server on which the client has seen a marker, because the uptime is
+		// weak evidence: a step of the clock changes the uptime, and emptying the server does not
+		// reset it.
 		m = s.newGeneration(time.Time{}, time.Time{})
 	case !s.hasSameData():
 		// The server was restarted, emptied or promoted, so the quarantine begins now.
 		m = s.newGeneration(s.serverTime, s.localTime)
 	case older && s.ageAtMost(m) > s.localTime.Sub(known.localTime)+maxMarkerWriteDelay:
-		// The server was restored from an older copy of its data, so the quarantine begins now. The
-		// age check excludes a marker that only seems older because the server's clock was set
-		// back. Without that check, each returning client would begin a new quarantine.
+		// The server was restored from an older copy of its data, so start a new quarantine.
+		//
+		// The age check skips this case if the marker only seems older because the server's clock
+		// was set back. Otherwise each returning client would start another quarantine.
 		m = s.newGeneration(s.serverTime, s.localTime)
 	}
 	m.runID = s.runID
@@ -93,19 +96,19 @@ func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact 
 	return m, s.age(m)
 }
 
-// hasSameData reports whether the server still has the data into which the marker was written. That
-// needs the same server process or, with Options.Durable, a restart of it. A new replication ID
-// counts only after a promotion, since the ID also changes when the first replica connects or the
-// last one disconnects.
+// hasSameData reports whether the server still has the data into which the marker was written. The
+// server must be the same process or, with Options.Durable, a restart of it. A new replication ID
+// indicates other data only if the server was promoted, since the ID also changes when the first
+// replica connects or the last one disconnects.
 func (s snapshot) hasSameData() bool {
 	samePrimary := s.marker.replID == s.replID || !s.promoted
 	survived := s.marker.runID == s.runID || s.durable
 	return s.marker.generation != "" && samePrimary && survived
 }
 
-// hasLongUptime reports whether the server has run for longer than any lock lasts. Its uptime is a
-// difference of two readings of its clock in whole seconds, so that clock has to be right, and
-// the uptime may be up to two seconds too long.
+// hasLongUptime reports whether the server has run for longer than any lock lasts. The server
+// computes its uptime from two readings of its clock, in whole seconds. So hasLongUptime requires
+// that clock to be close to ours, and allows for an uptime that is up to two seconds too long.
 func (s snapshot) hasLongUptime(maxTTL time.Duration) bool {
 	return s.uptime >= Quarantine(maxTTL)+2*time.Second && s.serverTime.Sub(s.localTime).Abs() <= 5*allowedSkew
 }

@@ -119,8 +119,8 @@ func TestClientsAgreeOnOneMarker(t *testing.T) {
 	})
 }
 
-// Clients also agree under load. Those that know the old marker still get replies with it for a
-// moment after another client's check, until the new marker is written.
+// Clients agree on one marker under load too. Between one client's check and its write of the new
+// marker, the clients that know the old marker still get that marker in their replies.
 func TestClientsAgreeOnOneMarkerUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const term = time.Second
@@ -148,8 +148,8 @@ func TestClientsAgreeOnOneMarkerUnderLoad(t *testing.T) {
 	})
 }
 
-// A clock that runs ahead of ours is distinguished from a clock that is merely wrong, slow or read
-// late.
+// The guard detects a server clock that has gained time on the client's clock. It does not report a
+// clock that is merely set wrong, runs slow or is read late.
 func TestClockWatchDetectsAClockThatRanAhead(t *testing.T) {
 	const term = 30 * time.Second // allows a drift of 302 ms
 	type look = struct{ at, ahead, trip time.Duration }
@@ -232,8 +232,9 @@ func slewedReadings(gainPerSecond time.Duration) (looks []struct{ at, ahead, tri
 	return looks
 }
 
-// If the clocks of a majority ran ahead by the same amount, it was our clock that stopped. A
-// suspended machine thus does not lose its quorum.
+// If the clocks of a majority seem to run ahead by the same amount, the guard concludes that the
+// client's clock had stopped, and quarantines no server. So a client can still use its quorum after
+// its machine was suspended.
 func TestStoppedLocalClockQuarantinesNoServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const term = 2 * time.Second

@@ -17,7 +17,7 @@ const MarkerKey = "distmutex:1:node\x00"
 // were lost, were replaced by older data, or belong to another server.
 type marker struct {
 	runID      string // the run_id of the server process into which the marker was written
-	replID     string // that server's replication ID, which a promotion changes
+	replID     string // the server's replication ID, which changes at a promotion
 	generation string // random, and new whenever locks may have been lost
 
 	// serverTime is when the generation began, by the server's clock. It is zero if the server has

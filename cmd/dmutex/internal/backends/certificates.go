@@ -56,9 +56,9 @@ func (c *certificates) withEnvDefaults(ca, cert, key string) (*certificates, err
 
 func (c *certificates) hasAuthority() bool { return c != nil && c.ca.value != "" }
 
-// TLSConfig returns the settings for a new connection, which the caller must not change. It returns
-// the same pointer while the files stay the same. Files that are missing or don't fit together are
-// probably being replaced, so the previous ones stay in use.
+// TLSConfig returns the settings for a new connection. The caller must not change them. It returns
+// the same pointer while the files stay the same. If the files are missing or don't match each
+// other, they are probably being replaced, so TLSConfig returns the previous settings.
 func (c *certificates) TLSConfig() *tls.Config {
 	if c == nil {
 		return &tls.Config{MinVersion: tls.VersionTLS12}

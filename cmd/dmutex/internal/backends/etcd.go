@@ -61,7 +61,8 @@ func parseEtcd(c Config) (target, error) {
 		DialTimeout:       5 * time.Second,
 		DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 3 * time.Second,
 		DialOptions: []grpc.DialOption{
-			// By default gRPC tries again after up to two minutes, which is longer than a term.
+			// Reconnect after a second at most. By default gRPC waits for up to two minutes, which
+			// is longer than a term.
 			grpc.WithConnectParams(grpc.ConnectParams{
 				Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
 				MinConnectTimeout: 20 * time.Second,
@@ -100,8 +101,8 @@ func parseEtcd(c Config) (target, error) {
 	return e, nil
 }
 
-// failFast makes a request fail with the reason if there is no connection. The client's own
-// requests would wait for one, and then report only a deadline.
+// failFast makes a request fail at once, with the cause, if there is no connection. By default the
+// etcd client would wait for a connection, and then report only that the deadline has passed.
 func failFast(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	return invoke(ctx, method, req, reply, conn, append(opts[:len(opts):len(opts)], grpc.WaitForReady(false))...)
 }
@@ -165,7 +166,8 @@ func (e *etcdTarget) setEndpoints(certificateGiven bool) error {
 	return nil
 }
 
-// connect makes a client. If there is a user, it logs in, and may fail with backend.ErrUnavailable.
+// connect makes a client. If a user is configured, connect also logs in, which may fail with
+// backend.ErrUnavailable.
 func (e *etcdTarget) connect() (*clientv3.Client, error) {
 	client, err := clientv3.New(e.config)
 	if err == nil {
@@ -175,7 +177,7 @@ func (e *etcdTarget) connect() (*clientv3.Client, error) {
 	if known, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		code = known.Code()
 	}
-	// Match the text, since gRPC keeps nothing else of the error.
+	// Recognize a TLS failure by its message, since gRPC does not preserve the error's type.
 	refusedTLS := strings.Contains(err.Error(), "x509: ") || strings.Contains(err.Error(), "tls: ")
 	if errors.Is(err, context.DeadlineExceeded) || code == codes.DeadlineExceeded || code == codes.Unavailable && !refusedTLS {
 		err = backend.Unavailable(err)

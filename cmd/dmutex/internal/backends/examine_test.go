@@ -30,8 +30,8 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
 )
 
-// These tests use fakes, for the states that are hard to bring a real server into.
-// test/stores/command has the others.
+// These tests use fakes for the server states that are hard to produce on a real server.
+// test/stores/command tests the other states.
 
 // wantFindings checks that the findings which are not healthy match the patterns, in their order.
 // It ignores a slow answer, which a loaded machine can cause.
@@ -217,7 +217,7 @@ func TestDoctorReportsEtcdProblems(t *testing.T) {
 // fakeSQL is a connector and its connection. Each statement succeeds after a delay. A query gets
 // the entry of answers whose key occurs in the query, or else an error.
 type fakeSQL struct {
-	driver.Conn // database/sql needs only the methods below
+	driver.Conn // nil; database/sql calls only the methods defined below
 	delay       time.Duration
 	answers     map[string]fakeRows
 }

@@ -118,8 +118,9 @@ func (p *configParser) set(s *setting, name, value string) error {
 // addURLs validates the URLs of one line and appends them to list. name is the setting that the
 // line assigns.
 func (p *configParser) addURLs(list *[]setting, name string, values []string, isVariable bool) error {
-	// Reject a second line if either is written as a shell variable. In a shell the last assignment
-	// wins, but here the URLs would be combined into a quorum.
+	// Reject a second line for the same setting if either line is written as a shell variable. In a
+	// shell the last assignment would win, but dmutex would combine the URLs of both lines into a
+	// quorum.
 	if len(*list) > 0 && (isVariable || p.writtenAsVariable[name]) {
 		variable := map[string]string{"backend": BackendVariable, "move-to": MoveToVariable}[name]
 		return fmt.Errorf("%s has a %s already: with %s, write all URLs on one line", (*list)[0].origin, name, variable)
@@ -212,8 +213,9 @@ func trimInvisible(s string) string {
 
 var urlSeparator = regexp.MustCompile(`[\s\pZ,;]+([A-Za-z][A-Za-z+]*://)`)
 
-// splitURLs splits a list at each space, comma or semicolon that a scheme follows. Other commas
-// separate the hosts of a cluster, and other spaces are part of a folder's name.
+// splitURLs splits a list at each space, comma or semicolon that is followed by a URL scheme. It
+// does not split elsewhere, since other commas separate the hosts of a cluster, and other spaces
+// are part of a folder's name.
 func splitURLs(list string) (urls []string) {
 	start := 0
 	for _, m := range urlSeparator.FindAllStringSubmatchIndex(list, -1) {

@@ -107,8 +107,8 @@ func flagSetting(name, value string) setting {
 	return setting{value, name}
 }
 
-// readFirstSource returns the settings of the first source that names a backend. The password in a
-// config file is thus never sent to servers that were named elsewhere.
+// readFirstSource returns the settings of the first source that names a backend. It does not merge
+// sources, so the password in a config file is never sent to servers that were named elsewhere.
 func (f Flags) readFirstSource(warn func(string)) (settings, error) {
 	switch variable := os.Getenv(BackendVariable); {
 	case f.Local && (len(f.URLs) > 0 || f.Config != ""), len(f.URLs) > 0 && f.Config != "":
@@ -166,12 +166,15 @@ func readDefaultFile(warn func(string)) (settings, error) {
 	} else {
 		own := filepath.Join(home, ".config", configFileName)
 		if _, err := os.Lstat(own); !listed && err != nil && !errors.Is(err, fs.ErrNotExist) {
-			lookupErr = err // in a container, $HOME is often another user's
+			// Skip the user's file with a warning: in a container, $HOME often belongs to another
+			// user.
+			lookupErr = err
 		} else {
 			files = append([]string{own}, files...)
 		}
 	}
-	// A dangling link counts as a file, so it causes an error as an unreadable file does.
+	// Use Lstat, so that a dangling link counts as an existing file. It then causes an error, like
+	// an unreadable file, instead of being skipped.
 	i := slices.IndexFunc(files, func(path string) bool {
 		_, err := os.Lstat(path)
 		return !errors.Is(err, fs.ErrNotExist)
@@ -189,8 +192,8 @@ func readDefaultFile(warn func(string)) (settings, error) {
 	return readConfigFile(files[i])
 }
 
-// findIgnoredConfigFile returns a config file in $XDG_CONFIG_HOME or $HOME that is none of the
-// default files, or "" if there is none.
+// findIgnoredConfigFile returns the path of a config file below $XDG_CONFIG_HOME or $HOME that is
+// not among defaults. It returns "" if there is no such file.
 func findIgnoredConfigFile(defaults []string) string {
 	for _, dir := range []string{os.Getenv("XDG_CONFIG_HOME"), filepath.Join(os.Getenv("HOME"), ".config")} {
 		path := filepath.Join(dir, configFileName)
@@ -206,7 +209,8 @@ func findIgnoredConfigFile(defaults []string) string {
 }
 
 // passwordParameter matches a query parameter that sets a password. That includes sslpassword and
-// sentinel_password, but not allowCleartextPasswords. In a query, + may stand for a space.
+// sentinel_password, but not allowCleartextPasswords. It allows + before the =, since + may stand
+// for a space in a query.
 var passwordParameter = regexp.MustCompile(`(?i)password[\s+]*=`)
 
 // hasPassword reports whether a URL has a password, or might have one.
@@ -222,7 +226,8 @@ func hasPassword(u string) bool {
 		}
 	}
 	parsed, err := url.Parse(u)
-	if err != nil { // url.Parse may refuse the several hosts of a cluster
+	// Look for a password by hand, since url.Parse may reject a cluster URL with several hosts.
+	if err != nil {
 		_, rest, _ := strings.Cut(withoutFreeText(u), "://")
 		at := strings.LastIndexByte(rest, '@')
 		return strings.Contains(rest[:max(at, 0)], ":")

@@ -15,8 +15,8 @@ import (
 )
 
 // autoCreatingTarget is a target that creates a table, a file or a folder on first use. Read-only
-// commands must avoid that, because whoever ran them would become the owner. The other targets
-// write nothing for Inspect and List.
+// commands call openExisting, which creates nothing. Otherwise the user who ran such a command
+// would own what was created. The other targets write nothing for Inspect and List.
 type autoCreatingTarget interface {
 	// openExisting returns a backend that serves Inspect and List without creating anything.
 	openExisting(ctx context.Context, log *slog.Logger) (*readOnlyBackend, error)
@@ -76,7 +76,8 @@ func (o *readOnlyBackend) List(ctx context.Context, prefix string) (all []backen
 	return all, err
 }
 
-// readUnlessMissing returns the error of read, or nil if there is nothing to read yet.
+// readUnlessMissing calls read and returns its error. If the store's file, folder or table does not
+// exist yet, it returns nil instead, and tells the user once.
 func (o *readOnlyBackend) readUnlessMissing(read func() error) error {
 	missing := o.path
 	if o.path == "" || !isMissing(o.path) {

@@ -38,8 +38,9 @@ func isURL(value string) bool {
 	return err == nil || strings.Contains(value, "://")
 }
 
-// resolveDestination returns the configuration of the new store. It gets no password and no
-// certificate of the old one. dir is where relative paths in the URLs start.
+// resolveDestination returns the configuration of the new store, which inherits neither the
+// password nor the certificates of the old store. Relative paths in the URLs are resolved against
+// dir.
 func resolveDestination(to []setting, dir string) (Config, error) {
 	if isURL(to[0].value) {
 		return settings{urls: to, dir: dir}.config()

@@ -40,7 +40,7 @@ func parseMySQL(c Config) (target, error) {
 	config.Passwd = cmp.Or(l.password, c.password, os.Getenv("MYSQL_PWD"))
 	config.InterpolateParams = true // otherwise each statement takes two round trips
 	config.Params = map[string]string{"autocommit": "1"}
-	config.Logger = &mysql.NopLogger{} // it would write a line for each connection that fails
+	config.Logger = &mysql.NopLogger{} // the default logger prints each failed connection
 	if config.AllowCleartextPasswords, err = l.boolParam("allowCleartextPasswords", false); err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func configureMySQLTLS(config *mysql.Config, l parsedURL, given *certificates) e
 func verifyChain(roots *x509.CertPool) func(tls.ConnectionState) error {
 	return func(s tls.ConnectionState) error {
 		o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-		// A client always receives at least one certificate.
+		// The indexing is safe, since a TLS client always receives at least one certificate.
 		for _, cert := range s.PeerCertificates[1:] {
 			o.Intermediates.AddCert(cert)
 		}

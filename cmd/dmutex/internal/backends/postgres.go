@@ -70,7 +70,8 @@ type postgresServer struct {
 func newPostgresServer(l parsedURL, c Config) (*postgresServer, error) {
 	password := cmp.Or(l.params["password"], l.password, c.password)
 	delete(l.params, "password")
-	// A short-lived process gains nothing from prepared statements, and a pooler may lose them.
+	// Avoid prepared statements by default: a short-lived process gains nothing from them, and a
+	// connection pooler may lose them.
 	l.params["default_query_exec_mode"] = cmp.Or(l.params["default_query_exec_mode"], "exec")
 	if c.certs != nil {
 		l.params["sslmode"] = cmp.Or(l.params["sslmode"], "verify-full")
@@ -110,14 +111,14 @@ func postgresURL(l parsedURL) string {
 	return "postgres://" + l.hosts + "/" + escape(l.path) + "?" + strings.Join(query, "&")
 }
 
-// currentConfig returns the settings for a new connection, with the certificates that the files
-// have now. pgx itself reads only sslcert and sslkey again.
+// currentConfig returns the settings for a new connection. It reloads the certificate files, since
+// pgx itself reloads only sslcert and sslkey.
 func (s *postgresServer) currentConfig() *pgx.ConnConfig {
 	config := s.config.Copy()
 	var roots *tls.Config
 	if first := postgresTLS(&config.Config); len(first) > 0 && first[0].RootCAs != nil {
-		// Parse the URL again, since only pgx knows which file has the authorities. The dummy
-		// password keeps pgx from reading ~/.pgpass.
+		// Reload the CA certificates by parsing the URL again, since only pgx knows which file has
+		// them. The dummy password keeps pgx from reading ~/.pgpass.
 		if again, err := pgconn.ParseConfig(postgresURL(s.parsedURL) + "&password=-"); err == nil && len(postgresTLS(again)) > 0 {
 			roots = postgresTLS(again)[0]
 		}

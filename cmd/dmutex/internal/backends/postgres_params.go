@@ -24,7 +24,8 @@ var ignoredPostgresParams = []string{
 	"sslcompression", "gsslib", "gssdelegation", "load_balance_hosts",
 }
 
-// refusedPostgresParams are about security, and dmutex can't honour them.
+// refusedPostgresParams lists the parameters that dmutex rejects, because they affect security and
+// dmutex does not implement them.
 var refusedPostgresParams = []string{
 	"sslcrl", "sslcrldir", "sslkeylogfile", "requirepeer", "requiressl", "scram_client_key", "scram_server_key",
 	"oauth_issuer", "oauth_client_id", "oauth_client_secret", "oauth_scope",

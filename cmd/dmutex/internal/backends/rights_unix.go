@@ -24,7 +24,8 @@ func checkFilePermissions(f *os.File, hasPassword bool) error {
 	if mode.IsRegular() && mode.Perm()&0o022 != 0 {
 		return configErrorf(path, "others can change the file, and redirect the locks: chmod go-w %s, or use %s", path, BackendVariable)
 	}
-	// Containers get their secrets on read-only mounts, where chmod fails.
+	// Accept a world-readable password on a read-only mount: containers get their secrets that way,
+	// and chmod fails there.
 	if mode.IsRegular() && mode.Perm()&0o004 != 0 && hasPassword && !mountedReadOnly(f) {
 		return configErrorf(path, "the file has a password in it, and everybody can read it: chmod o-r %s, "+
 			"or move the password to %s or --password-file", path, PasswordVariable)

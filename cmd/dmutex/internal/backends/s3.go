@@ -79,7 +79,8 @@ func s3Client(l parsedURL, c Config) (*awss3.Client, error) {
 	case u.Scheme == "http" && c.certs != nil:
 		return nil, l.errorf("the endpoint does not use TLS, although a certificate was given: begin it with https, or give no certificate")
 	}
-	// An endpoint implies path style, since few servers have a DNS name for each bucket.
+	// With a custom endpoint, default to path style (the bucket is in the URL's path), since few
+	// servers have a DNS name for each bucket.
 	pathStyle, err := l.boolParam("path-style", endpoint != "")
 	if err != nil {
 		return nil, err
@@ -98,8 +99,9 @@ func s3Client(l parsedURL, c Config) (*awss3.Client, error) {
 	}), nil
 }
 
-// certReloadingClient creates a new HTTP client whenever the certificates have changed. An
-// http.Transport has no per-connection hook for TLS settings that also works through a proxy.
+// certReloadingClient creates a new HTTP client whenever the certificates have changed. It can't
+// just give the old client new TLS settings for each connection, since http.Transport has no such
+// hook that also works through a proxy.
 type certReloadingClient struct {
 	base  *awshttp.BuildableClient // the SDK's client; may trust the AWS profile's ca_bundle
 	certs *certificates
@@ -130,7 +132,8 @@ func (d redactingCredentials) Retrieve(ctx context.Context) (aws.Credentials, er
 	credentials, err := d.CredentialsProvider.Retrieve(ctx)
 	if _, ok := errors.AsType[*processcreds.ProviderError](err); ok && strings.Contains(err.Error(), "process output") {
 		err = errors.New("the profile's credential_process did not print credentials in the JSON format of AWS")
-	} else if err != nil && aws.IsCredentialsProvider(d.CredentialsProvider, (*ec2rolecreds.Provider)(nil)) { // EC2 is the SDK's last resort
+		// The SDK falls back to the EC2 instance role only if it has found no other credentials.
+	} else if err != nil && aws.IsCredentialsProvider(d.CredentialsProvider, (*ec2rolecreds.Provider)(nil)) {
 		err = fmt.Errorf("there are no credentials in AWS_ACCESS_KEY_ID, AWS_PROFILE or ~/.aws, and the machine has none: %w", err)
 	}
 	return credentials, err

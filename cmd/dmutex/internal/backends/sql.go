@@ -53,7 +53,8 @@ func (d *sqlTarget) openExisting(_ context.Context, log *slog.Logger) (_ *readOn
 	o, reader := &readOnlyBackend{table: "the table " + d.table + " in " + d.name}, *d
 	if file, ok := d.connector.(sqliteFile); ok {
 		reader.connector = sqliteReader{file}
-		// Locking never creates the folder, so a missing folder remains an error.
+		// Tolerate a missing file only if its folder exists. Taking a lock never creates the
+		// folder, so a missing folder remains an error.
 		if file.checkFolder() == nil {
 			o.path = string(file)
 		}
@@ -98,8 +99,8 @@ type pooledBackend struct {
 
 func (b *pooledBackend) Close(ctx context.Context) error {
 	if err := b.Backend.Close(ctx); err != nil {
-		// Skip closing the pool, which would wait for the same unfinished statements without a
-		// timeout.
+		// Leave the pool open. db.Close would wait, without a timeout, for the unfinished
+		// statements that Backend.Close has just given up on.
 		return err
 	}
 	return b.db.Close()

@@ -70,7 +70,7 @@ func (f sqliteFile) Connect(context.Context) (driver.Conn, error) {
 	if err := f.checkFolder(); err != nil {
 		return nil, err
 	}
-	// With WAL, a waiter that is stopped while it reads blocks nobody. With FULL, a parked lock
-	// survives a loss of power.
+	// In WAL mode, a waiter that is suspended in the middle of a read blocks no other process. With
+	// synchronous(FULL), a parked lock survives a loss of power.
 	return f.Driver().Open(folderURL(string(f)) + "?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)")
 }

@@ -10,14 +10,17 @@ import (
 	"time"
 )
 
-// sqliteReader is a driver.Connector that reads a file, and creates none beside it.
+// sqliteReader is a driver.Connector that reads a database file without creating other files beside
+// it.
 //
 // Even a read-only connection to a database in WAL mode creates the files -wal and -shm, and it
-// can't remove them. If they belong to another user, the jobs can't write any more. So the reader
-// uses them only if a writer has made them. Otherwise the file itself has all the data.
+// can't remove them. Jobs that run as a different user then can't write any more. So the reader
+// uses these two files only if a writer has already created them. If they don't exist, the database
+// file has all the data.
 type sqliteReader struct{ sqliteFile }
 
-// SQLite's readers lock these bytes, and a writer that removes -wal and -shm needs them exclusively
+// sharedLockOffset and sharedLockSize give the byte range on which SQLite's readers take a shared
+// lock. A writer needs an exclusive lock on this range to remove the -wal and -shm files
 // (sqlite.org/lockingv3.html, sqlite.org/walformat.html).
 const sharedLockOffset, sharedLockSize = 1<<30 + 2, 510
 
@@ -25,7 +28,7 @@ func (r sqliteReader) Connect(ctx context.Context) (_ driver.Conn, err error) {
 	if err := r.checkFolder(); err != nil {
 		return nil, err
 	}
-	// The -wal file is next to the link's target.
+	// Resolve symbolic links, since SQLite keeps the -wal file next to the real database file.
 	path, err := filepath.EvalSymlinks(string(r.sqliteFile))
 	if err != nil {
 		return nil, err

@@ -24,7 +24,8 @@ type parsedURL struct {
 	path           string // without the first slash
 	params         map[string]string
 
-	// misjoinedParams lists apparent parameter names that were found within the path or a value.
+	// misjoinedParams lists what look like parameter names inside the path or inside another
+	// parameter's value. They suggest that the URL has a wrong separator.
 	misjoinedParams []string
 }
 
@@ -50,7 +51,8 @@ func (c Config) parseURL() (l parsedURL, err error) {
 	end := strings.IndexAny(rest+"/", "/?")
 	authority, tail := rest[:end], rest[end:]
 	if strings.ContainsAny(authority, ":@") && strings.Contains(withoutFreeText(tail), "@") {
-		// Part of a password could be taken for a host or a path, and appear in an error.
+		// Reject the URL, since its password may contain an unescaped / or ?. Part of the password
+		// would then be parsed as a host or a path, and could appear in an error.
 		return l, l.errorf("the URL has an @ after its host: write it as %%40, and a / or ? in a password as %%2F or %%3F")
 	}
 	at := strings.LastIndexByte(authority, '@')
@@ -78,8 +80,8 @@ func (c Config) checkURL() error {
 	return nil
 }
 
-// misjoinedParam matches a name and an = after a wrong separator, or after the -c of PostgreSQL's
-// options.
+// misjoinedParam matches "name=" after a wrong separator. It also matches "-c name=", which is
+// valid in PostgreSQL's options, so that the caller can skip that case.
 var misjoinedParam = regexp.MustCompile(`(-c +|[;?&, ])([\w-]+)=`)
 
 // recordMisjoinedParams records anything in part that looks like a parameter after a wrong
@@ -149,7 +151,8 @@ func (l parsedURL) checkSeparators(names ...string) error {
 	return nil
 }
 
-// boolParam returns the value of a parameter that is true or false.
+// boolParam returns the value of a boolean parameter. If the URL lacks the parameter, it returns
+// the argument unset.
 func (l parsedURL) boolParam(name string, unset bool) (bool, error) {
 	if l.params[name] == "" {
 		return unset, nil

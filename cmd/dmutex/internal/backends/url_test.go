@@ -129,7 +129,8 @@ func TestNoParameterIsDroppedInSilence(t *testing.T) {
 					url := start + separator + param
 					_, err := Flags{URLs: []string{url}}.Resolve(nil)
 					isRight := separator == right && param == c.param
-					// The server's refusal is tested in test/stores/command.
+					// Resolve may accept a misspelt PostgreSQL parameter, since the server refuses
+					// it later. test/stores/command tests that refusal.
 					serverRefuses := strings.HasPrefix(url, "postgres") && strings.HasPrefix(separator, right)
 					if isRight && err != nil || !isRight && !serverRefuses && err == nil {
 						t.Errorf("%s: got the error %v", url, err)
@@ -257,7 +258,9 @@ func TestUnresponsivePostgreSQLHostIsSkipped(t *testing.T) {
 		}
 	}()
 	_, err = c.target.(*sqlTarget).connector.Connect(ctx)
-	if <-ctx.Done(); ctx.Err() != context.Canceled { // Accept may return after Connect has given up
+	// Wait for the second host to cancel ctx, since its Accept may return only after Connect has
+	// given up.
+	if <-ctx.Done(); ctx.Err() != context.Canceled {
 		t.Errorf("the second host was not tried: %v", err)
 	}
 }

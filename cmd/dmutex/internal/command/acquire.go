@@ -62,8 +62,8 @@ func acquireCommand() *cli.Command {
 	}
 }
 
-// options returns the session's options. A short lock gets a short term, since Export keeps a lock
-// for at least one term.
+// options returns the session's options. The TTL is at most the requested duration, since Export
+// keeps a lock for at least one TTL.
 func (a *acquireRequest) options(maxTTL time.Duration) (mutex.Options, error) {
 	ttl := min(a.duration.Truncate(time.Millisecond), 10*time.Second, maxTTL)
 	return mutex.Options{TTL: ttl, Label: a.label}, nil
@@ -85,8 +85,8 @@ func (a *acquireRequest) execute(ctx context.Context, w io.Writer) error {
 		if err != nil {
 			return exitErrorf(codeUnreachable, "the lock %q could not be kept: %w", a.name, err)
 		}
-		// Check that the backend keeps the lock for the requested time. Export subtracts a margin
-		// for clock drift from until, so allow it to be a little early.
+		// Check that the backend keeps the lock for the requested time. Tolerate a slightly shorter
+		// time, since Export subtracts a margin for clock drift from the expiry that it returns.
 		if lasts := until.Sub(began); lasts < a.duration-2*backend.Drift(a.duration) {
 			err = exitErrorf(codeUsage, "this backend can't keep a lock for more than %v without a process: use dmutex run", lasts.Round(time.Second))
 		} else if err = a.print(w, credential, g.token, until); err != nil {

@@ -26,7 +26,8 @@ type holdTokens struct{ url.Values }
 // outerHolds returns the holds of the dmutex processes that have started this one. Some may have
 // ended since.
 func outerHolds() holdTokens {
-	values, _ := url.ParseQuery(os.Getenv(holdsVariable)) // returns the pairs that are well-formed
+	// Ignore the error, since ParseQuery still returns the well-formed pairs.
+	values, _ := url.ParseQuery(os.Getenv(holdsVariable))
 	return holdTokens{values}
 }
 
@@ -46,7 +47,8 @@ func (h holdTokens) hasLiveReader(key string) bool {
 	})
 }
 
-// processExists reports whether a process exists. On Windows, os.FindProcess alone decides that.
+// processExists reports whether a process exists. On Windows, os.FindProcess fails for a missing
+// process. Elsewhere, sending signal 0 does.
 func processExists(pid int) bool {
 	p, err := os.FindProcess(pid)
 	if err != nil {
@@ -79,14 +81,16 @@ func (r *lockRequest) jobEnvironment(g grant) []string {
 }
 
 // warnOfMisspeltVariables warns of each variable that differs from a dmutex variable only in case
-// or underscores. With such a mistake, a job can take different locks from its peers. Other names
-// may belong to the user's script.
+// or underscores. With such a mistake, a job can take different locks from its peers. It does not
+// warn of other unknown names, which may belong to the user's script.
 func warnOfMisspeltVariables() {
 	letters := func(name string) string { return strings.ToUpper(strings.ReplaceAll(name, "_", "")) }
 	for _, pair := range os.Environ() {
 		name, value, _ := strings.Cut(pair, "=")
 		for _, meant := range []string{backends.BackendVariable, backends.MoveToVariable, backends.PasswordVariable} {
-			isRead := os.Getenv(meant) == value // Windows ignores the case
+			// Windows ignores case in variable names, so dmutex may read this variable although its
+			// name differs from meant.
+			isRead := os.Getenv(meant) == value
 			if letters(name) == letters(meant) && !isRead {
 				printMessage(fmt.Sprintf("the variable %s has no effect: write %s", name, meant))
 			}

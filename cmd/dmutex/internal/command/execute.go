@@ -40,14 +40,16 @@ func (r *runRequest) execute(ctx context.Context) error {
 func (r *runRequest) runJob(s *session, g grant, path string, signals chan os.Signal) error {
 	granted := time.Now()
 	signal.Notify(signals, job.Signals()...)
-	if err := g.Err(); err != nil { // this process was stopped since the grant
+	// The lock may be lost already, if this process was suspended after the grant.
+	if err := g.Err(); err != nil {
 		return exitErrorf(codeLost, "%s was not run: %s", r.argv[0], r.whyLost(err))
 	}
 	j, err := job.Start(path, r.argv, r.jobEnvironment(g), g.Until())
 	if err != nil {
 		return exitErrorForStartFailure(err)
 	}
-	var warnings sync.WaitGroup // stderr may block, and the supervision must not
+	// Print warnings from goroutines, so that a blocked stderr can't hold up the supervision.
+	var warnings sync.WaitGroup
 	end := supervise.Run(g, j, signals, r.killAfter, func(p job.Process) {
 		warnings.Go(func() { printMessage(fmt.Sprintf("can't stop %v, which belongs to another user: stop it by hand", p)) })
 	})
@@ -60,7 +62,7 @@ func (r *runRequest) runJob(s *session, g grant, path string, signals chan os.Si
 
 	e := r.exitErrorAfterJob(j, end, took, loss)
 	if !end.Signalled && !errors.Is(loss, mutex.ErrLost) && time.Since(granted) < r.minHold {
-		if e.err != nil { // print it now, since the wait can be long
+		if e.err != nil { // print the error now, since the wait for --min-hold can be long
 			printMessage(explain.Error(e.err))
 			e.err = nil
 		}

@@ -83,7 +83,8 @@ func exitForWriteError(err error) error {
 	case err == nil:
 		return nil
 	case isBrokenPipe(err):
-		return &exitError{} // a reader such as head has read all that it wants
+		// Exit with code 0: a reader such as head closes the pipe once it has read enough.
+		return &exitError{}
 	}
 	return &exitError{code: codeUnreachable, err: err}
 }

@@ -35,8 +35,8 @@ func showHelp(_ context.Context, c *cli.Command) error {
 	return nil
 }
 
-// printHelp is a cli.HelpPrinter. The library's own printer does not wrap flags that have a
-// heading.
+// printHelp is a cli.HelpPrinter. It replaces package cli's printer, which does not wrap the text
+// of flags that are listed under a heading.
 func printHelp(w io.Writer, _ string, data any) {
 	c := data.(*cli.Command)
 	var b strings.Builder

@@ -65,8 +65,8 @@ func listCommand() *cli.Command {
 }
 
 // isInternalLock reports whether key names an internal lock, which guards no job. A mutex.Semaphore
-// uses such locks to order its waiters and compare its size, and a waiting writer uses one to stop
-// new readers.
+// uses such locks to order its waiters, and to check that its users agree on its size. A waiting
+// writer uses such a lock to keep new readers out.
 func isInternalLock(key string) bool {
 	return slices.ContainsFunc([]string{"#door", "#n1", "#n2", "#turnstile"}, func(suffix string) bool {
 		return strings.HasSuffix(key, suffix)

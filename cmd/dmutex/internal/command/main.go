@@ -41,8 +41,8 @@ func Main(args []string) int {
 	return e.code
 }
 
-// moveCommandFirst moves the name of a command before the options that precede it, since kubectl,
-// etcdctl and redis-cli have taught operators to write those first.
+// moveCommandFirst reorders args so that the command's name comes before any options. Operators
+// often write options first, as they do with kubectl, etcdctl and redis-cli.
 func moveCommandFirst(root *cli.Command, args []string) ([]string, error) {
 	takesValue := make(map[string]bool)
 	for _, c := range root.Commands {
@@ -73,7 +73,8 @@ func moveCommandFirst(root *cli.Command, args []string) ([]string, error) {
 	case i >= len(args):
 		return nil, errors.New("the command is missing, such as run or status")
 	case slices.Contains([]string{"help", "stores", "man", "completion"}, args[i]):
-		// These commands ignore the options that an alias adds.
+		// Drop the options before these commands, which have no use for them. A shell alias may
+		// have added the options.
 		return slices.Concat(args[:1], args[i:]), nil
 	case root.Command(args[i]) == nil:
 		return nil, fmt.Errorf("there is no command %q", args[i])
@@ -81,7 +82,8 @@ func moveCommandFirst(root *cli.Command, args []string) ([]string, error) {
 	return slices.Concat(args[:1], args[i:i+1], args[1:i], args[i+1:]), nil
 }
 
-// printMessage prints one line on stderr. The message may contain text from other processes.
+// printMessage prints one line on stderr. It escapes the message, which may contain text from other
+// processes.
 func printMessage(message string) { fmt.Fprintln(os.Stderr, "dmutex:", text.Escape(message)) }
 
 func rootCommand(args []string) *cli.Command {
@@ -99,14 +101,14 @@ func rootCommand(args []string) *cli.Command {
 			revokeCommand(), doctorCommand(), declareNewCommand(), storesCommand(), manCommand(), helpCommand(),
 		},
 		EnableShellCompletion: true,
-		// Otherwise package cli would add a help subcommand to each command, and no lock could be
-		// named "help".
+		// Without HideHelpCommand, package cli would add a help subcommand to each command, and no
+		// lock could be named "help".
 		HideHelpCommand: true,
 		ExitErrHandler:  func(context.Context, *cli.Command, error) {},
 		Action:          showHelp,
 	}
 	for _, c := range append([]*cli.Command{c}, c.Commands...) {
-		c.DisableSliceFlagSeparator = true // the URL of a cluster has commas
+		c.DisableSliceFlagSeparator = true // don't split at commas, which cluster URLs contain
 		c.OnUsageError = func(_ context.Context, _ *cli.Command, err error, _ bool) error { return err }
 	}
 	return c

@@ -42,7 +42,8 @@ func (r *lockRequest) withQuarantineAdvice(refusal error, waited time.Duration) 
 }
 
 // quarantineWatch records whether the last attempt to lock failed because the server is in
-// quarantine, as after a restart. Inspect does not show that.
+// quarantine, as after a restart. It watches the attempts because Inspect does not report a
+// quarantine.
 type quarantineWatch struct {
 	end atomic.Pointer[time.Time] // nil if the last attempt met no quarantine
 }

@@ -40,8 +40,8 @@ func revokeCommand() *cli.Command {
 			return withSession(ctx, flags, func(s *session) error {
 				was, err := inspectLock(ctx, s, c.Args().First())
 				switch {
-				// Ignore err: a lock left over on some nodes can keep a quorum from answering
-				// Inspect.
+				// With --token, revoke even if inspectLock failed: a lock left over on some nodes
+				// can keep a quorum from answering Inspect.
 				case token != 0:
 					// Discard the status if it does not describe the requested hold.
 					if err != nil || was.Token != backend.Token(token) {
@@ -73,7 +73,7 @@ func revokeAll(ctx context.Context, s *session, was lockStatus) error {
 		}
 		next, err := inspectLock(ctx, s, was.Name)
 		if err != nil || next.Held || next.Leftovers == 0 || next.Token >= was.Token {
-			return nil // the revocation has succeeded in any case
+			return nil // ignore err, since revokeHold has already succeeded
 		}
 		was = next
 	}
@@ -97,8 +97,8 @@ func revokeHold(ctx context.Context, s *session, was lockStatus) error {
 	}
 }
 
-// revokeWaitMessage explains why revoking takes time. It gives no time for a parked lock, whose
-// LeftMS is not the rest of the term.
+// revokeWaitMessage explains why revoking takes time. It omits the estimated wait for a parked
+// lock, whose LeftMS is the rest of the parking time rather than the rest of the term.
 func (s lockStatus) revokeWaitMessage() string {
 	line := fmt.Sprintf("waiting until the term of %q is over, since its holder may rely on it", s.Name)
 	if s.Parked || s.timeLeft() == 0 {
@@ -108,7 +108,7 @@ func (s lockStatus) revokeWaitMessage() string {
 }
 
 // cannotRevokeAdvice says how to end a hold that can't be revoked. Removing the key is safe only
-// once the holder has stopped: otherwise it would work at the same time as the next holder.
+// once the holder has stopped: otherwise the old and the next holder would run at the same time.
 func (s lockStatus) cannotRevokeAdvice(endsWithProcess bool) string {
 	holder := "its holder"
 	if s.Holder != nil {

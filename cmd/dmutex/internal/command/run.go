@@ -22,8 +22,8 @@ type runRequest struct {
 	maxHold   time.Duration
 	killAfter time.Duration
 
-	// These fields record whether the user set the flags whose defaults depend on other flags, or
-	// on the backend.
+	// ttlIsSet and killAfterIsSet record whether the user gave --ttl and --kill-after. The defaults
+	// of these two flags depend on other flags, or on the backend.
 	ttlIsSet, killAfterIsSet bool
 
 	argv []string
@@ -130,7 +130,7 @@ func (r *runRequest) completeFlags(c *cli.Command) error {
 }
 
 // limitTTL lowers the default of --ttl to limit, and adjusts the default of --kill-after. source
-// names the limit in an error.
+// says where limit comes from, for error messages.
 func (r *runRequest) limitTTL(limit time.Duration, source string) error {
 	if r.ttlIsSet || r.ttl <= limit {
 		source = "--ttl"
@@ -151,7 +151,8 @@ func (r *runRequest) options(maxTTL time.Duration) (mutex.Options, error) {
 	if err := r.limitTTL(maxTTL, "the backend's longest TTL"); err != nil {
 		return mutex.Options{}, err
 	}
-	label := cmp.Or(r.label, filepath.Base(r.argv[0])) // the arguments may be secret
+	// The default label is only the program's name, since its arguments may be secret.
+	label := cmp.Or(r.label, filepath.Base(r.argv[0]))
 	if len(label) > maxLabelLength {
 		label = ""
 	}

@@ -76,7 +76,8 @@ type lockStatus struct {
 	// Readers is the number of processes that share the lock. Holder is one of them.
 	Readers int `json:"readers,omitempty"`
 
-	// SlotsHeld means that the lock is free, but slots of the same name are not.
+	// SlotsHeld means that the lock is free, but a semaphore with the same name has slots that are
+	// held.
 	SlotsHeld bool `json:"slots_held,omitempty"`
 
 	// Leftovers is the number of nodes on which a free lock is still parked.
@@ -145,8 +146,8 @@ func slotsHeld(ctx context.Context, s *session, name string) bool {
 			held.Store(true)
 		}
 	})
-	// Also inspect the first few keys directly, since List may fail, and omits holds younger than a
-	// second.
+	// Also inspect the first few keys directly. List may fail, and even if it succeeds, it omits
+	// holds younger than a second.
 	for _, key := range keys[:9] {
 		all.Go(func() {
 			if seen, err := s.Inspect(ctx, key); err == nil && seen.Held {

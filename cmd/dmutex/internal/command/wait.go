@@ -325,13 +325,13 @@ func exitForSignal(sig os.Signal) error {
 	return e
 }
 
-// holderInfoDelay is how long to wait before asking Inspect who holds a lock. A holder publishes
-// its description only a second after the grant.
+// holderInfoDelay is how long to wait before asking Inspect who holds a lock. A holder does not
+// publish its description until one second after the grant.
 const holderInfoDelay = 1500 * time.Millisecond
 
-// watchHolders prints who has the lock whenever that changes, if stderr is a terminal, until ctx
-// ends. It returns an *exitError if the wait can never end, because this process runs under the
-// lock.
+// watchHolders runs until ctx ends. If stderr is a terminal, it prints who holds the lock whenever
+// the holder changes. It returns an *exitError if waiting would deadlock, because an outer dmutex
+// that started this process holds the lock.
 func (r *lockRequest) watchHolders(ctx context.Context, s *session) error {
 	outer, tell := outerHolds(), isTerminal(os.Stderr)
 	keys := keysOf(r.name, r.slots)

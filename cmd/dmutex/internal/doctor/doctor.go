@@ -165,8 +165,8 @@ func (r *Report) AddRefusal(err error) {
 	}
 }
 
-// markBroken sets the verdict of each matching blocking finding to Broken, and reports whether it
-// found any.
+// markBroken sets the verdict to Broken in each finding that prevents locking and for which matches
+// returns true. It reports whether there was such a finding.
 func (r Report) markBroken(matches func(Finding) bool) (found bool) {
 	for i, f := range r {
 		if f.preventsLocking && matches(f) {
@@ -180,7 +180,9 @@ const passwordAdvice = "check the user, and give the password in the URL, DMUTEX
 
 // remedyFor returns advice to append to a server's error, or "" if it has none.
 func remedyFor(err error) string {
-	switch text := err.Error(); { // the Redis backend names the remedies for these denials itself
+	// Skip the general advice for these denials, since the Redis backend's message already names
+	// the remedy.
+	switch text := err.Error(); {
 	case strings.Contains(text, "the user may not use the lock's key"):
 		return "; you can also name a lock that the user may take (--lock)"
 	case strings.Contains(text, "the server does not run scripts"), strings.Contains(text, "the sentinels refuse the login"):

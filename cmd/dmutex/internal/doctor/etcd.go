@@ -12,8 +12,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Etcd checks each endpoint of the client that connect makes, their cluster, and the keys around
-// the prefix of the locks.
+// Etcd creates a client with connect. It checks each of the client's endpoints, the cluster as a
+// whole, and whether existing keys suggest that prefix is wrong.
 func Etcd(ctx context.Context, connect func() (*clientv3.Client, error), prefix, name string) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -61,7 +61,8 @@ type etcdMember struct {
 }
 
 func (m *etcdMember) check(ctx context.Context, client *clientv3.Client) {
-	// A frozen member must leave time for the checks of the cluster.
+	// Use only half of checkTimeout, so that time is left to check the cluster if this member does
+	// not answer.
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout/2)
 	defer cancel()
 	conn, err := client.Dial(m.name)
@@ -87,7 +88,8 @@ func (m *etcdMember) check(ctx context.Context, client *clientv3.Client) {
 	}
 }
 
-// checkCluster adds the findings about the cluster of m, which has a leader.
+// checkCluster adds the findings about the cluster that m belongs to. m's status must show a
+// leader.
 func (m *etcdMember) checkCluster(ctx context.Context, client *clientv3.Client, cluster *serverFindings) {
 	// The status has the alarms of all members.
 	for _, alarm := range m.status.Errors {

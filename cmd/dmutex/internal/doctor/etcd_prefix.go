@@ -39,8 +39,9 @@ func hasLocks(ctx context.Context, kv clientv3.KV, prefix string) bool {
 	return err == nil && len(locks.Kvs) > 0 && strings.Contains(string(locks.Kvs[0].Key), "/queue/")
 }
 
-// hasConcurrencyMutex reports whether a client of package concurrency holds or waits for name. Its
-// key is the name, a slash, and its lease in hexadecimal.
+// hasConcurrencyMutex reports whether a client of etcd's package concurrency holds or waits for the
+// lock name. Such a client's key consists of name, a slash, and the client's lease ID in
+// hexadecimal.
 func hasConcurrencyMutex(ctx context.Context, kv clientv3.KV, name string) bool {
 	found, err := kv.Get(ctx, name+"/0", clientv3.WithRange(name+"/g"), clientv3.WithLimit(100))
 	if err != nil {

@@ -46,7 +46,8 @@ type kubernetesChecker struct {
 	dateHeader string
 }
 
-// call exchanges JSON with the server. The typed clients would link every API group into dmutex.
+// call exchanges JSON with the server. It avoids client-go's typed clients, which would link every
+// API group into dmutex.
 func (a *kubernetesChecker) call(ctx context.Context, method, path string, body []byte, result any) error {
 	base, _, err := rest.DefaultServerUrlFor(a.config)
 	if err != nil {
@@ -90,8 +91,8 @@ func (a *kubernetesChecker) checkRights(ctx context.Context, namespace, lease st
 		}
 		return
 	}
-	// The user may have rights only on named Leases. doctor does not take one of them unless asked,
-	// since a cron job that found it held would be skipped.
+	// The user may have rights only on specific Leases. doctor does not lock such a Lease unless
+	// --lock names it, since a cron job that found the Lease held would be skipped.
 	if named := a.leasesNamedInRoles(ctx, namespace); len(named) > 0 {
 		if denied, err := a.deniedVerbs(ctx, namespace, named[0]); err == nil && !slices.ContainsFunc(denied, blocks) {
 			a.add(Unknown, "lets this user take only some Leases (%s), so no lock was tried: name one with --lock", strings.Join(named, ", "))
@@ -131,7 +132,8 @@ func (a *kubernetesChecker) allows(ctx context.Context, namespace, verb, lease s
 	return review.Status.Allowed, err
 }
 
-// leasesNamedInRoles returns the Leases that the user's Roles name, as far as the server tells.
+// leasesNamedInRoles returns the names of the Leases that the user's Roles list. The result is
+// incomplete if the server does not report all rules.
 func (a *kubernetesChecker) leasesNamedInRoles(ctx context.Context, namespace string) (names []string) {
 	var review struct {
 		Status struct {

@@ -12,8 +12,8 @@ func (d *sqlChecker) checkMySQL(ctx context.Context) {
 		d.add(Unknown, "does not tell its settings: %v", err)
 		return
 	}
-	// An administrator can write to a read-only replica, and would have locks that nobody else
-	// sees.
+	// Check read_only instead of relying on a failed write: an administrator can write even to a
+	// read-only replica, and would take locks there that nobody else sees.
 	if v["read_only"] != "" && v["read_only"] != "OFF" {
 		d.addBlocking(Broken, "is read-only, as a replica is: name the primary")
 		return

@@ -70,8 +70,8 @@ func (d *sqlChecker) checkOtherTables(ctx context.Context, schema string) {
 	}
 }
 
-// checkStandbys checks whether a failover can lose locks. Every user can count the rows of
-// pg_stat_replication.
+// checkStandbys checks whether a failover can lose locks. It counts the rows of pg_stat_replication
+// to find standbys, which needs no special privilege.
 func (d *sqlChecker) checkStandbys(ctx context.Context, waits bool) {
 	var n int
 	switch err := d.DB.QueryRowContext(ctx, "SELECT count(*) FROM pg_stat_replication").Scan(&n); {

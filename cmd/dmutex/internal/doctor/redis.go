@@ -15,7 +15,7 @@ import (
 // Redis checks each server in urls. For a cluster or sentinels, it checks only what a failover
 // does.
 func Redis(ctx context.Context, o *redis.Options, urls []string) (all []Finding) {
-	servers := map[string]string{} // names by run_id
+	servers := map[string]string{} // maps each server's run_id to its name
 	for _, u := range urls {
 		if scheme, _, _ := strings.Cut(u, "://"); strings.Contains(scheme, "+") {
 			all = append(all, Finding{Server: hostOf(u), Verdict: Unknown, Text: "memory, disk and clocks were not checked: name one server by redis:// to see those"})
@@ -79,8 +79,9 @@ type redisChecker struct {
 	info          map[string]string
 }
 
-// checkLatency measures the server's latency, and reports whether the server answers. It sends
-// TIME, since locks need the right to that command, but not to PING.
+// checkLatency measures the server's latency, and reports whether the server answers. It sends TIME
+// rather than PING, since a user that takes locks must have permission for TIME, but may lack it
+// for PING.
 func (s *redisChecker) checkLatency(ctx context.Context) bool {
 	err := s.measureLatency(ctx, maxHealthyLatency, func(ctx context.Context) error {
 		err := s.client.Time(ctx).Err()
@@ -90,7 +91,8 @@ func (s *redisChecker) checkLatency(ctx context.Context) bool {
 		return err
 	})
 	if err != nil {
-		// This finding becomes Broken if it makes locking fail.
+		// AddRefusal raises this finding to Broken if the server is a reason why no lock can be
+		// taken.
 		s.addBlocking(AtRisk, "does not answer: %v", err)
 	}
 	return err == nil

@@ -18,8 +18,8 @@ import (
 // at best.
 const maxHealthyS3Latency = 300 * time.Millisecond
 
-// S3 checks a bucket. The backend itself tests conditional writes, and reports a harmful lifecycle
-// rule.
+// S3 checks a bucket. It checks neither conditional writes nor lifecycle rules, since the backend
+// checks both itself.
 func S3(ctx context.Context, client *s3.Client, bucket, prefix, name string) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()

@@ -12,11 +12,12 @@ const (
 	latencySamples    = 5
 	maxHealthyLatency = 50 * time.Millisecond
 
-	// maxClockOffset is the largest healthy difference between clocks. Tokens follow the servers'
-	// clocks, and jump if those are further apart.
+	// maxClockOffset is the largest healthy difference between clocks. Tokens are derived from the
+	// servers' clocks, so a larger difference makes tokens jump.
 	maxClockOffset = time.Second
 
-	// probeTimeout equals the time limit of a backend's call, so a slower server grants no locks.
+	// probeTimeout is the time limit of one request. It equals the time limit of a backend's call,
+	// so a server that exceeds it is also too slow to grant locks.
 	probeTimeout = 5 * time.Second
 
 	// checkTimeout limits all the checks of one server together.
@@ -73,7 +74,7 @@ func probe(ctx context.Context, request func(context.Context) error) error {
 
 // addUnusable adds a finding for a server whose first request has failed.
 func (n *serverFindings) addUnusable(err error) {
-	// This finding becomes Broken if it makes locking fail.
+	// AddRefusal raises this finding to Broken if the server is a reason why no lock can be taken.
 	n.addBlocking(AtRisk, "can't be used: %v%s", err, remedyFor(err))
 }
 
@@ -88,7 +89,7 @@ func (n *serverFindings) compareClock(sent, server time.Time) {
 }
 
 // checkDateHeader compares the server's clock with this machine's, using the Date header of an HTTP
-// reply. The header has whole seconds.
+// reply. It adds half a second, since the header is rounded down to whole seconds.
 func (n *serverFindings) checkDateHeader(sent time.Time, header string) {
 	if date, err := http.ParseTime(header); err != nil {
 		n.add(AtRisk, "sends no Date header, without which dmutex run -n never gets the lock of a dead host: check the proxy before it")

@@ -51,7 +51,8 @@ type sqlChecker struct {
 	schema string // an SQL identifier; empty if the table's name alone finds the table
 }
 
-// exec runs a statement. It repeats it while another process is writing to SQLite's file.
+// exec runs a statement, and retries for as long as SQLite reports that another process is writing
+// to the file.
 func (d *sqlChecker) exec(ctx context.Context, statement string, args ...any) error {
 	for {
 		_, err := d.DB.ExecContext(ctx, statement, args...)
@@ -121,7 +122,8 @@ func (d *sqlChecker) checkTable(ctx context.Context) bool {
 	}
 	table := d.quotedTable()
 	read := d.emptySelect()
-	// MySQL's sql_safe_updates demands a key, and no lock has an empty name.
+	// noRow matches no row, since no lock has an empty name. It tests the key column because
+	// MySQL's sql_safe_updates requires that.
 	const noRow = " WHERE name = ''"
 	var denied []string
 	for _, statement := range []string{
@@ -169,7 +171,8 @@ func isMissingTable(err error) bool {
 
 func isDenied(err error) bool { return hasCode(err, "42501", 1142) }
 
-// hasCode reports whether err is the given error of PostgreSQL or of MySQL.
+// hasCode reports whether err is a PostgreSQL error whose SQLSTATE is state, or a MySQL error with
+// the given number.
 func hasCode(err error, state string, number uint16) bool {
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return e.Code == state

@@ -126,7 +126,8 @@ func adviceFor(err error) string {
 			return "in the URL, ?sse= sets the encryption header"
 		}
 	case smithy.APIError:
-		// Check the message too, since a bad access key has the same code.
+		// Check the message too, since a bad access key causes the same error code as a wrong
+		// region.
 		if e.ErrorCode() == "AuthorizationHeaderMalformed" && strings.Contains(e.ErrorMessage(), "region") {
 			return region
 		}

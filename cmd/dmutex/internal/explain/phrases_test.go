@@ -21,9 +21,10 @@ var goNamePattern = regexp.MustCompile(`\b(Options|goredis|sqldb|clientv3|backen
 var exemptMessageParts = []string{
 	// The function reword replaces these messages.
 	"so set one in Options.TLS", "sqldb.Schema",
-	// dmutex has no such client, layer or option.
+	// These messages are about a client, layer or option that dmutex does not have.
 	"clientv3.", "goredis.New", "a client without that hook", "Options.Plain", "Unguarded", "backend.NewLayer", "a lease with MinHold is never passed on",
-	// dmutex refuses the input first, or deals with the situation itself.
+	// Operators never see these messages: dmutex refuses the input first, or deals with the
+	// situation itself.
 	"leave out s3://", "more than the MaxTTL of", "MinHold ends at most",
 }
 
@@ -46,7 +47,7 @@ func TestOperatorMessagesContainNoGoIdentifiers(t *testing.T) {
 	}
 }
 
-// libraryMessages returns the string literals of several words in the packages that dmutex uses.
+// libraryMessages returns every multi-word string literal in the packages that dmutex uses.
 func libraryMessages(t *testing.T) (all []string) {
 	collect := func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {

@@ -1,9 +1,9 @@
 // Package filelock is a backend that uses the operating system's locks on the files of a folder. A
-// lock ends with its process at the latest.
+// lock never outlives its process.
 //
-// So the backend can neither park a lock (keep it without a process) nor transfer it. Recording
-// that in the file would not work, since earlier versions of dmutex take every file that is not
-// locked.
+// So the backend can neither park a lock (keep it without a process) nor transfer it. Recording a
+// park or transfer in the file would not work: earlier versions of dmutex treat a lock as free
+// whenever its file is not locked.
 //
 // doc/dev/formats/files.md describes the files.
 package filelock
@@ -44,7 +44,8 @@ type hold struct {
 	stopWatch func()      // set only for a reader: see yieldToLegacyWriters
 }
 
-// Open returns the backend of a folder, which it creates for this user alone if it is missing.
+// Open returns a backend for the folder dir. If dir is missing, Open creates it, accessible only to
+// this user.
 func Open(dir string) (*Backend, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -105,7 +106,9 @@ func (b *Backend) free(key, owner string) {
 func (h *hold) unlock() {
 	if h.sharedFile != nil {
 		h.stopWatch()
-		_ = h.Truncate(0) // otherwise the old content would briefly describe the next reader
+		// Empty the reader's file. Otherwise the next reader to reuse the file would briefly appear
+		// with this reader's description.
+		_ = h.Truncate(0)
 		defer h.sharedFile.Close()
 	}
 	h.Close()
@@ -114,7 +117,8 @@ func (h *hold) unlock() {
 // hasConflictingHold reports whether a hold of this process excludes l.
 func (b *Backend) hasConflictingHold(l backend.Lease) bool {
 	for _, h := range b.held[l.Key] {
-		return h.sharedFile == nil || !l.Reader // all holds of a key are of the same kind
+		// Checking one hold is enough, since the holds of a key are all shared or all exclusive.
+		return h.sharedFile == nil || !l.Reader
 	}
 	return false
 }
@@ -158,7 +162,8 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 
 func lockToWrite(path string) (*hold, error) {
 	if hasReaders(path) {
-		// Don't open the file: the readers would think that a writer waits.
+		// Refuse without opening the lock file: the readers watch that file, and would conclude
+		// that a writer is waiting.
 		return nil, backend.ErrHeld
 	}
 	r, err := openAndLock(path, exclusive)
@@ -218,8 +223,8 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	})
 }
 
-// extend starts a new term of l.TTL. If the time least is later than that term's end, the hold
-// lasts until then. extend also raises a writer's token to l.Token.
+// extend makes the hold expire at the later of two times: l.TTL from now, and the argument least.
+// It also raises a writer's token to l.Token.
 func (h *hold) extend(l backend.Lease, least time.Time) error {
 	now := time.Now()
 	to := lockState{h.token, least}

@@ -29,7 +29,7 @@ type holderDescription struct {
 	First bool      `json:"first,omitempty"` // this reader was the first of that run
 }
 
-// Describe notes in the file who has locked it.
+// Describe writes the holder's description into the lock file.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	return b.withHold(ctx, "describe", held, func(h *hold) error {
 		if h == nil {
@@ -128,7 +128,8 @@ type holderInfo struct {
 	holderDescription
 }
 
-// holderOf reads a file, or returns nil if nobody has locked it exclusively.
+// holderOf returns the holder that is recorded in the file at path, or nil if nobody has locked the
+// file exclusively.
 func holderOf(path string) (*holderInfo, error) {
 	f, err := os.Open(path)
 	if err != nil {

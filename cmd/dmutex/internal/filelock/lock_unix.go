@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// noFollow keeps another user of a shared folder from redirecting a write with a link.
+// noFollow makes opening a symbolic link fail. Otherwise another user of a shared folder could use
+// a link to redirect a write.
 const noFollow = unix.O_NOFOLLOW
 
 // The kinds of lock. On NFS an exclusive lock needs a file that is open for writing.

@@ -20,8 +20,8 @@ const (
 // grantFolderUsersAccess does nothing: a new file inherits the access list of its folder.
 func grantFolderUsersAccess(*os.File) {}
 
-// tryLock locks a file until it is closed, or the process ends. It locks a byte far beyond the end
-// of the file, since other processes can't read a locked byte.
+// tryLock locks a file until the file is closed or the process ends. It locks one byte far beyond
+// the end of the file. Locking the content would keep other processes from reading it.
 func tryLock(f *os.File, kind lockKind) error {
 	where := windows.Overlapped{OffsetHigh: 1 << 20}
 	err := windows.LockFileEx(windows.Handle(f.Fd()), uint32(kind)|windows.LOCKFILE_FAIL_IMMEDIATELY, 0, 1, 0, &where)

@@ -113,8 +113,9 @@ const turnstileTTL = time.Second
 // name ends with "door".
 func turnstileOf(path string) turnstile { return turnstile(path + ".v1.door") }
 
-// oldWriterTurnstileOf returns a second turnstile, which readers close themselves to hold back new
-// readers. That leaves a gap for writers of older dmutex versions, which know no turnstiles.
+// oldWriterTurnstileOf returns a second turnstile, which is closed by readers rather than by a
+// writer. It holds back new readers, to leave a gap for writers of older dmutex versions, which
+// don't use turnstiles.
 func oldWriterTurnstileOf(path string) turnstile { return turnstile(path + ".v1.gap") }
 
 func (t turnstile) closeUntil(end time.Time) {
@@ -131,6 +132,7 @@ func (t turnstile) isClosed(now time.Time) bool {
 	}
 	defer f.Close()
 	s, err := (&lockedFile{f}).readState()
-	// An expiry too far ahead means that the clock was set back.
+	// Treat the turnstile as open if its expiry is too far ahead, which means that the clock was
+	// set back.
 	return err == nil && s.expires.After(now) && s.expires.Sub(now) < 2*turnstileTTL
 }

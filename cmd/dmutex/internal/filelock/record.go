@@ -53,7 +53,8 @@ func openAndLock(path string, kind lockKind) (*lockedFile, error) {
 	}
 	r := &lockedFile{f}
 	if err == nil && r.isDeleted() {
-		// The file was just deleted, and another process may have locked a new file of that name.
+		// Treat the lock as held. The file that we locked was just deleted, and another process may
+		// have locked a new file of the same name.
 		err = backend.ErrHeld
 	}
 	if err != nil {
@@ -63,8 +64,9 @@ func openAndLock(path string, kind lockKind) (*lockedFile, error) {
 	return r, nil
 }
 
-// openToLock opens the file for writing for an exclusive lock, and read-only for a shared lock.
-// Readers take any open for writing as a sign that a writer waits.
+// openToLock opens the file for writing if kind is exclusive, and read-only if kind is shared. A
+// reader avoids opening the file for writing, since other readers would mistake it for a waiting
+// writer.
 func openToLock(path string, kind lockKind) (*os.File, error) {
 	if kind == exclusive {
 		return openOrCreate(path)
@@ -86,7 +88,8 @@ func openOrCreate(path string) (f *os.File, err error) {
 	for range 10 {
 		f, err = os.OpenFile(path, os.O_RDWR|noFollow, 0)
 		if errors.Is(err, fs.ErrPermission) {
-			// Another user may have just created the file, and be about to share it.
+			// Wait and retry: another user may have just created the file, and be about to give
+			// other users access to it.
 			time.Sleep(inspectLockTime)
 			continue
 		}
@@ -106,7 +109,8 @@ func openOrCreate(path string) (f *os.File, err error) {
 	return f, err
 }
 
-// isDeleted reports whether the file was deleted, so that other processes don't find it locked.
+// isDeleted reports whether the open file was deleted or replaced. Other processes that open its
+// path then don't see the lock.
 func (r *lockedFile) isDeleted() bool {
 	own, err := r.Stat()
 	named, err2 := os.Stat(r.Name())
@@ -114,7 +118,8 @@ func (r *lockedFile) isDeleted() bool {
 }
 
 // nextToken returns the token for a new hold, and erases the last holder's description. As on a
-// Redis server, the token is at least the time in microseconds, in case the file was lost.
+// Redis server, the token is at least the current time in microseconds, so that tokens keep growing
+// even if the file was lost.
 func (r *lockedFile) nextToken() (backend.Token, error) {
 	last, err := r.readState()
 	if err != nil {

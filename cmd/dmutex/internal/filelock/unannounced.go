@@ -16,8 +16,8 @@ import (
 // at least four times a second.
 
 // writerWatchDelay is how long readers must hold a lock without a break before they watch for
-// legacy writers. Most readers finish sooner, and a user may have only 128 inotify instances by
-// default.
+// legacy writers. Most readers finish sooner, and so use no inotify instance. That matters because
+// a user may have only 128 instances by default.
 const writerWatchDelay = 3 * time.Second
 
 // yieldToLegacyWriters returns ErrHeld if a new reader should stay out, so that a writer of an
@@ -49,8 +49,9 @@ func (b *Backend) yieldToLegacyWriters(ctx context.Context, path string, others 
 }
 
 // blockReadersWhileWriterPolls closes the turnstile t to new readers whenever w sees a writer try
-// to lock. It ends when stop is called or the attempts cease. A writer that comes later does not
-// starve: either the next reader notices it, or no reader comes and the lock becomes free.
+// to lock. The watching ends when stop is called, or when no writer has tried for a while. A writer
+// that arrives after that does not starve: either the next reader notices the writer, or no reader
+// comes and the lock becomes free.
 func blockReadersWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
@@ -73,16 +74,16 @@ func blockReadersWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
 
 // shouldPauseNewReaders reports whether new readers should stay out, to leave a gap for a waiting
 // writer that they can't detect. run is how long readers have held the lock without a break. The
-// gaps are the last tenth of the first 1, 2, 4, … minutes of the run. They keep growing, so
-// eventually a gap outlasts the readers' holds.
+// gaps end 1, 2, 4, … minutes into the run, and each lasts a tenth of that time: 6 s, 12 s, 24 s,
+// and so on. So eventually a gap is long enough for all current readers to leave.
 func shouldPauseNewReaders(run time.Duration) bool {
 	period := time.Minute << bits.Len64(uint64(max(run, 0)/time.Minute))
 	return run >= period-period/10
 }
 
-// WithGapLimit returns a context that limits to d how long a reader stays out to leave a gap for
-// writers of older dmutex versions. After that only an actual writer keeps the reader out. A gap
-// should never make a reader give up, since there may be no writer to use it.
+// WithGapLimit returns a context with which a reader waits at most d to leave a gap for writers of
+// older dmutex versions. After d, only an actual writer keeps the reader out. Without this limit, a
+// reader could give up because of a gap that no writer uses.
 func WithGapLimit(ctx context.Context, d time.Duration) context.Context {
 	return context.WithValue(ctx, gapLimitKey{}, time.Now().Add(d))
 }

@@ -24,7 +24,7 @@ func watchWriters(path string) (w writerWatch, ok bool) {
 // sawWriteAttempt reports whether a process has closed the file since the last call, after opening
 // it for writing.
 func (w writerWatch) sawWriteAttempt() bool {
-	var events [1024]byte // the kernel merges equal events
+	var events [1024]byte // enough, since the kernel merges identical events
 	n, _ := unix.Read(int(w), events[:])
 	return n > 0
 }

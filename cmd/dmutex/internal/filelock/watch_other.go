@@ -2,7 +2,7 @@
 
 package filelock
 
-// writerWatch exists only on Linux.
+// writerWatch is a stub: watching a file for writers works only on Linux.
 type writerWatch struct{}
 
 func watchWriters(string) (w writerWatch, ok bool) { return w, false }

@@ -40,12 +40,14 @@ func monotonicNow() time.Duration {
 	return time.Duration(now.Nano())
 }
 
-// startGuard starts a guard in a process group of its own, out of reach of the terminal. If
-// sameSession is set, this process can join that group. It returns nil if no guard can be started.
+// startGuard starts a guard in its own process group, where the terminal's signals don't reach it.
+// If sameSession is set, the guard stays in this process's session, so that this process can join
+// the guard's group. startGuard returns nil if no guard can be started.
 func startGuard(sameSession bool) *guard {
 	self, err := os.Executable()
 	if runtime.GOOS == "linux" {
-		// This path is right even if another version was installed meanwhile.
+		// /proc/self/exe names the running binary, even if another version has been installed since
+		// this process started.
 		self, err = "/proc/self/exe", nil
 	}
 	if err != nil {
@@ -95,7 +97,9 @@ func Guard(args []string) bool {
 	if len(args) != 2 || args[1] != guardArg {
 		return false
 	}
-	signal.Ignore(Signals()...) // a service manager or pkill may signal every process of dmutex
+	// Ignore signals, so that the guard survives if a service manager or pkill signals every dmutex
+	// process.
+	signal.Ignore(Signals()...)
 	signal.Ignore(syscall.SIGTTIN, syscall.SIGTTOU)
 	var last guardMessage
 	for orders := bufio.NewReader(os.Stdin); ; {
@@ -112,8 +116,9 @@ func Guard(args []string) bool {
 			if last.Tree != nil {
 				last.Tree.Parent = 0
 				last.Tree.kill()
-				// Scan several times. The job is recognized by an environment variable, and a
-				// process shows no environment during an exec.
+				// If the job was still starting, repeat the kill several times. A scan recognizes a
+				// starting job only by an environment variable, and misses a process in the middle
+				// of an exec, which shows no environment.
 				for wait := 10 * time.Millisecond; last.Tree.Starting && wait < time.Second; wait *= 2 {
 					time.Sleep(wait)
 					last.Tree.kill()
@@ -147,8 +152,9 @@ const scanInterval = 500 * time.Millisecond
 // isGuard reports whether p is the guard of a dmutex.
 func isGuard(p process) bool { return slices.Equal(argumentsOf(p.PID), []string{"dmutex", guardArg}) }
 
-// stdinReadableBefore reports whether standard input becomes readable before the deadline. Pending
-// input counts even if this process runs only after the deadline.
+// stdinReadableBefore reports whether standard input becomes readable before the deadline. If this
+// process is not scheduled until after the deadline, it still reports true for input that is
+// waiting then.
 func stdinReadableBefore(deadline time.Duration) bool {
 	for {
 		left := min(max(deadline-monotonicNow(), 0), time.Minute)

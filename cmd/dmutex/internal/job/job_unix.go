@@ -13,14 +13,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Job is a running command and the processes that it starts. Its methods are for one goroutine.
-// Those that send signals return the processes that this user may not signal.
+// Job is a running command and the processes that it starts. Its methods must be called from one
+// goroutine. The methods that send signals return the processes that this user may not signal.
 //
 // The job and dmutex are always in different process groups. So a signal for a group reaches the
 // job only once, and the terminal never stops dmutex alone. Usually the job gets a new group, and
-// the terminal with it. But only one group can have the terminal. If other programs in dmutex's
-// group may need it, such as a pager, the job stays in that group and dmutex moves to the guard's.
-// It moves back if the command makes a group of its own, which the terminal's signals would miss.
+// that group gets the terminal.
+//
+// But only one group can have the terminal, and other programs in dmutex's original group, such as
+// a pager, may need it. In that case the job stays in the original group, and dmutex moves to the
+// guard's group. If the command later creates its own group, the terminal's signals no longer reach
+// the command, so dmutex moves back to the original group.
 type Job struct {
 	// Ended receives the end of the command, once. Other processes of the job may still run.
 	Ended <-chan End
@@ -44,13 +47,17 @@ type Job struct {
 	guard *guard
 
 	// Resume resets these.
-	resumedByFg bool  // the command stopped in the shared process group, which fg continues
+	// resumedByFg is true if the command stopped while in the shared process group. The shell's fg
+	// resumes that whole group, including the command.
+	resumedByFg bool
+
 	stoppedPIDs []int // the processes that dmutex has stopped
 
 	deadline time.Duration // the deadline that was last sent to the guard
 }
 
-// afterFork lets tests interrupt Start when the command runs and the guard does not know its PID.
+// afterFork is a hook for tests. Start calls it after starting the command, and before sending the
+// command's PID to the guard.
 var afterFork = func() {}
 
 // Start runs a command with this process's stdin, stdout and stderr. A guard (watchdog) process
@@ -78,8 +85,8 @@ func Start(path string, args, env []string, until time.Time) (*Job, error) {
 	// does not overwrite an outer dmutex's variable.
 	j.tree.Mark = fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonicNow())
 	env = append(slices.Clip(env), j.tree.Mark)
-	// Arm the guard process before forking, since this process may be killed or stopped before it
-	// can send the command's PID.
+	// Arm the guard process before forking, since dmutex may be killed or stopped before it can
+	// send the command's PID to the guard.
 	j.tree.Starting = true
 	j.KillAt(until)
 	attr := &syscall.ProcAttr{Env: env, Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Setpgid: !share}}
@@ -114,7 +121,8 @@ func Start(path string, args, env []string, until time.Time) (*Job, error) {
 }
 
 // watchForNewProcessGroup closes moved when pid becomes the leader of its own process group. It
-// polls, since no signal reports that. Most programs that create a group do so at once.
+// polls, since no signal reports a change of group. It polls fastest at first, since most programs
+// that create a group do so right after they start.
 func watchForNewProcessGroup(pid int, moved chan<- struct{}) {
 	for wait := time.Millisecond; ; wait = min(wait+wait/2, 250*time.Millisecond) {
 		time.Sleep(wait)
@@ -135,8 +143,9 @@ func (j *Job) Follow() {
 	}
 	j.joinSharedGroup()
 	j.tree.Group, j.group = j.tree.Command, j.tree.Command
-	// In a pipeline, keep the terminal and relay its signals, since a pager may need the terminal.
-	// Otherwise the job can have it: a script that only waits for dmutex needs no terminal.
+	// In a pipeline, leave the terminal with the shared process group, since a pager may need it,
+	// and relay the terminal's signals to the job. Outside a pipeline, give the terminal to the
+	// job: a script that only waits for dmutex needs no terminal.
 	j.relaysSignals = inPipeline()
 	if !j.relaysSignals && j.tty.inForeground() {
 		j.Resume()
@@ -148,7 +157,9 @@ func (j *Job) sharesProcessGroup() bool { return j.group == j.originalGroup }
 
 func (j *Job) leaveSharedGroup() {
 	if j.sharesProcessGroup() && j.tree.Command != 0 {
-		_ = syscall.Setpgid(0, j.guard.pid) // if the guard is gone, the job gets some signals twice
+		// Join the guard's process group. If that fails because the guard is gone, this process
+		// stays in the job's group, and the job gets some signals twice.
+		_ = syscall.Setpgid(0, j.guard.pid)
 	}
 }
 
@@ -211,7 +222,8 @@ func (j *Job) outsideGroup(p process) bool { return p.group != j.group && p.PID 
 func (j *Job) Stop() (denied []Process) {
 	all := j.tree.scan()
 	denied = j.tree.sendSignal(all, syscall.SIGTERM)
-	j.tree.sendSignal(all, syscall.SIGCONT) // a stopped process could not react
+	// Also resume the processes, since a stopped process can't handle SIGTERM.
+	j.tree.sendSignal(all, syscall.SIGCONT)
 	return denied
 }
 
@@ -272,18 +284,18 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 	command, stopped := j.stoppedCommand()
 	j.resumedByFg = j.sharesProcessGroup() && (!stopped || command.group == j.originalGroup)
 	if canListProcesses() && !stopped {
-		return // it was continued or killed meanwhile
+		return // the command was resumed or killed in the meantime
 	}
-	// Ignore SIGCONT: Resume will continue the job, and continuing it twice could undo the next
-	// Ctrl-Z.
+	// Ignore SIGCONT, so that it is not passed on to the job. Resume will send the job a SIGCONT,
+	// and a second one could undo the user's next Ctrl-Z.
 	defer ignoreSignal(syscall.SIGCONT, signals)()
 	if j.sharesProcessGroup() {
 		// Ignore SIGTSTP. This process is about to join the job's group, where it would get a copy
 		// of each Ctrl-Z.
 		defer ignoreSignal(syscall.SIGTSTP, signals)()
 		j.joinSharedGroup()
-		// Stop only if the command is still stopped. The rest of the process group was stopped by
-		// the terminal, so the shell may continue it at any moment.
+		// Stop this process only if the command is still stopped. The terminal has already stopped
+		// the rest of the process group, so the shell may resume the group at any moment.
 		stopSelfIf(func() bool {
 			_, stopped := j.stoppedCommand()
 			return stopped
@@ -352,12 +364,12 @@ func (j *Job) awaitNestedDmutexStop() {
 	}
 }
 
-// Resume continues the command's process group and the processes that dmutex has stopped. If dmutex
-// has the terminal, Resume gives it to the job.
+// Resume sends SIGCONT to the command's process group and to the processes that dmutex has stopped.
+// If dmutex has the terminal, Resume gives the terminal to the job.
 //
-// It skips the processes that get their SIGCONT from fg or from a nested dmutex. The user may have
-// typed Ctrl-Z again since then. A second SIGCONT would undo that for only a part of the pipeline,
-// and the shell would hang.
+// Resume skips the processes that get their SIGCONT from fg or from a nested dmutex, because the
+// user may have typed Ctrl-Z again after that SIGCONT. A second SIGCONT would then resume only a
+// part of the pipeline, and the shell would hang.
 func (j *Job) Resume() {
 	afterFg := j.resumedByFg && j.HasTerminal()
 	// Scan before handing over the terminal. Otherwise the SIGCONT below would discard a Ctrl-Z
@@ -383,11 +395,14 @@ func (j *Job) Relays() bool { return j.relaysSignals && j.tty.inForeground() }
 // processes keep running.
 func (j *Job) Leave() { j.guard.send(guardMessage{}) }
 
-// Interrupt ends this process with SIGINT, after Ctrl-C has ended the command. A script that called
-// dmutex ends only if it gets the signal too, and sees its child die of it.
+// Interrupt ends this process with SIGINT, after Ctrl-C has ended the command. A plain exit would
+// not end a script that called dmutex: the script ends only if it gets SIGINT itself and also sees
+// dmutex die of SIGINT.
 func (j *Job) Interrupt() {
 	if j.sharesProcessGroup() || j.relaysSignals {
-		Interrupt() // the terminal has sent the signal to the rest of the group
+		// Interrupt only this process: the terminal has already sent SIGINT to the rest of the
+		// group.
+		Interrupt()
 		return
 	}
 	dieOfSIGINT(0)
@@ -400,6 +415,7 @@ func dieOfSIGINT(pid int) {
 	signal.Reset(syscall.SIGINT)
 	_ = syscall.Kill(pid, syscall.SIGINT)
 	awaitSignalDelivery()
-	// Another thread may have taken the signal, and be about to end the process.
+	// Don't return yet: another thread may have received the signal, and be about to end the
+	// process.
 	time.Sleep(time.Second)
 }

@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// Job is a running command and the processes that it starts: a job object of Windows. Its methods
-// are for one goroutine.
+// Job is a running command and the processes that it starts, held in a Windows job object. Its
+// methods must be called from one goroutine.
 //
-// There is one signal, Ctrl-Break, which only programs on the same console get.
+// The only signal that can be sent is Ctrl-Break, and it reaches only programs on the same console.
 type Job struct {
 	Ended   <-chan End
 	Stopped <-chan syscall.Signal // never receives a value
@@ -24,7 +24,7 @@ type Job struct {
 	group  uint32
 }
 
-// Start runs a command with the files of this process. The error is a *NotRun.
+// Start starts a command with this process's stdin, stdout and stderr. Any error is a *NotRun.
 func Start(path string, args, env []string, _ time.Time) (*Job, error) {
 	object, err := windows.CreateJobObject(nil, nil)
 	if err != nil {
@@ -129,10 +129,10 @@ func (j *Job) Relays() bool { return false }
 // HasTerminal returns false: all programs on a console get what is typed.
 func (j *Job) HasTerminal() bool { return false }
 
-// Interrupt does nothing: all programs on a console get Ctrl-C.
+// Interrupt does nothing, since Windows already sends Ctrl-C to all programs on the console.
 func Interrupt() {}
 
-// Interrupt does nothing: all programs on a console get Ctrl-C.
+// Interrupt does nothing, since Windows already sends Ctrl-C to all programs on the console.
 func (j *Job) Interrupt() {}
 
 // Leave lets the processes that the command has left behind live on.
@@ -147,5 +147,6 @@ func Continues(os.Signal) bool { return false }
 // OutlivePipes does nothing: a write to a closed pipe only fails.
 func OutlivePipes() {}
 
-// Guard returns false: Windows itself kills a job whose parent has ended.
+// Guard returns false. No guard process is needed, since Windows itself kills a job whose parent
+// has ended.
 func Guard([]string) bool { return false }

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// adoptOrphans makes this process the parent of each descendant whose own parent ends. No process
-// of the job can then leave the tree below this one.
+// adoptOrphans makes this process the parent of each descendant whose own parent ends. So every
+// process of the job remains a descendant of this process.
 func adoptOrphans() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
 // canListProcesses reports whether /proc is mounted, and belongs to this PID namespace. Another
@@ -38,7 +38,8 @@ func listProcesses() (all []process) {
 
 func readProcess(pid int) (p process, ok bool) {
 	stat, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	// The program's name is in parentheses, and can contain any character.
+	// The program's name is in parentheses. Search for the last ')', since the name can contain any
+	// character.
 	open, end := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
 	if err != nil || open < 0 || end < open {
 		return p, false

@@ -2,7 +2,8 @@
 
 package job
 
-// On these systems a job is its process group.
+// On these systems dmutex can't list processes, so a job consists only of its process group, and
+// the functions below are stubs.
 
 func adoptOrphans()              {}
 func canListProcesses() bool     { return false }

@@ -101,7 +101,8 @@ func TestGuardKillsAJobThatStartsAfterTheLockHasEnded(t *testing.T) {
 	defer g.pipe.Close()
 	mark := fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonicNow())
 	g.send(guardMessage{Tree: &processTree{Starting: true, Mark: mark}, Deadline: monotonicNow()})
-	// The first process's death shows that the guard has acted.
+	// Start two processes in turn. The first one's death shows that the guard has acted on the
+	// deadline, so the second is sure to start after that.
 	for _, which := range []string{"first", "second"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()

@@ -8,12 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stopSelfIf stops this process if needed reports true, and returns when it is continued. The
-// caller must be ignoring SIGTSTP.
+// stopSelfIf stops this process if needed() returns true, and returns when the process is resumed.
+// The caller must be ignoring SIGTSTP.
 //
-// A SIGCONT that arrives after needed was called cancels the stop, however late this process runs.
-// To achieve that, stopSelfIf sends the stop signal first, and keeps it blocked while it calls
-// needed: SIGCONT discards pending stop signals. It uses SIGTSTP, since SIGSTOP can't be blocked.
+// A SIGCONT that arrives after the call of needed() cancels the stop, however late this process is
+// scheduled. To achieve that, stopSelfIf blocks the stop signal, sends it, and only then calls
+// needed(). The signal stays pending, and a SIGCONT discards pending stop signals. The signal is
+// SIGTSTP, since SIGSTOP can't be blocked.
 func stopSelfIf(needed func() bool) {
 	ignoring, err := swapSigaction(unix.SIGTSTP, sigaction{})
 	if err != nil {
@@ -25,7 +26,7 @@ func stopSelfIf(needed func() bool) {
 	restore := func() { _, _ = swapSigaction(unix.SIGTSTP, ignoring) }
 	defer restore()
 
-	// None of these calls fails with valid arguments.
+	// Ignore errors below, since these calls can't fail with valid arguments.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var stop, before unix.Sigset_t
@@ -43,8 +44,9 @@ func stopSelfIf(needed func() bool) {
 // action.
 type sigaction [8]uint64
 
-// swapSigaction sets what a signal does. Package signal can't go back to the default action of
-// SIGTSTP. It fails on MIPS, which has larger sets of signals.
+// swapSigaction sets the action of a signal, and returns the previous action. It uses a raw system
+// call, since package signal can't restore the default action of SIGTSTP. swapSigaction fails on
+// MIPS, whose signal sets are larger.
 func swapSigaction(s unix.Signal, next sigaction) (previous sigaction, err error) {
 	const setSize = 8
 	_, _, errno := unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(s),

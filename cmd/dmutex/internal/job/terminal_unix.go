@@ -32,8 +32,8 @@ func (t *terminal) foregroundGroup() int {
 	return group
 }
 
-// inForeground reports whether this process is in the foreground. A group that was made outside of
-// this process's container has the number 0 here, and does not count.
+// inForeground reports whether this process is in the terminal's foreground group. It reports false
+// if that group's ID is 0, since every group created outside this process's container appears as 0.
 func (t *terminal) inForeground() bool {
 	return t.foregroundGroup() != 0 && t.foregroundGroup() == unix.Getpgrp()
 }
@@ -64,10 +64,10 @@ func othersMayNeedTerminal() bool {
 	return inPipeline()
 }
 
-// inPipeline reports whether a standard file of this process is a pipe.
+// inPipeline reports whether this process's stdin, stdout or stderr is a pipe.
 func inPipeline() bool {
 	for _, f := range []*os.File{os.Stdin, os.Stdout, os.Stderr} {
-		// The pipelines of ksh are made of sockets.
+		// Count a socket as a pipe, since ksh connects its pipelines with sockets.
 		if info, err := f.Stat(); err == nil && info.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0 {
 			return true
 		}

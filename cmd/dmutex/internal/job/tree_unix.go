@@ -14,7 +14,10 @@ type process struct {
 	parent, group int
 	started       int64 // the start time, to detect a reused PID
 	stopped       bool
-	inStopHandler bool // it is handling a stop signal of the terminal; known on Linux only
+
+	// inStopHandler is true if the process is running its handler for SIGTSTP, SIGTTIN or SIGTTOU.
+	// It is set only on Linux.
+	inStopHandler bool
 }
 
 // processTree finds the processes of a job: the command, its process group, and all their
@@ -78,7 +81,9 @@ func (t *processTree) scan() (found []process) {
 // the processes that this user may not signal.
 func (t *processTree) sendSignal(to []process, s syscall.Signal) (denied []Process) {
 	if t.Group != 0 {
-		_ = syscall.Kill(-t.Group, s) // succeeds if any one member gets it, so each is tested below
+		// Signalling a group succeeds if any one member gets the signal. So the loop below checks
+		// the permission for each member separately.
+		_ = syscall.Kill(-t.Group, s)
 	}
 	for _, p := range to {
 		own := s

@@ -16,8 +16,9 @@ var helperReapDelay = 200 * time.Millisecond
 // waitChild waits until the command or an adopted process ends or stops, and returns its PID.
 //
 // Meanwhile a backend's client may start a helper process to renew its credentials. The client
-// fails if someone else reaps that helper, so waitChild gives the client time to do so. It
-// recognizes helpers by their process group: they are in this process's group, and the job is not.
+// would fail if waitChild reaped that helper, so waitChild first gives the client time to reap the
+// helper itself. waitChild recognizes helpers by their process group: they are in this process's
+// group, and the job is not.
 func waitChild(command int, status *syscall.WaitStatus) (int, error) {
 	for {
 		pid, err := peekChild(unix.P_ALL, 0, unix.WEXITED|unix.WSTOPPED)
@@ -31,7 +32,8 @@ func waitChild(command int, status *syscall.WaitStatus) (int, error) {
 				}
 			}
 		}
-		// The child may have been waited for, or continued, since the peek.
+		// Use WNOHANG, so that Wait4 doesn't block if the child has been reaped or resumed since
+		// peekChild saw it.
 		if got, _ := syscall.Wait4(pid, status, syscall.WUNTRACED|syscall.WNOHANG, nil); got == pid {
 			return pid, nil
 		}
@@ -46,7 +48,8 @@ func awaitSignalDelivery() {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var some, before unix.Sigset_t
-	some.Val[0] = 1 << (unix.SIGURG - 1) // Go never blocks it, so the mask does change
+	// Use SIGURG, which Go never blocks, so that blocking it really changes the signal mask.
+	some.Val[0] = 1 << (unix.SIGURG - 1)
 	if unix.PthreadSigmask(unix.SIG_BLOCK, &some, &before) == nil {
 		_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
 	}
@@ -56,7 +59,8 @@ func awaitSignalDelivery() {
 func peekChild(kind, id, options int) (pid int, err error) {
 	var info unix.Siginfo
 	err = unix.Waitid(kind, id, &info, options|unix.WNOWAIT, nil)
-	// Package unix leaves out the union of siginfo_t, which begins with the PID.
+	// Read the PID through a cast. It is at the start of the union in siginfo_t, which unix.Siginfo
+	// does not expose.
 	child := (*struct {
 		_   [3]int32
 		_   [0]uintptr // the union's alignment

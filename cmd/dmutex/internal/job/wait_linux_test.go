@@ -17,7 +17,8 @@ func TestReaperLeavesCredentialHelpersAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func(usual time.Duration) { helperReapDelay = usual }(helperReapDelay)
-	// A loaded machine may stall a helper's goroutine for longer than usual.
+	// Raise the delay, since a loaded machine may stall the goroutine that waits for a helper for
+	// longer than the default.
 	helperReapDelay = time.Minute
 	ended := make(chan End, 1)
 	var reaper sync.WaitGroup

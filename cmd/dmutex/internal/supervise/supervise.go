@@ -19,8 +19,9 @@ const (
 	// has to poll, since no signal reports that.
 	exitPollInterval = 10 * time.Millisecond
 
-	// lockCheckInterval is how often Run calls Lock.Until. One timer is not enough: timers pause
-	// while the machine is suspended, and Lock.Until does not.
+	// lockCheckInterval is the longest time between Run's calls of Lock.Until. A single timer set
+	// to the lock's expiry could fire too late: timers pause while the machine is suspended, but
+	// Lock.Until accounts for that time.
 	lockCheckInterval = time.Second
 
 	// lingerTime is how long the remaining processes of a failed job may take to end by themselves.
@@ -153,13 +154,16 @@ func (s *supervisor) shouldGiveUp() bool {
 	return !s.killedAt.IsZero() && time.Since(s.killedAt) > killedExitTimeout && (s.expiring || s.signalledAfterEnd)
 }
 
-// enforceDeadlines stops the job if the time has come, and returns when to check again.
+// enforceDeadlines stops or kills the job if one of its deadlines has been reached, and returns the
+// time until the next check.
 func (s *supervisor) enforceDeadlines() time.Duration {
 	until := s.lock.Until()
 	left := time.Until(until) - killMargin
 	switch {
 	case !s.guardDeadline.IsZero() && time.Now().After(s.guardDeadline):
-		left = 0 // the guard kills the job, even if a renewal has succeeded just now
+		// The guard's deadline has passed, so the guard kills the job. Treat the lock as ended,
+		// even if a renewal has just succeeded.
+		left = 0
 	case until.Sub(s.guardDeadline) > killMargin: // the lock was renewed
 		// Cap the grace period at half of the time left, since a lock handed over by another holder
 		// begins with a short term.

@@ -10,7 +10,7 @@ import (
 )
 
 // durationUnits contains the units that Go, sleep, timeout and systemd accept. It omits months and
-// years, which have no fixed length. systemd reads M as months.
+// years, which have no fixed length. It also omits M, which means months to systemd.
 var durationUnits = map[string]time.Duration{
 	"ns": time.Nanosecond, "us": time.Microsecond, "usec": time.Microsecond, "ms": time.Millisecond, "msec": time.Millisecond,
 	"s": time.Second, "sec": time.Second, "secs": time.Second, "second": time.Second, "seconds": time.Second,
@@ -43,7 +43,9 @@ func ParseDuration(s string) (time.Duration, error) {
 		if unit == 0 {
 			return 0, errors.New("write a time like 30 (seconds), 0.5, 90s, 5min, 1h30m or 1d")
 		}
-		n, _ := strconv.ParseFloat(part[1], 64) // infinite if it is out of range
+		// Ignore the error: a number that is out of range parses as infinity, which the next line
+		// rejects.
+		n, _ := strconv.ParseFloat(part[1], 64)
 		if total += n * float64(unit); total >= math.MaxInt64 {
 			return 0, errors.New("the time is too long")
 		}

@@ -80,8 +80,8 @@ func (c *call) send(ctx context.Context) {
 	c.answered = time.Now()
 }
 
-// sendBatch sends an Acquire as a batch, and reports whether the backend took it. Afterwards it
-// clears the slice, as a caller that uses it again would.
+// sendBatch sends an Acquire as a batch of one, and reports whether the backend supports that.
+// Afterwards it clears the slice of leases, to imitate a caller that reuses the slice.
 func (c *call) sendBatch(ctx context.Context) bool {
 	wants := []backend.Lease{c.lease}
 	defer clear(wants)

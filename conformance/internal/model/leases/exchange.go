@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// sendWithRetries makes the call of a step, and stops the sequence at a fault.
+// sendWithRetries makes a step's call, and retries transient faults. Others stop the sequence.
 func (p *player) sendWithRetries(s Step, c *call) {
 	p.retryTransient(func() *model.Fault { return p.repeat(s, c) })
 }
@@ -52,7 +52,7 @@ func (p *player) callWithSameContext(template call, times int) *model.Fault {
 	ctx, cancel := model.CallContext(p.ctx)
 	defer cancel()
 	var receipt backend.Receipt
-	var promised time.Time // how long the key was promised to the caller of a Release
+	var promised time.Time // for a Release: until when the key was promised to its caller
 	if template.verb == releaseVerb {
 		ctx, receipt = backend.WithReceipt(ctx)
 		if !template.subject.revoked {
@@ -105,9 +105,9 @@ func (p *player) declinesTerm(c *call) bool {
 	return failed && (!c.subject.granted || c.lease.TTL != p.ownerOf(c.subject).lease.TTL)
 }
 
-// giveUp stops the sequence after a call whose outcome is unknown, and retries that call. It
-// returns a fault only if the call keeps failing while most of its term is left, and the store is
-// neither out of service nor full.
+// giveUp stops the sequence after a call whose outcome is unknown. It then retries that call, to
+// see whether the error persists. It returns a fault only if the call keeps failing while most of
+// its TTL is left, and the store is neither unavailable nor full.
 func (p *player) giveUp(ctx context.Context, failed call) *model.Fault {
 	p.stopped = true
 	hasTerm := slices.Contains([]verb{acquireVerb, renewVerb, transferVerb, parkVerb}, failed.verb)

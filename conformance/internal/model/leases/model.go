@@ -14,10 +14,10 @@ import (
 // Limits are the ways in which a correct backend may differ from another.
 type Limits struct {
 	Unfenced bool // tokens are zero, or mean nothing
-	Endless  bool // a lease may outlast its term by any time
+	Endless  bool // there is no limit on how long a key may stay locked after its term
 
-	// Late is how long a key may stay locked after its lease expires, if the TTL is at most Term.
-	// Longer leases have no bound: the contract allows any delay, and the harness covers only Term.
+	// Late is how long a key may stay locked after a lease with a TTL of at most Term expires. For
+	// longer TTLs, neither the contract nor the harness limits that delay.
 	Term, Late time.Duration
 }
 
@@ -44,7 +44,7 @@ type hold struct {
 	lost    bool // the key is not the owner's, although it may still be locked
 	freed   bool // the owner's own Release freed the key
 
-	// The token is in this range. A Renew that asserts a larger token need not change it.
+	// Only the token's range is known, since a Renew with a larger token may or may not raise it.
 	minToken, maxToken backend.Token
 	firstToken         backend.Token // the hold's first token, which a park may keep
 
@@ -57,11 +57,11 @@ type hold struct {
 
 func (h *hold) promisedUntil() time.Time { return later(h.termEnd, h.parkEnd) }
 
-// These report whether h must have locked the key throughout c, and whether it may have.
+// These report whether h certainly locked the key throughout call c, or possibly locked it.
 func (h *hold) surelyLocksKeyDuring(c *call) bool { return c.answered.Before(h.promisedUntil()) }
 func (h *hold) mayLockKeyDuring(c *call) bool     { return c.asked.Before(h.expiresBy) }
 
-// These report whether h must have been the holder throughout c, and whether it may have.
+// These report whether h was certainly the holder throughout call c, or possibly the holder.
 func (h *hold) surelyOwnsKeyDuring(c *call) bool { return h.surelyLocksKeyDuring(c) && !h.revoked }
 func (h *hold) mayOwnKeyDuring(c *call) bool     { return h.mayLockKeyDuring(c) && !h.revoked && !h.lost }
 
@@ -78,14 +78,14 @@ func (h *hold) end() {
 	h.expiresBy = time.Time{}
 }
 
-// keyState is the model of one key. Its methods judge a call and, if it has no fault, apply it.
+// keyState is the model of one key. Its methods check a call's answer, and apply it if correct.
 type keyState struct {
 	Limits
 	holds        []*hold
 	longestAsked time.Duration // the longest term or park in any call
 }
 
-// judge returns the fault of a call whose answer is definite, or nil.
+// judge checks a call whose outcome is known, and returns the rule violation, or nil.
 func (s *keyState) judge(c *call) *model.Fault {
 	s.longestAsked = max(s.longestAsked, c.lease.TTL, c.park)
 	if f := s.judgeError(c); f != nil {
@@ -204,8 +204,8 @@ func (s *keyState) applyGrant(h *hold, c *call, until time.Time) {
 	s.allowNewTerm(h, c)
 }
 
-// allowNewTerm notes that c may have restarted the term of h. A backend that never shortens a term
-// may use the longest term that h has had.
+// allowNewTerm records that call c may have restarted the term of hold h. It allows for the longest
+// term that h has had, since some backends never shorten a term.
 func (s *keyState) allowNewTerm(h *hold, c *call) {
 	h.longestTerm = max(h.longestTerm, c.lease.TTL)
 	s.extendExpiryBound(h, c, h.longestTerm)
@@ -249,7 +249,7 @@ func (s *keyState) judgeToken(c *call) *model.Fault {
 	switch {
 	case got.Token < max(floor, 1):
 		return model.Provenf(model.Tokens, "the token is %d, want at least %d", got.Token, max(floor, 1))
-	case got.Token < h.minToken: // a layer may forget a token when its lease runs out
+	case got.Token < h.minToken: // a stall excuses this: layers may forget expired leases' tokens
 		return model.Faultf(model.Tokens, "the token is %d, want at least %d", got.Token, h.minToken)
 	case got.Token <= others:
 		return model.Provenf(model.Tokens, "the token is %d, want more than the %d of an earlier hold", got.Token, others)
@@ -277,8 +277,8 @@ func (s *keyState) judgeRefusal(c *call) *model.Fault {
 	return nil
 }
 
-// judgeRefusalFields checks the lease that comes with ErrHeld. Each field may be zero, or as in the
-// call.
+// judgeRefusalFields checks the lease that is returned with ErrHeld. It accepts any field that is
+// zero, or has the same value as in the request.
 func (s *keyState) judgeRefusalFields(c *call) *model.Fault {
 	want, got := c.lease, c.got
 	if h := s.findLeakedOwner(got.Key+got.Owner+got.Ticket, c.subject); h != nil {
@@ -312,8 +312,8 @@ func (s *keyState) mayBeTokenOf(h *hold, token backend.Token) bool {
 	return s.Unfenced || token == 0 || h.firstToken <= token && token <= h.maxToken
 }
 
-// judgeHolderOnlyCall checks the answer of a call that succeeds for the holder, and is ErrLost for
-// others.
+// judgeHolderOnlyCall checks the answer of a call that must succeed for the holder, and return
+// ErrLost for any other owner.
 func judgeHolderOnlyCall(c *call) *model.Fault {
 	h := c.subject
 	switch {
@@ -336,7 +336,7 @@ func (s *keyState) judgeRenew(c *call) *model.Fault {
 		s.allowNewTerm(h, c)
 	}
 	if c.err == nil {
-		if !c.answered.Before(h.validUntil) { // a layer may forget the token and use the caller's
+		if !c.answered.Before(h.validUntil) { // after expiry, a layer may adopt the caller's token
 			h.minToken = min(h.minToken, c.lease.Token)
 		}
 		h.termEnd = c.leaseWithStart().Until() // a shorter term may replace a longer one
@@ -346,7 +346,7 @@ func (s *keyState) judgeRenew(c *call) *model.Fault {
 	return nil
 }
 
-// applyUnknownRenew applies a Renew whose outcome is unknown, and which has asserted no new token.
+// applyUnknownRenew records a Renew with an unknown outcome. c must not assert a new token.
 func (s *keyState) applyUnknownRenew(c *call) {
 	h := c.subject
 	s.longestAsked = max(s.longestAsked, c.lease.TTL)
@@ -366,7 +366,7 @@ func (s *keyState) judgeRelease(c *call) *model.Fault {
 		}
 	}
 	switch {
-	case h.revoked && c.lease.Token != 0: // the key stays locked
+	case h.revoked && c.lease.Token != 0: // releasing a revoked hold leaves the key locked
 	case h.revoked, c.err != nil && !mayHaveFreed:
 		h.lose()
 	default:

@@ -26,7 +26,7 @@ func (s *keyState) judgePark(c *call) *model.Fault {
 func (s *keyState) judgeTransfer(c *call) *model.Fault {
 	from, to := c.from, c.subject
 	source := from
-	if to.granted { // the call is repeated
+	if to.granted { // a repeated Transfer: the new owner already has the key
 		source = to
 	}
 	// On a store without a clock, a term may be over for one client and not yet for the other. So
@@ -34,7 +34,7 @@ func (s *keyState) judgeTransfer(c *call) *model.Fault {
 	switch {
 	case c.err != nil && source.surelyOwnsKeyDuring(c):
 		return model.Faultf(model.Validity, "%s holds the key, want a grant", source.name)
-	case c.err != nil && from.mayLockKeyDuring(c): // some nodes of a quorum may have transferred
+	case c.err != nil && from.mayLockKeyDuring(c): // a quorum may have transferred on some nodes
 		to.lose()
 		s.allowNewTerm(to, c)
 		return nil
@@ -70,7 +70,7 @@ func (s *keyState) judgeRevoke(c *call) *model.Fault {
 	return nil
 }
 
-// judgeInspect returns only transient faults, since Inspect's answer may be out of date.
+// judgeInspect checks Inspect's answer, which may be stale: a fault counts only if it persists.
 func (s *keyState) judgeInspect(c *call) *model.Fault {
 	seen := c.inspection
 	h := s.find(func(h *hold) bool { return h.surelyLocksKeyDuring(c) })

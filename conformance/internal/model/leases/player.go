@@ -29,7 +29,7 @@ type Config struct {
 type owner struct {
 	*hold
 	client  Client
-	lease   backend.Lease // the last grant or renewal, or else the attempt
+	lease   backend.Lease // the lease last granted or renewed, or else the lease that was requested
 	retired bool          // the owner must not call Acquire again
 }
 
@@ -47,7 +47,7 @@ type player struct {
 	stopped     bool // set after a fault, or a call with an unknown outcome
 }
 
-// Play plays the steps on a new key, and releases what they have left.
+// Play plays the steps on a new key, and then releases any leases that remain.
 func (c Config) Play(ctx context.Context, steps []Step) *model.Log {
 	p := &player{Config: c, ctx: ctx, key: c.KeyPrefix + rand.Text()[:10], log: model.NewLog(), state: keyState{Limits: c.Limits}}
 	for _, s := range steps {
@@ -169,7 +169,7 @@ func (p *player) termOf(o *owner, s Step) time.Duration {
 	return cmp.Or(s.term, o.lease.TTL)
 }
 
-// floor returns the token with which a step calls Acquire.
+// floor returns the lower bound for the token that a step passes to Acquire.
 func (p *player) floor(s Step) backend.Token {
 	if p.Unfenced || s.token == usualToken {
 		return 0
@@ -201,11 +201,11 @@ func (p *player) reacquire(o *owner, s Step) {
 	c := p.newCall(acquireVerb, o, s)
 	c.lease.Token = p.floor(s)
 	c.lease.Shared = false
-	// A repeat keeps its Start, so extend the TTL: a backend may reject a nearly expired lease.
+	// A repeat keeps its Start. If little time is left, raise the TTL, or a backend may reject it.
 	if time.Until(c.lease.Until()) < p.ShortestTerm/2 {
 		c.lease.TTL += time.Since(c.lease.Start).Truncate(time.Millisecond)
 	}
-	// A store may forget a revocation.
+	// Skip a revoked owner near the end of its term, when the store may forget the revocation.
 	forgotten := o.revoked && time.Until(o.promisedUntil()) < stall.PromptCallLimit
 	if c.lease.TTL <= p.LongestTerm && !forgotten {
 		p.sendWithRetries(s, c)
@@ -227,8 +227,8 @@ func (p *player) renew(o *owner, s Step) {
 	p.sendWithRetries(s, c)
 }
 
-// heldToken returns the token for a Renew or Release. A backend must go by the Owner alone, so this
-// may be an outdated token or, if o never had the key, the real holder's token.
+// heldToken returns the token for a Renew or Release. To check that the backend looks only at the
+// Owner, it may return an outdated token or, if o never had the key, the real holder's token.
 func (p *player) heldToken(o *owner, s Step) backend.Token {
 	switch {
 	case s.action == abandon:
@@ -281,7 +281,7 @@ func (p *player) revoke(o *owner, s Step) {
 
 func (p *player) ownerOf(h *hold) *owner { return p.owners[slices.Index(p.state.holds, h)] }
 
-// updateLease gives the caller of c the lease that c has granted or renewed.
+// updateLease stores the lease that call c has granted or renewed as its owner's current lease.
 func (p *player) updateLease(c *call) {
 	switch {
 	case c.err != nil:

@@ -64,8 +64,8 @@ func (r *record) judgeEntry(e cas.Entry) *model.Fault {
 	return nil
 }
 
-// clockReading is the store's clock in the result of a Get, with the local times between which it
-// was read.
+// clockReading is the store's time as one Get reported it, together with the local times at which
+// that Get began and returned.
 type clockReading struct {
 	earliest, latest time.Time
 	asked, answered  time.Time

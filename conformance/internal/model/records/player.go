@@ -71,7 +71,7 @@ func (p *player) play(s Step) {
 	}
 }
 
-// prepareCall chooses the arguments of a step's call, so that a repetition has the same ones.
+// prepareCall fixes the arguments of a step's call in advance, so that a repeat is identical.
 func (p *player) prepareCall(s Step) func(request) *model.Fault {
 	r := p.records[s.key]
 	version := r.chooseVersion(s.version)
@@ -112,8 +112,8 @@ func (p *player) withOneContext(s Step, call func(request) *model.Fault, times i
 	}
 }
 
-// logAnswer logs a call, and reports whether it has an answer to judge. If not, logAnswer stops the
-// sequence, and also returns a fault unless the store is out of service or full.
+// logAnswer logs a call, and reports whether it returned nil or ErrConflict. Any other error stops
+// the sequence, and is returned as a fault unless the store is unavailable or full.
 func (p *player) logAnswer(q request, asked time.Time, question, answer string, err error) (bool, *model.Fault) {
 	if err != nil {
 		answer = fmt.Sprintf("%.300s", err)

@@ -48,7 +48,7 @@ func (p *player) scan(q request) *model.Fault {
 	}
 	asked := time.Now()
 	found := make(map[string]cas.Entry)
-	var mu sync.Mutex // another case judges whether visit is called for one record at a time
+	var mu sync.Mutex // tolerates concurrent visits; another case checks that there are none
 	err := scanner.Scan(q.ctx, p.prefix, func(key string, e cas.Entry) error {
 		mu.Lock()
 		defer mu.Unlock()

@@ -1,7 +1,7 @@
 // Package records compares a cas.Store with a model of its contract: a map from keys to records.
 //
 // A sequence makes one call at a time through two clients, on two keys of its own. It keeps every
-// Entry, and looks at its Data again at the end.
+// Entry that it gets, and checks at the end that the Entry's Data has not changed.
 package records
 
 import (
@@ -25,7 +25,7 @@ const (
 	pause
 )
 
-// versionChoice is the version on which a write depends.
+// versionChoice selects the expected version that a conditional write passes.
 type versionChoice int
 
 const (

@@ -16,8 +16,8 @@ import (
 // maxPadding keeps a record below cas.MaxRecord.
 const maxPadding = cas.MaxRecord - 1000
 
-// newRecordParts returns a unique record in parts, which the caller joins with a token. The record
-// has to be valid, since a store may parse it, and other clients may share the store.
+// newRecordParts returns the parts of a unique record, to be joined with a token between them. The
+// record has to be valid, since the store may parse it, and other clients may read it.
 func newRecordParts(s Step) [][]byte {
 	head := fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":`, rand.Text())
 	tail := "}"
@@ -34,15 +34,15 @@ func newRecordParts(s Step) [][]byte {
 	}
 }
 
-// newRecord returns a record whose token is the current time, so that cleanup spares it for now.
+// newRecord returns a record whose token is the current time, so cleanup won't delete it as old.
 func newRecord(s Step) string {
 	return string(bytes.Join(newRecordParts(s), strconv.AppendInt(nil, time.Now().UnixMicro(), 10)))
 }
 
-// swap calls Swap and checks the result. Like package cas, it never reuses the data afterwards, so
-// a store may keep the slice.
+// swap calls Swap and checks the result. Like package cas, swap never reuses the data slice that it
+// has passed, so a store may keep that slice.
 func (p *player) swap(q request, r *record, version, data string) *model.Fault {
-	const tries = 4 // a store may refuse a write that collides with those of other keys
+	const tries = 4 // retry, since concurrent writes to other keys may make a store refuse this one
 	matches := version == r.version
 	for range tries {
 		asked := time.Now()
@@ -67,7 +67,7 @@ func (p *player) swap(q request, r *record, version, data string) *model.Fault {
 		case !matches && !mayCreate(q.store, r):
 			return nil
 		}
-		// The write may have been sent twice, and conflicted with itself.
+		// Read the record to see if the write succeeded: if sent twice, it conflicts with itself.
 		e, ok, f := p.read(q, r)
 		switch {
 		case !ok:
@@ -110,7 +110,7 @@ func (p *player) swapEntry(q request, r *record, old cas.Entry, s Step) *model.F
 	if ok, f := p.logAnswer(q, asked, question, describeEntry(written), err); !ok {
 		return f
 	}
-	if err != nil { // a store may refuse when in doubt, and a resent write conflicts with itself
+	if err != nil { // read the record: a conflict can be spurious, or caused by a resent write
 		e, ok, f := p.read(q, r)
 		if !ok {
 			return f
@@ -131,7 +131,7 @@ func (p *player) swapEntry(q request, r *record, old cas.Entry, s Step) *model.F
 	return r.write(written.Version, string(written.Data))
 }
 
-// isJoined reports whether data consists of the parts, with the same number between each two.
+// isJoined reports whether data is the parts joined with one decimal number as the separator.
 func isJoined(data []byte, parts [][]byte) bool {
 	rest, _ := bytes.CutPrefix(data, parts[0])
 	number, _, _ := bytes.Cut(rest, parts[1])
@@ -155,7 +155,7 @@ func (p *player) remove(q request, r *record, version string) *model.Fault {
 		return model.Faultf(model.Exclusion, "%s has the version %.40q, want cas.ErrConflict", r.name, r.version)
 	case version == r.version:
 		r.remove()
-		if err != nil { // a resent Delete may conflict with itself
+		if err != nil { // check by reading: a resent Delete may conflict with its first attempt
 			return p.get(q, r)
 		}
 	}

@@ -21,18 +21,18 @@ type plannedLoss struct {
 
 func (f *plannedLoss) markDone() { f.once.Do(func() { close(f.done) }) }
 
-// LoseReply lets the n-th next request that contains match ("" for any) reach
-// the server, throws the reply away and resets the connection: the request was
-// carried out and its sender can't know. The channel closes when it happened.
+// LoseReply drops the reply to the n-th request from now that contains match ("" matches any). The
+// proxy forwards that request, discards the reply and resets the connection, so the client can't
+// know that the server executed the request. The returned channel is closed once the reply is
+// dropped.
 //
-// A request is what a client sends at one time; clients that pipeline send
-// several.
+// Commands that a client sends together, as in a pipeline, count as one request.
 func (p *Proxy) LoseReply(n int, match string) <-chan struct{} {
 	return p.planLoss(&plannedLoss{match: []byte(match), matchesLeft: n})
 }
 
-// LoseRequest resets the connection instead of passing on the n-th next request that contains
-// match. The sender sees the same as with LoseReply, but nothing was carried out.
+// LoseRequest drops the n-th request from now that contains match, and resets its connection. The
+// client sees the same failure as with LoseReply, but the server never executes the request.
 func (p *Proxy) LoseRequest(n int, match string) <-chan struct{} {
 	return p.planLoss(&plannedLoss{match: []byte(match), matchesLeft: n, loseRequest: true})
 }
@@ -76,9 +76,9 @@ type Rates struct {
 	Twice       float64 // carried out, and once more later, on another connection
 
 	// These faults hit Pub/Sub messages. The connection stays open.
-	LosePush  float64 // it does not arrive
-	LatePush  float64 // it arrives later, behind others
-	TwicePush float64 // it arrives, and once more later
+	LosePush  float64 // the message is dropped
+	LatePush  float64 // the message is delayed, so later messages overtake it
+	TwicePush float64 // the message is delivered now, and again later
 }
 
 // Counts records how often each fault occurred.
@@ -125,8 +125,8 @@ func (p *Proxy) pickPushFault() faultKind {
 	return p.pickFault(losePush, p.rates.LosePush, p.rates.LatePush, p.rates.TwicePush)
 }
 
-// pickFault picks a fault at random. shares are the probabilities of first and of the constants
-// that follow it. p.mu must be held.
+// pickFault picks a fault at random, or noFault. shares[i] is the probability of the fault first+i.
+// p.mu must be held.
 func (p *Proxy) pickFault(first faultKind, shares ...float64) faultKind {
 	at := p.rng.Float64()
 	for i, share := range shares {

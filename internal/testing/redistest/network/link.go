@@ -25,7 +25,7 @@ type link struct {
 type chunk struct {
 	requests []request
 	replies  []byte
-	moments  []Moment // the trap events that delivering replies causes
+	moments  []Moment // the events that count towards a Trap when replies is delivered
 	opaque   []byte   // raw data, used instead of the fields above by an opaque proxy
 	due      time.Time
 }
@@ -36,7 +36,7 @@ type forwarder struct {
 	pass func(chunk) bool
 }
 
-// opaqueForwarder carries bytes as they come.
+// opaqueForwarder returns a forwarder that copies raw bytes without parsing them.
 func (l *link) opaqueForwarder(dir int) forwarder {
 	buf := make([]byte, 16<<10)
 	return forwarder{

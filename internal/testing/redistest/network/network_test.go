@@ -113,7 +113,7 @@ func TestProxyRedirectsNewConnections(t *testing.T) {
 	}
 	p.Lead(other.Addr)
 	p.Cut()
-	for incr(t, through) != nil { // the old connection has ended
+	for incr(t, through) != nil { // retry, since the client may still use the cut connection
 		time.Sleep(time.Millisecond)
 	}
 	wantCounterEventually(t, other.Client(), "1")

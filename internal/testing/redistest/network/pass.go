@@ -52,8 +52,8 @@ func (l *link) passRequests(pc chunk) bool {
 	return on && err == nil
 }
 
-// applyRandomFault applies a random fault to a request. It returns false if the connection ends
-// instead of carrying the request.
+// applyRandomFault applies a random fault to r. It returns false if the fault closes the connection
+// instead of forwarding r.
 func (l *link) applyRandomFault(r request) bool {
 	if r.verb == "subscribe" {
 		l.subscribed.Store(true)
@@ -150,7 +150,7 @@ func (l *link) passReplies(pc chunk) bool {
 	return true
 }
 
-// send reports whether everything was written to the client.
+// send writes raw to the client, and reports whether the write succeeded.
 func (l *link) send(raw []byte) bool {
 	l.clientWriteMu.Lock()
 	defer l.clientWriteMu.Unlock()

@@ -1,6 +1,6 @@
-// Package network is the faulty network between clients and one server of the
-// Redis protocol. It knows where a request begins and ends, so it can lose its
-// reply, hold it back while its sender has given up, and deliver it twice.
+// Package network simulates a faulty network between clients and one server of the Redis protocol.
+// Its proxy parses requests, so it can drop a request's reply, delay a request until its sender has
+// given up, or deliver a request twice.
 package network
 
 import (
@@ -49,8 +49,8 @@ type Proxy struct {
 	trap         trap
 }
 
-// New puts a proxy in front of the server at target. Faults of Random are drawn
-// from seed, and counted in counts, which may be nil.
+// New puts a proxy in front of the server at target. seed determines the faults that Random
+// injects. The proxy counts those faults in counts, which may be nil.
 func New(target string, seed uint64, counts *Counts) (*Proxy, error) {
 	if counts == nil {
 		counts = new(Counts)
@@ -89,7 +89,8 @@ func (p *Proxy) start() (*Proxy, error) {
 	return nil, err
 }
 
-// Close ends all connections and waits for what is held back.
+// Close closes all connections, and waits for the proxy's goroutines, including those that hold
+// delayed messages.
 func (p *Proxy) Close() {
 	p.Refuse(true)
 	close(p.closed)
@@ -186,7 +187,8 @@ func (p *Proxy) Cut() {
 	}
 }
 
-// Refuse closes the port to new connections. Those that are open stay.
+// Refuse makes the proxy refuse new connections, or accept them again if on is false. Existing
+// connections stay open.
 func (p *Proxy) Refuse(on bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 func TestEachPushFaultDoesWhatItSays(t *testing.T) {
 	for name, tc := range map[string]struct {
 		set  network.Rates
-		want []string // the messages other than "last", which meets no fault
+		want []string // the expected messages, except "last", which is sent without faults
 	}{
 		"well":  {network.Rates{}, []string{"a", "b"}},
 		"lost":  {network.Rates{LosePush: 1}, nil},

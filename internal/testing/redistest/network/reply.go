@@ -12,7 +12,7 @@ import (
 // an answer, or a push, which nobody asked for.
 type reply struct {
 	raw  []byte
-	push bool // a message of a channel, if the connection has subscribed to one
+	push bool // looks like a Pub/Sub message; that counts only on a subscribed connection
 }
 
 // readReply reads one value.

@@ -14,8 +14,8 @@ type request struct {
 	verb string // the command name in lower case
 }
 
-// mutates reports whether the request is a lock command, which has the same effect if it is sent
-// alone on a new connection.
+// mutates reports whether the request is a command that can change a lock. Such a command does not
+// depend on its connection, so the proxy can replay it alone on a new connection.
 func (r request) mutates() bool {
 	switch r.verb {
 	case "eval", "evalsha", "set", "del", "delex", "delifeq":

@@ -31,7 +31,8 @@ func describeError(err error) string {
 	facts = append(facts, fmt.Sprint("as ",
 		hasErrorType[*redsync.ErrTaken](err), hasErrorType[*redsync.ErrNodeTaken](err), hasErrorType[*redsync.RedisError](err),
 		hasErrorType[redsync.ErrTaken](err), hasErrorType[redsync.ErrNodeTaken](err), hasErrorType[redsync.RedisError](err)))
-	// With several servers, the error's text depends on the order of their replies.
+	// Include the error's text only if there is one server. With several servers, the text depends
+	// on the order of their replies.
 	if len(clients) == 1 {
 		facts = append(facts, err.Error())
 	}

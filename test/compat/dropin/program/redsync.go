@@ -180,7 +180,8 @@ func redsyncCustomPool() {
 
 	conn, _ := pool.Get(ctx)
 	script := redis.NewScript(1, "return redis.call('GET', KEYS[1])", "")
-	// The original's ScriptLoad panics with redigo, so a separate test covers our redigo pool.
+	// Skip ScriptLoad with redigo, where the original redsync panics. A separate test covers our
+	// redigo pool.
 	if *driver != "redigo" {
 		err := conn.ScriptLoad(script)
 		printResult("load", err, script.Hash)

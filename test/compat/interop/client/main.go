@@ -46,7 +46,7 @@ func run(ctx context.Context, mode, key string, urls []string) error {
 	if !known {
 		return fmt.Errorf("no mode is called %q", mode)
 	}
-	o.Quorum.NodeTimeout = 10 * time.Second // no call fails on a busy machine
+	o.Quorum.NodeTimeout = 10 * time.Second // so that no call times out on a busy machine
 	b, err := redis.Open(ctx, &o, urls...)
 	if err != nil {
 		return err

@@ -32,7 +32,7 @@ const (
 func main() {
 	log.SetFlags(0)
 	var o redis.Options
-	o.Quorum.NodeTimeout = 10 * time.Second // no call fails on a busy machine
+	o.Quorum.NodeTimeout = 10 * time.Second // so that no call times out on a busy machine
 	b, err := redis.Open(context.Background(), &o, os.Args[2:]...)
 	exitOnError(err)
 	s, err := mutex.NewSession(b, nil)

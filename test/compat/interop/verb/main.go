@@ -37,8 +37,8 @@ func run(ctx context.Context, verb string, l backend.Lease, url string) error {
 		return err
 	}
 	defer b.Close(ctx)
-	// Run a script first: the backend then detects the server's native commands, and uses them
-	// afterwards.
+	// Call Inspect for every verb. It runs a script, which makes the backend detect the server's
+	// native commands and use them in later calls.
 	//lint:ignore SA1019 the released commit has no Resolve
 	seen, err := backend.Inspect(ctx, b, l.Key)
 	if err != nil {

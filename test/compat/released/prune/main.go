@@ -1,9 +1,10 @@
-// Prune removes everything from a folder's test files that the matching functions don't need:
+// Prune removes everything from a folder's test files except the functions that match a pattern,
+// and the declarations that they need:
 //
 //	prune '^Example' FOLDER…
 //
-// scripts/examples.sh runs it on a copy. Examples share files and helpers with tests that use the
-// inside of their package, and those don't compile in another module.
+// scripts/examples.sh runs it on a copy of the source. Examples share files and helpers with tests
+// that use their package's internals, and those tests don't compile in another module.
 package main
 
 import (
@@ -42,7 +43,8 @@ func prune(dir string, wanted *regexp.Regexp) error {
 			return err
 		}
 	}
-	// Errors are expected, since imports are empty. Names of this package are resolved anyway.
+	// Ignore type errors, which are expected because all imported packages are empty. The checker
+	// still resolves the names that this package declares.
 	info := &types.Info{Uses: map[*ast.Ident]types.Object{}}
 	_, _ = (&types.Config{Importer: emptyPackages{}, Error: func(error) {}}).Check(dir, fset, files, info)
 	unused := unreachable(declarations(files), info, wanted)
@@ -80,7 +82,8 @@ func declarations(files []*ast.File) (all []ast.Node) {
 	return all
 }
 
-// unreachable returns the declarations that no wanted function uses. A type keeps all its methods.
+// unreachable returns the declarations that no function matching wanted uses, directly or
+// indirectly. If a type is used, all its methods count as used.
 func unreachable(all []ast.Node, info *types.Info, wanted *regexp.Regexp) []ast.Node {
 	var used []token.Pos
 	needed := func(d ast.Node) bool {

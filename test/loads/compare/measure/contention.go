@@ -13,14 +13,15 @@ const (
 	contentionTime = 10 * sec
 )
 
-// contender is a process that locks in a loop. Its work and its pauses vary by a fifth.
+// contender is a process that locks in a loop. The lengths of its work and its pauses vary at
+// random by up to 20%.
 type contender struct {
 	work     time.Duration
 	pause    time.Duration // the pause between calls
-	deadline time.Duration // zero means so long that no call should fail
+	deadline time.Duration // zero selects a deadline so long that no call should fail
 
-	// excludedFromShare omits the process from the fairness metric, because its deadline is too
-	// short to expect the lock.
+	// excludedFromShare omits the process from the fairness metric. It is set for a process whose
+	// deadline is so short that it can't expect to get the lock.
 	excludedFromShare bool
 }
 
@@ -109,7 +110,7 @@ func longReadLoad(w *simulation) {
 	w.startAtRate(drawParam(w, "rate", 5, 30), contentionTime, func(int) { w.tally.recordCall(withLock(service.RHold, 2*sec, workBriefly)) })
 }
 
-// startContender starts the loop of c.
+// startContender starts a goroutine that locks, works and pauses in a loop, as c describes.
 func startContender[H hold](w *simulation, lock func(context.Context) (H, error), c contender) {
 	random := w.newRandom()
 	about := func(d time.Duration) time.Duration {
@@ -130,8 +131,8 @@ func startContender[H hold](w *simulation, lock func(context.Context) (H, error)
 	}
 	w.callers.Go(func() {
 		for time.Now().Before(end) {
-			// Always sleep a little, since otherwise a call that fails at once would stop virtual
-			// time.
+			// Always sleep a little. Otherwise a call that fails at once would make this loop spin,
+			// and virtual time would never advance.
 			time.Sleep(about(c.pause) + time.Microsecond)
 			if c.deadline == 0 {
 				w.tally.recordCall(withLock(lock, contentionTime/2, work))

@@ -136,7 +136,8 @@ func workersLoad(w *simulation) {
 	w.startLoops(drawParam(w, "workers", capacity/2, 2*capacity), 12*sec, func(i int) { w.useFreeKey(s, i, deadline) })
 }
 
-// floodLoad locks free keys at a constant rate. Each takes at least two requests.
+// floodLoad locks free keys at a constant rate. Locking and unlocking a key takes at least two
+// requests, so even half the store's capacity in keys per second saturates it.
 func floodLoad(w *simulation) {
 	s, capacity := w.newHolderOnLimitedStore()
 	w.useFreeKeysAtRate(s, drawParam(w, "rate", capacity/2, 3*capacity/2), 10*sec, drawParam(w, "deadline", sec, 3*sec))
@@ -166,7 +167,8 @@ func tooManyLocksLoad(w *simulation) {
 	<-ctx.Done()
 }
 
-// newHolder returns a process that holds n locks, and should keep them.
+// newHolder returns a session that holds n locks. The tally records whether any of them is lost
+// before the run ends.
 func (w *simulation) newHolder(n int) *mutex.Session {
 	s := w.newSession()
 	for i := range n {
@@ -227,7 +229,8 @@ func (w *simulation) startLoops(n int, length time.Duration, call func(i int)) {
 	w.startAtOnce(n, func(i int) {
 		for time.Now().Before(end) {
 			call(i)
-			// Without this pause, a call that fails at once would stop virtual time.
+			// Pause, since otherwise a call that fails at once would make this loop spin, and
+			// virtual time would never advance.
 			time.Sleep(ms)
 		}
 	})

@@ -15,7 +15,7 @@ const silentPrefix = "silent/"
 // latency is a log-normal distribution of round trips, cut off at six times the median.
 type latency struct {
 	median time.Duration
-	spread float64 // the standard deviation of the logarithm
+	spread float64 // the standard deviation of the latency's logarithm
 }
 
 // request is what the network knows of a request.

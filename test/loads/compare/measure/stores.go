@@ -26,12 +26,12 @@ func newMemory() clientFactory {
 		around := func(ctx context.Context, c backend.Call) (reply backend.Reply, err error) {
 			send := pooled
 			if c.Wait {
-				send = n.send // a subscription occupies no connection
+				send = n.send // bypass the pool, since a subscription needs no pooled connection
 			}
 			r := request{key: c.Keys()[0], writes: !c.Wait && c.Op != backend.OpInspect}
 			cut := send(ctx, r, func() { reply, err = c.Next(ctx) })
-			// If the call has itself returned ctx's error, as a cancelled Wait does, keep its
-			// reply.
+			// If ctx ended during send, drop the reply. The exception is a backend call that has
+			// itself returned ctx's error, as a cancelled Wait does: its reply is kept.
 			if cut != nil && !errors.Is(err, cut) {
 				return backend.Reply{}, cut
 			}

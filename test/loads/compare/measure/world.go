@@ -51,7 +51,7 @@ func drawParam[T int | time.Duration](w *simulation, name string, least, most T)
 	return value
 }
 
-// drawLatency returns a latency with a median from least to most.
+// drawLatency returns a random latency whose median lies in the range [least, most].
 func (w *simulation) drawLatency(least, most time.Duration, maxSpread float64) latency {
 	l := latency{median: drawParam(w, "latency", least, most), spread: maxSpread * w.random.Float64()}
 	w.drawnParams = append(w.drawnParams, fmt.Sprintf("spread=%.2f", l.spread))
@@ -61,7 +61,8 @@ func (w *simulation) drawLatency(least, most time.Duration, maxSpread float64) l
 // newSession returns a new session that reaches the store over the simulated network.
 func (w *simulation) newSession() *mutex.Session { return w.newSessionOn(w.network) }
 
-// newLowLatencySession returns a new session whose requests take next to no time, and no capacity.
+// newLowLatencySession returns a new session whose requests take almost no time, and use none of
+// the store's limited capacity.
 func (w *simulation) newLowLatencySession() *mutex.Session {
 	return w.newSessionOn(&network{random: w.newRandom(), latency: latency{median: 10 * time.Microsecond}})
 }

@@ -101,17 +101,19 @@ func TestEtcd(t *testing.T) {
 			}
 			return etcd.New(etcdtest.Connect(t, clientv3.Config{Endpoints: endpoints, DialOptions: options}), nil)
 		},
-		// On etcd, the first key in the queue is the holder, so nobody may remove a dead waiter's
-		// key before its TTL expires. The dead waiters therefore block the lock for one TTL in all,
-		// which is half of the run.
+		// Allow much idle time: the dead waiters together block the lock for one TTL, which is half
+		// of the run. On etcd, the first key in the queue holds the lock, so nobody may remove a
+		// dead waiter's key before its TTL expires.
 		maxIdleShareWithDeadWaiters: 0.65,
-		// The waiters at the front of the queue renew and read their queue entries once a second,
-		// so that taking over the lock needs no further request.
+		// Allow waiters more requests than usual. The waiters at the front of the queue renew and
+		// read their queue entries once a second, so that taking over the lock needs no further
+		// request.
 		maxWaiterRequests: 2.5,
 	}
 	s.checkAllLoads(t)
 
-	// On a busy machine, the two processes of this load can overload etcd together.
+	// Set MaxInFlight, since on a busy machine the two processes of this load could otherwise
+	// overload etcd together.
 	t.Run("1000 waiters with MaxInFlight", func(t *testing.T) {
 		perSecond := s.requestsPerSecond(t)
 		load := progress.Named("1000 waiters")
@@ -124,8 +126,9 @@ func TestEtcd(t *testing.T) {
 	})
 }
 
-// requestsPerSecond measures the server as doc/limits.md says: many goroutines lock and unlock free
-// keys, and a cycle counts as two requests. etcd serves several times as many plain writes.
+// requestsPerSecond measures the server's capacity as doc/limits.md describes: many goroutines lock
+// and unlock free keys, and a cycle counts as two requests. Measuring plain writes instead would
+// overstate etcd's capacity several times.
 func (s server) requestsPerSecond(t *testing.T) int {
 	const callers, cycles = 64, 25
 	session, err := mutex.NewSession(s.open(t, route{dial: s.dial}), nil)
@@ -189,8 +192,8 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 	t.Logf("%v; a free lock took %v, and at worst %v", got, mean, worst)
 
 	for _, miss := range load.Judge(got, progress.Ordered|progress.Sharing) {
-		// On a slow machine calls miss their deadlines, so the metrics Idle and Share are not
-		// judged there. The other metrics are excused only by a stall of seconds.
+		// Excuse a missed bound on Idle or Share if the machine is slow, since calls then miss
+		// their deadlines. Excuse the other metrics only if the machine has stalled for seconds.
 		timed := miss.Figure == progress.Idle || miss.Figure == progress.Share
 		slow := mean > slowMachineThreshold || worst > 200*time.Millisecond
 		switch {
@@ -205,8 +208,8 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 }
 
 // idleBound returns the largest fraction of time for which the lock may be idle on a real server.
-// It scales model, the limit for simulated requests of 1 ms, by cycle, the measured time of an
-// uncontended lock and unlock.
+// The parameter model is that limit for simulated requests of 1 ms. idleBound raises the limit
+// according to cycle, the measured time of an uncontended lock and unlock.
 func (s server) idleBound(load progress.Load, model float64, cycle time.Duration) float64 {
 	if load.Name == "dead waiters" {
 		return cmp.Or(s.maxIdleShareWithDeadWaiters, model)

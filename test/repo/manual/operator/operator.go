@@ -1,5 +1,5 @@
-// Package operator has the Go code of doc/stores/kubernetes.md. test/stores/kubernetes runs it, on
-// the cluster that it has started anyway.
+// Package operator contains the Go code shown in doc/stores/kubernetes.md. The tests in
+// test/stores/kubernetes run this code, since they already have a cluster.
 package operator
 
 import (

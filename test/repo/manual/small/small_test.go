@@ -37,8 +37,8 @@ func onAQuorum(ctx context.Context, a, b, c backend.Backend, work func(context.C
 	return locks.Mutex("report").TryDo(ctx, work)
 }
 
-// The second process can't reach one node, and the two others still keep it out until the first has
-// finished.
+// The second process can reach only two of the three nodes. Those two nodes must still deny it the
+// lock until the first process has finished.
 func TestQuorumOfSmallBackendsSurvivesOneFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, c := new(small.Backend), new(small.Backend), new(small.Backend)

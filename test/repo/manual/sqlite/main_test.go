@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// The program of doc/stores/sqlite.md leaves the row of its lock in the file that it names.
+// The program in doc/stores/sqlite.md must store its lock's row in the database file that the
+// program names, locks.db.
 func TestProgramLocksInItsFile(t *testing.T) {
 	t.Chdir(t.TempDir())
 	main()

@@ -114,7 +114,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// sqlBlock returns the first block of SQL in a page that begins with the given words.
+// sqlBlock returns the page's first SQL block whose text starts with begins.
 func sqlBlock(t *testing.T, page, begins string) string {
 	text, err := os.ReadFile("../../../../doc/stores/" + page)
 	must(t, err)
@@ -135,7 +135,8 @@ func TestPagesShowTheSchema(t *testing.T) {
 	}
 }
 
-// handOver has two sessions hold one lock, the second after waiting for the first.
+// handOver passes a lock between two sessions: the second session waits for the lock while the
+// first holds it.
 func handOver(b backend.Backend) error {
 	ctx := context.Background()
 	first, err1 := mutex.NewSession(b, nil)
@@ -163,8 +164,8 @@ func handOver(b backend.Backend) error {
 	return <-waited
 }
 
-// wantLateWriteRefused checks that fenced refuses a write without a token, and a former holder's
-// write after its successor has written.
+// wantLateWriteRefused checks that the function fenced refuses two kinds of write: a write without
+// a token, and a former holder's write that comes after the next holder has written.
 func wantLateWriteRefused(t *testing.T, db *sql.DB, schema string, b backend.Backend) {
 	for statement := range strings.SplitSeq(schema+"; CREATE TABLE invoices (token bigint)", ";") {
 		_, err := db.Exec(statement)

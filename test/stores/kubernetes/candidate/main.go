@@ -1,10 +1,10 @@
 //go:build candidate
 
-// Candidate runs the leader election of client-go. It prints the time in µs when it is elected, and
-// resigns when its input ends.
+// Candidate runs the leader election of client-go. When it is elected, it prints the current time
+// in µs. It resigns when its input ends.
 //
-// The election imports every API group, which takes minutes to compile. So it is a program with a
-// build tag, which only the long tests build.
+// The election package imports every API group, which takes minutes to compile. So candidate is a
+// separate program behind a build tag, and only the long tests build it.
 package main
 
 import (
@@ -27,7 +27,7 @@ func main() {
 	namespace, name := flag.String("namespace", "", "of the Lease"), flag.String("name", "", "of the Lease")
 	identity, term := flag.String("identity", "", "of this candidate"), flag.Duration("term", 0, "the LeaseDuration")
 	flag.Parse()
-	if *kubeconfig == "" { // client-go would look for a cluster by itself
+	if *kubeconfig == "" { // required, or client-go would search for a cluster by itself
 		log.Fatal("-kubeconfig is missing")
 	}
 	config, err := clientcmd.BuildConfigFromFlags("", *kubeconfig)

@@ -21,7 +21,9 @@ type Clock struct {
 func NewClock() Clock {
 	var c Clock
 	closest := time.Hour
-	for range 100 { // the process may be stopped between any two readings
+	// Keep the closest of many pairs of readings, since the process may be paused between any two
+	// readings.
+	for range 100 {
 		before := time.Now()
 		now := machine.ReadClock(unix.CLOCK_MONOTONIC)
 		if gap := time.Since(before); gap < closest {
@@ -38,9 +40,9 @@ func (c Clock) Now() int64 { return machine.ReadClock(unix.CLOCK_BOOTTIME) }
 // suspension.
 const suspendThreshold = 10 * time.Millisecond
 
-// Of calls ask, and converts its result from this process's clock to the machine's clock. If the
-// machine was suspended during the call, it calls ask again, since the result could date from
-// before or after the suspension.
+// Of calls ask, and converts the result from this process's clock to the machine's clock. If the
+// machine was suspended during the call, Of calls ask again, since it can't tell whether the result
+// dates from before or after the suspension.
 func (c Clock) Of(ask func() time.Time) int64 {
 	for before := suspendedTime(); ; {
 		t := ask()

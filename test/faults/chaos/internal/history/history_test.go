@@ -64,8 +64,8 @@ func TestViolationsAreFound(t *testing.T) {
 	if linear, _ := history.CheckLinearizable([]history.Hold{releasedHold("a/0", 0, 0, 10, 20), releasedHold("b/0", 0, 30, 40, 50)}, false); len(linear) > 0 {
 		t.Errorf("a lock without tokens: %v", linear)
 	}
-	// The process was stopped as it got the grant. Another process held the lock before the first
-	// one logged its grant.
+	// Process a was stopped just as it got the grant, and logged the grant only after process b had
+	// held the lock. That is not a violation.
 	if linear, _ := history.CheckLinearizable([]history.Hold{releasedHold("a/0", 1, 0, 100, 50), releasedHold("b/0", 2, 60, 70, 80)}, true); len(linear) > 0 {
 		t.Errorf("told after the end of validity: %v", linear)
 	}

@@ -41,14 +41,17 @@ func lockModel(fenced bool) porcupine.Model {
 }
 
 // windowSize is how many holds are checked together. Windows overlap by half, so each hold is
-// checked with its neighbours. Leaving holds out never makes a correct history look wrong.
+// checked with its neighbours. Ignoring the holds outside a window can't cause a false report of a
+// violation.
 const windowSize = 40
 
 // CheckLinearizable uses the porcupine checker to test that the holds are linearizable, windowSize
-// holds at a time. A grant takes effect between its call and its return. A hold ends after its
-// release was sent or, if it expired, at any time after its validity ended. Expiry is legal, and so
-// is a key that stays locked without a holder. If a process was stopped just as it got a grant, the
-// validity may end before the grant is logged.
+// holds at a time.
+//
+// In the model, a grant takes effect between its call and its return. A released hold ends after
+// the release was sent. An expired hold ends at any time after the end of its validity. Neither
+// expiry nor a key that stays locked without a holder is a violation. The validity may even end
+// before the grant is logged, if the process was stopped just as it got the grant.
 func CheckLinearizable(all []Hold, fenced bool) (found []Violation, windows int) {
 	m := lockModel(fenced)
 	for key, holds := range grantsByKey(all) {

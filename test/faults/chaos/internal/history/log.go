@@ -158,8 +158,9 @@ func (h *Hold) applyEvent(f []string) (err error) {
 	case Believe:
 		h.Believed, h.Until = at, number(arg)
 	case Lose:
-		// Ignore an end of validity that is logged after the release. Each suspension makes the end
-		// of a finished hold appear later, and the holder no longer relies on it.
+		// Update Until only if the hold has not been released, since a holder no longer relies on a
+		// released lock. Each suspension of the machine makes the logged end of validity appear
+		// later, even for a hold that has ended.
 		if h.Lost = at; h.Released == 0 {
 			h.Until = number(arg)
 		}

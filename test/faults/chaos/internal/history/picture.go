@@ -95,10 +95,10 @@ func (p *Picture) lines() (all []textLine) {
 	return all
 }
 
-// bar is a line of the drawing, in pixels.
+// bar is one horizontal bar of the timeline. Its coordinates are in pixels.
 type bar struct {
 	Y, X, Width int
-	Ask         int // where the waiting began
+	Ask         int // the x coordinate at which the wait for the lock began
 	Label, Fill string
 }
 

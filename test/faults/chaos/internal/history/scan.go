@@ -39,7 +39,7 @@ const (
 // its holder stops relying on it.
 func TwoHolders(all []Hold) (found []Violation) {
 	for key, holds := range grantsByKey(all) {
-		var last Hold // the earlier hold that ends last
+		var last Hold // of the holds seen so far, the one that ends last
 		for _, h := range holds {
 			if end := min(last.End(), h.End()); h.Returned < end {
 				found = append(found, Violation{HoldsOverlap, key, h.Returned, end, []Hold{last, h}})
@@ -52,8 +52,8 @@ func TwoHolders(all []Hold) (found []Violation) {
 	return sortByStart(found)
 }
 
-// CheckTokens finds tokens that were given twice, and holds whose token is not larger than those of
-// all holds granted before they were requested.
+// CheckTokens finds violations of two rules. No token of a key may be issued twice. If one hold was
+// granted before another was requested, the later hold must have the larger token.
 func CheckTokens(all []Hold) (found []Violation) {
 	for key, returned := range grantsByKey(all) {
 		owners := make(map[int64]Hold)

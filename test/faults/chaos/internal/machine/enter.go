@@ -17,9 +17,10 @@ import (
 //go:linkname vdsoClockgettimeSym runtime.vdsoClockgettimeSym
 var vdsoClockgettimeSym uintptr
 
-// Enter redirects this process's readings of the monotonic clock to the process that calls Adopt.
-// Until then every clock reading blocks, and any goroutine may block, since the scheduler reads the
-// clock too. The caller therefore can't tell the other process that Enter has finished.
+// Enter redirects this process's readings of the monotonic clock to another process, which must
+// call Adopt. Until Adopt is called, every clock reading blocks. Any goroutine may block, since the
+// scheduler reads the clock too. So the caller can't notify the other process that Enter has
+// finished.
 func Enter() error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -28,7 +28,8 @@ type Machine struct {
 	slept       int64 // the total length of all earlier suspensions
 }
 
-// Adopt waits until a process has called Enter, and answers its clock readings until it ends.
+// Adopt waits until the process pid has called Enter. The returned Machine then answers that
+// process's clock readings until the process ends.
 func Adopt(pid int) (*Machine, error) {
 	process, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
@@ -90,7 +91,8 @@ func (m *Machine) Suspend() error {
 	return nil
 }
 
-// Resume continues the process, and its clock from where it stopped.
+// Resume continues the process. The process's clock continues from the time at which Suspend
+// stopped it.
 func (m *Machine) Resume() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -158,7 +160,8 @@ type (
 func (m *Machine) serveClockCalls() {
 	runtime.LockOSThread() // never unlocked, so no other goroutine inherits the thread's priority
 	atOnce := unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_FIFO, Priority: 1}
-	// Ask for real-time priority. If that is denied, the process reads its clock slowly.
+	// Ask for real-time priority. Ignore a failure, which only slows down the clock readings of the
+	// adopted process.
 	unix.SchedSetAttr(0, &atOnce, 0)
 	defer m.markGone()
 	for {
@@ -167,7 +170,8 @@ func (m *Machine) serveClockCalls() {
 		case 0:
 		case unix.EINTR:
 			continue
-		default: // ENOENT: the reading was interrupted, or the process has ended
+		// The error is ENOENT: the process was interrupted while it read the clock, or has ended.
+		default:
 			if m.ended() {
 				return
 			}

@@ -52,8 +52,8 @@ func childMain() {
 	}
 }
 
-// readClocks reads all clocks at one moment. Of ten tries it returns the one whose readings are
-// closest together.
+// readClocks reads Go's clock and CLOCK_BOOTTIME at nearly the same moment. It tries ten times, and
+// returns the pair of readings that took the least time.
 func readClocks() (now time.Time, boot int64) {
 	narrow := time.Hour
 	for range 10 {
@@ -121,7 +121,8 @@ func (p *process) suspendFor(d time.Duration) {
 	}
 }
 
-// The monotonic clock and timers skip a suspension; the other clocks include it.
+// The monotonic clock and timers don't count the time of a suspension. The wall clock and
+// CLOCK_BOOTTIME do.
 func TestMonotonicClockStopsWhileSuspended(t *testing.T) {
 	p := startChild(t, idleChild)
 	var mono, wall, boot, napped int64

@@ -25,8 +25,8 @@ func (t traffic) duration() time.Duration {
 	return time.Duration(t.Calls) * time.Second / time.Duration(t.PerSecond)
 }
 
-// arrivals returns calls at random times, in order: a Poisson process with a given number of
-// events. They follow from the seed, so every process, peer and machine gets the same calls.
+// arrivals returns t.Calls calls at random times (a Poisson process), sorted by time. The seed
+// determines the calls, so they are the same for every process, peer and machine.
 func (t traffic) arrivals(processes, keys int) []arrival {
 	rng := rand.New(rand.NewPCG(t.Seed, 0))
 	times := make([]time.Duration, t.Calls)

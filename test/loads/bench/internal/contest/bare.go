@@ -74,9 +74,9 @@ type bareQuorumClient struct {
 	queues  []chan func()
 }
 
-// maxPendingCommands is how many commands may be pending for a server. A server that is merely slow
-// must not miss a release: its key would stay for the whole term, and with two other servers dead
-// nobody could lock.
+// maxPendingCommands is how many commands may be queued for a server before more are dropped. It is
+// large so that a slow server misses no release. Otherwise that server would keep the key for the
+// whole term, and if two other servers were dead, nobody could lock.
 const maxPendingCommands = 1 << 12
 
 func newBareQuorumClient(s *jobSpec) *bareQuorumClient {

@@ -19,8 +19,8 @@ type openLoadJob struct {
 	client Client
 	checks *sharedState
 
-	// These timers replace Go's, which could double a hold of 1 ms. Each serves one goroutine at a
-	// time, so each key has its own.
+	// These timers are more precise than Go's, which could stretch a hold of 1 ms to 2 ms. A timer
+	// serves one goroutine at a time, so endOfHold has one timer per key.
 	nextCall  preciseTimer
 	endOfHold []preciseTimer
 }
@@ -57,7 +57,7 @@ type callOutcome struct {
 	due         time.Time // the call's planned start
 	served      bool      // whether the call got the lock
 
-	// wait counts from due, so that a late start can't hide a wait.
+	// wait is measured from the planned start, due, so it includes any delay in starting the call.
 	wait time.Duration
 
 	// handOver is the time from the start of another process's Unlock to the grant. It is 0 unless

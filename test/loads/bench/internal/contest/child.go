@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// childEnv is set in the processes that a run starts.
+// childEnv names the environment variable that marks the benchmark's child processes.
 const childEnv = "DISTMUTEX_BENCH_PROCESS"
 
 // job is what a process does in each round.
@@ -93,8 +93,8 @@ func startProfile(name string) (end func(), err error) {
 	}, nil
 }
 
-// runRequestedRound runs one round of j, and returns its report. Allocations and processor time are
-// counted around the job, so they include a little of the harness's own.
+// runRequestedRound runs one round of j, and returns its report. It measures allocations and CPU
+// time for the whole process, so they include a little overhead of the harness.
 func runRequestedRound(j job, o roundRequest) *roundReport {
 	r := &roundReport{Sums: map[string]float64{}, Samples: map[string][]float64{}}
 	runtime.GC()

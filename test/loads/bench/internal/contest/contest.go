@@ -1,6 +1,6 @@
-// Package contest measures distmutex and other locks, its peers, on real servers. In one run the
-// peers take turns, round by round, so that changes of the machine's speed affect all of them. Each
-// scenario has its own processes, which live through all rounds.
+// Package contest benchmarks distmutex and other locks on real servers. Each lock that it measures
+// is called a peer. The peers take turns, round by round, so that changes of the machine's speed
+// affect all of them. Each scenario has its own processes, which live through all rounds.
 package contest
 
 import (
@@ -81,8 +81,8 @@ func Main() {
 }
 
 func parseFlags() settings {
-	// The packages that start servers read the flags of package testing, which stay at their
-	// defaults.
+	// Initialize the flags of package testing with their defaults, since the packages that start
+	// servers read those flags.
 	testing.Init()
 	flag.CommandLine.Parse(nil)
 
@@ -106,8 +106,8 @@ func parseFlags() settings {
 	return s
 }
 
-// run measures what was requested, and reports all results in the folder. Its error names the peers
-// that have failed.
+// run measures the requested scenarios, and then reports all results that are saved in the output
+// folder. Its error names the peers that have failed.
 func run(ctx context.Context, s settings, w io.Writer) error {
 	chosen, err := selectScenarios(s.scenarios)
 	if err != nil {

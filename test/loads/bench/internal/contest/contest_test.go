@@ -112,7 +112,8 @@ func smallScenario(t *testing.T, name string, processes, goroutines int) scenari
 	sc := chosen[0]
 	sc.processes, sc.job.Goroutines, sc.minRoundLength = processes, goroutines, 0
 	sc.traffic.Calls = min(sc.traffic.Calls, 20)
-	if sc.job.Patient && processes > 1 { // only cycles that end within a round count
+	// If processes queue, use a longer round, since only cycles that end within the round count.
+	if sc.job.Patient && processes > 1 {
 		sc.minRoundLength = time.Second
 	}
 	if name == "processes" || name == "dead1" {
@@ -155,7 +156,8 @@ func TestQuantileInterpolates(t *testing.T) {
 	}
 }
 
-// A ratio compares figures of the same round, and is missing if one was not measured.
+// A ratio compares two peers' figures from the same round. A round that lacks either figure has no
+// ratio.
 func TestRatiosAreOfTheSameRound(t *testing.T) {
 	of := func(round int, rate float64) roundRecord {
 		return roundRecord{Round: round, Values: map[string]float64{"rate": rate}}

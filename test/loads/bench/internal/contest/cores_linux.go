@@ -46,7 +46,7 @@ func pinToCores() (how string, err error) {
 		}
 	}
 	runtime.GOMAXPROCS(n / 2)
-	for range 2 { // a thread may start during the first pass
+	for range 2 { // twice, to catch threads that start during the first pass
 		threads, err := os.ReadDir("/proc/self/task")
 		if err != nil {
 			return "", err
@@ -71,7 +71,8 @@ func startUnpinned(cmd *exec.Cmd) error {
 	return all.start(cmd)
 }
 
-// start starts a process on the cores, which it inherits from the calling thread.
+// start starts a process that is pinned to the cores in c. It briefly pins the calling thread,
+// whose affinity the process inherits.
 func (c *cpuSet) start(cmd *exec.Cmd) error {
 	if *c == (cpuSet{}) {
 		return cmd.Start()

@@ -45,8 +45,8 @@ func (j *closedLoopJob) round(o roundRequest, r *roundReport) error {
 	defer time.AfterFunc(o.For, cancel).Stop()
 	waiting := ctx
 	if j.s.Patient {
-		// Use a context that can be cancelled, as a real caller would, so that every lock pays the
-		// cost of watching it.
+		// Let Lock wait past the end of the round. Its context is still cancellable, like a real
+		// caller's, so that every library pays the cost of watching the context.
 		var end context.CancelFunc
 		waiting, end = context.WithCancel(context.Background())
 		defer end()
@@ -74,7 +74,7 @@ func (j *closedLoopJob) round(o roundRequest, r *roundReport) error {
 		w.addErrorCounts(r)
 		r.Samples["cycle"] = append(r.Samples["cycle"], w.samples...)
 		if err == nil && w.cycles == 0 {
-			err = w.err // this goroutine completed no cycle
+			err = w.err // an error fails the round only if its goroutine completed no cycle
 		}
 	}
 	return err
@@ -151,7 +151,8 @@ func (w *cycleRunner) addErrorCounts(r *roundReport) {
 	r.Sums["stale"] += float64(w.staleTokens)
 }
 
-// enter and leave check exclusion and, if the peer has tokens, their order.
+// enter and leave check that holders exclude each other and, if the peer has tokens, that the
+// tokens increase.
 func (w *cycleRunner) enter() {
 	if atomic.AddInt64(&w.check.inside, 1) != 1 && !w.reader {
 		w.violations++

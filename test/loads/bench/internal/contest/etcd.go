@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-// startEtcd starts a single member. Several members would have to share a disk and the servers'
-// cores, unlike a real cluster.
+// startEtcd starts etcd with a single member. More members would be unrealistic here, since they
+// would share one disk and the same CPU cores.
 func (h *fakeTB) startEtcd() *serverSet {
 	c := etcdtest.Start(h, etcdtest.Options{Fsync: true})
 	return &serverSet{addrs: c.Endpoints(), version: c.Version}
@@ -49,8 +49,8 @@ func openDistmutexOnEtcd(s *jobSpec) (*distmutexClient, error) {
 	return newDistmutexClient(s, b, func() { b.Close(cancelledContext()); c.Close() })
 }
 
-// concurrencyClient takes etcd's own locks, all with one lease. Those locks are owned by the
-// session, so a client can serve only one goroutine.
+// concurrencyClient uses etcd's concurrency.Mutex, with one lease for all locks. Such a lock
+// belongs to the whole etcd session, so each goroutine needs its own client.
 type concurrencyClient struct{ session *concurrency.Session }
 
 func newConcurrency(s *jobSpec) (concurrencyClient, error) {
@@ -62,7 +62,7 @@ func newConcurrency(s *jobSpec) (concurrencyClient, error) {
 	return concurrencyClient{session}, err
 }
 
-// Close lets the lease expire, since the server is about to stop.
+// Close closes the client without revoking its etcd lease, since the server is about to stop.
 func (c concurrencyClient) Close() {
 	c.session.Orphan()
 	c.session.Client().Close()

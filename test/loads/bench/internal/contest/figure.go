@@ -49,8 +49,8 @@ func (f figure) formatRatioTo(other figure) string {
 	return formatRounded(floatOrZero(fmt.Sprintf("%.2g", v)))
 }
 
-// formatRounded shows at most three digits of a figure, and commas between thousands; "–"
-// if there is none.
+// formatRounded formats v with at most three significant digits, and commas between thousands. It
+// returns "–" for NaN, which marks a missing figure.
 func formatRounded(v float64) string {
 	switch {
 	case math.IsNaN(v):

@@ -168,8 +168,8 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (roundRecord, e
 	return r, nil
 }
 
-// deleteRedsyncLeftovers deletes what redsync leaves on a minority of the nodes when the end of a
-// round cancels its Lock. Otherwise the next rounds would wait for those keys to expire.
+// deleteRedsyncLeftovers deletes stray keys, so that later rounds need not wait for them to expire.
+// If the end of a round cancels a Lock, redsync leaves such keys on a minority of the nodes.
 func (f *fleet) deleteRedsyncLeftovers(ctx context.Context) error {
 	if f.hasFaultyServers || withoutTuning(f.peer) != redsyncPeer {
 		return nil
@@ -184,9 +184,10 @@ func (f *fleet) deleteRedsyncLeftovers(ctx context.Context) error {
 	return nil
 }
 
-// measureMidRound returns the servers' statistics for the middle half of a round. At either end,
-// waiters that are starting or being cancelled send commands that belong to no lock cycle. It skips
-// an open load, which has no such waiters, and whose calls the measurement would delay.
+// measureMidRound returns the servers' statistics for the middle half of a round. It leaves out the
+// start and the end, when waiters that are starting or being cancelled send commands that belong to
+// no lock cycle. Under an open load it measures nothing: there are no such waiters, and measuring
+// would delay the calls.
 func (f *fleet) measureMidRound(ctx context.Context, o roundRequest) (serverStats, error) {
 	if f.hasFaultyServers || f.traffic.Calls > 0 || len(f.servers.clients) == 0 {
 		return serverStats{}, nil
@@ -201,8 +202,8 @@ func (f *fleet) measureMidRound(ctx context.Context, o roundRequest) (serverStat
 	return after.minus(before), err
 }
 
-// readStats adds up the statistics of the servers. If some servers will not answer, it returns only
-// the clients' cycles.
+// readStats adds up the statistics of the servers. If the scenario has faulty servers, which would
+// not answer, it asks no server and returns only the clients' cycle count.
 func (f *fleet) readStats(ctx context.Context) (serverStats, error) {
 	sum := serverStats{calls: map[string]float64{}, cycles: float64(f.checks.cycles())}
 	if f.hasFaultyServers {

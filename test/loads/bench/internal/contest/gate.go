@@ -5,9 +5,10 @@ import (
 	"sync"
 )
 
-// gatedClient wraps a Client so that goroutines queue inside the process, and only the first one
-// for each key contacts the server. Any program could do this. Without it, a polling library sends
-// more requests as more callers wait, until the machine is overloaded.
+// gatedClient wraps a Client so that goroutines queue inside the process, and only the first
+// goroutine for each key contacts the server. Any program could add such a queue. Without the
+// queue, a polling library sends more requests as more callers wait, until the machine is
+// overloaded.
 type gatedClient struct {
 	Client
 	gateByKey sync.Map // maps each key to the channel that its gateLocks share

@@ -17,8 +17,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// fewCycles and manyCycles are the lengths of two counted runs. Subtracting one count from the
-// other removes the cost of start-up and shutdown.
+// fewCycles and manyCycles are the numbers of lock cycles in two runs. The difference between the
+// runs' instruction counts excludes the cost of start-up and shutdown.
 const fewCycles, manyCycles = 300, 2300
 
 // countInstructions counts the CPU instructions of one uncontended lock and unlock, by running
@@ -65,8 +65,8 @@ func (h *fakeTB) serverCommand(ctx context.Context, f redistest.Flavour) ([]stri
 	return strings.Split(command, "\x00"), err
 }
 
-// runUnderValgrind runs a job on a new server, and leaves the counts in dir, as "client" and
-// "server".
+// runUnderValgrind runs a job on a new server, and writes the instruction counts to the files
+// "client" and "server" in dir.
 func runUnderValgrind(ctx context.Context, command []string, dir string, job jobSpec) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
 	defer cancel()
@@ -99,7 +99,8 @@ func runUnderValgrind(ctx context.Context, command []string, dir string, job job
 		}
 	}
 
-	// Valgrind can't follow Go's signals for preemption, and would count idle threads that spin.
+	// Run the client without preemption signals, which valgrind can't follow, and with
+	// GOMAXPROCS=1, since valgrind would count the instructions of idle threads that spin.
 	p, err := spawn(ctx, job, append([]string{"env", "GODEBUG=asyncpreemptoff=1", "GOMAXPROCS=1"}, valgrind("client")...)...)
 	if err != nil {
 		return err

@@ -103,8 +103,8 @@ type randomBackoff struct{ spec *jobSpec }
 
 func (b randomBackoff) NextBackoff() time.Duration { return b.spec.randomPause() }
 
-// rueidisClient has the two settings that the library's own page recommends for
-// one server.
+// rueidisClient uses rueidislock with the two settings that its documentation recommends for a
+// single server.
 type rueidisClient struct{ l rueidislock.Locker }
 
 func newRueidis(s *jobSpec) (*rueidisClient, error) {
@@ -118,8 +118,8 @@ func newRueidis(s *jobSpec) (*rueidisClient, error) {
 		NoLoopTracking: true,
 		KeyValidity:    lockTTL,
 
-		// By default rueidislock gives up a request after 20 ms, and may then wait forever for a
-		// key that is free.
+		// Raise the request timeout. With its default of 20 ms, rueidislock may give up a request
+		// and then wait forever for a key that is free.
 		TryNextAfter: lockTTL,
 	})
 	return &rueidisClient{l}, err
@@ -134,8 +134,8 @@ type rueidisLock struct {
 	unlock context.CancelFunc
 }
 
-// Lock acquires the lock. rueidislock unlocks when its context ends, so it gets a separate context
-// that ctx can cancel only during the wait.
+// Lock acquires the lock. It passes rueidislock a separate context, because rueidislock unlocks
+// when its context ends. The end of ctx cancels that separate context only while Lock is waiting.
 func (l *rueidisLock) Lock(ctx context.Context) (err error) {
 	hold, cancel := context.WithCancel(context.Background())
 	waited := context.AfterFunc(ctx, cancel)

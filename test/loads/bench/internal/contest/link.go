@@ -78,7 +78,9 @@ func (l *delayLink) relay(client net.Conn) {
 		if alarm.sleep(time.Until(p.due)) != nil {
 			client.Close()
 		}
-		client.Write(p.data) // after an error the copy above ends, and closes the server's side
+		// Ignore a write error. On a broken connection the copy above ends too, and then closes the
+		// connection to the server.
+		client.Write(p.data)
 	}
 }
 

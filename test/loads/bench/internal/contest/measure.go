@@ -16,8 +16,9 @@ import (
 // the other peers.
 const stepTimeout = time.Minute
 
-// measure runs one scenario, and replaces its file of records. A peer that fails gets a record with
-// its error, and the others go on. So measure itself fails only if it can't write.
+// measure runs one scenario, and overwrites the scenario's file of records. If a peer fails,
+// measure records the error and continues with the other peers. It returns an error only if it
+// can't write the file.
 func measure(ctx context.Context, s settings, sc scenario) error {
 	sc.peers = slices.DeleteFunc(slices.Clone(sc.peers), func(peer string) bool { return peer != idealPeer && !s.includesPeer(peer) })
 	if len(sc.peers) == 0 {

@@ -83,13 +83,15 @@ func onEachDeployment(hold time.Duration, round traffic) []scenario {
 // closed loop, each call starts only when the previous one has ended.
 func (sc scenario) isOpenLoad() bool { return sc.traffic.Calls > 0 }
 
-// runOpenLoadRound runs round n of an open load for each peer. Each round has different calls,
-// since otherwise a single burst would decide the 99th percentile of all rounds.
+// runOpenLoadRound runs round n of an open load for each peer. Each round draws new arrival times.
+// Otherwise the same burst of calls would recur in every round, and decide the overall 99th
+// percentile.
 func runOpenLoadRound(ctx context.Context, s settings, sc scenario, fleets []*fleet, n int, raw io.Writer) error {
 	round := sc.traffic
 	round.Seed = uint64(n)
 	if n == 0 {
-		round.Calls = max(round.Calls/5, 1) // enough to connect, and to load the scripts
+		// Round 0 is a warm-up. It needs only enough calls to connect and to load the scripts.
+		round.Calls = max(round.Calls/5, 1)
 	} else if err := s.saveRecord(raw, idealRound(sc, round, n)); err != nil {
 		return err
 	}

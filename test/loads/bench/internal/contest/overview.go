@@ -58,8 +58,9 @@ func (a results) comparisonCells(l rateRow, other string) []string {
 	return []string{ourRate.withRange(), otherRate.withRange(), ourRate.formatRatioTo(otherRate)}
 }
 
-// fastestLibrary returns the library, with any of its settings, that made the most cycles. If one
-// has failed, it returns that one, since the next best might flatter distmutex.
+// fastestLibrary returns the library and tuning that completed the most cycles. If a library has
+// failed, it returns that library instead, since a comparison with the next best might flatter
+// distmutex.
 func (a results) fastestLibrary(scenario string) (fastest string) {
 	most := 0.0
 	for _, peer := range slices.Sorted(maps.Keys(a[scenario])) {
@@ -124,8 +125,8 @@ func (a results) describeSetup(names []string) string {
 	return text
 }
 
-// tableByPeer is the table of one scenario, with a column for each peer. It is empty without
-// results.
+// tableByPeer returns the table of one scenario, with a column for each peer. It returns "" if the
+// scenario has no results.
 func (a results) tableByPeer(name, corner string) string {
 	if !a.has(name) {
 		return ""

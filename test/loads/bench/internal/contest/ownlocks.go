@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// readerHold is long enough that the lock, not the CPU, limits the readers' rate.
+// readerHold is how long a reader holds the lock. It is long enough that the lock, not the CPU,
+// limits the readers' rate.
 const readerHold = 20 * time.Millisecond
 
 // nativeLockScenario returns a scenario that compares distmutex with the native lock of PostgreSQL
@@ -39,7 +40,8 @@ func nativeLockScenario(on storeKind, processes int) scenario {
 func (sc scenario) withReaders(goroutines int) scenario {
 	sc.name += "-readers-" + itoa(goroutines)
 	sc.title += fmt.Sprintf(": readers alone, %d in each process", goroutines)
-	// Readers never wait, so Listen would change nothing.
+	// Leave out distmutexListenPeer: without a writer, readers never wait, so LISTEN would change
+	// nothing.
 	sc.peers = []string{advisoryPeer, distmutexPeer}
 	sc.job.Readers = true
 	sc.job.Goroutines = goroutines
@@ -66,8 +68,8 @@ func nativeLockTable(a results) string {
 	return text + a.describeDelays(onPostgres) + a.describeDelays(onEtcd)
 }
 
-// describeDelays says how long the cheapest requests to a store took. It is empty if none was
-// measured.
+// describeDelays says how long the cheapest requests to a store took. It returns "" if there are no
+// measurements.
 func (a results) describeDelays(on storeKind) string {
 	var server string
 	var reads, writes []float64

@@ -49,8 +49,8 @@ func (a results) has(scenarios ...string) bool {
 	return !slices.ContainsFunc(scenarios, func(name string) bool { return len(a[name]) == 0 })
 }
 
-// publish puts the tables into the page and, unless readme is empty, into the README. It writes the
-// plot beside the page, unless rows would be missing.
+// publish writes the tables into the page, and into the README if its path is given. It also writes
+// the plot next to the page, if all of the plot's scenarios have results.
 func publish(a results, page, readme string) error {
 	if err := replaceSections(a, pageSections(), page); err != nil {
 		return err
@@ -66,7 +66,8 @@ func publish(a results, page, readme string) error {
 	return os.WriteFile(strings.TrimSuffix(page, ".md")+".svg", []byte(plot(a)), 0o666)
 }
 
-// replaceSections replaces the sections of a file. A section that would lack a row stays as it is.
+// replaceSections rewrites the generated sections of a file. It leaves a section unchanged if any
+// of the section's scenarios has no results.
 func replaceSections(a results, all []pageSection, path string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {

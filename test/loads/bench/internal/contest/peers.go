@@ -33,7 +33,7 @@ func isLibrary(peer string) bool {
 
 // Client is one program's connection to a lock server.
 type Client interface {
-	// Mutex makes the lock of a key, for one goroutine.
+	// Mutex returns a Lock for the key, for use by a single goroutine.
 	Mutex(key string) Lock
 	Close()
 }

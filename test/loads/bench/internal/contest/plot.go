@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// The plot's measures, in pixels.
+// These are the plot's dimensions, in pixels.
 const (
 	labelWidth = 150
 	panelWidth = 330
-	barSpace   = panelWidth - 50 // the rest of the panel is for the number
+	barSpace   = panelWidth - 50 // leaves room to print the value beside the bar
 	rowHeight  = 18
 	plotWidth  = labelWidth + 2*panelWidth
 )
@@ -65,7 +65,7 @@ func plot(a results) string {
 // linear, and begins at zero.
 func (a results) panel(rows []plotRow, title string, share float64, left float64) string {
 	waits := make([]figure, len(rows))
-	most := math.SmallestNonzeroFloat64 // a panel may have no bar
+	most := math.SmallestNonzeroFloat64 // avoids a division by zero if the panel has no bars
 	for i, row := range rows {
 		waits[i] = a.waitPercentile(row.scenario.name, row.peer, share)
 		if waits[i].high > most {

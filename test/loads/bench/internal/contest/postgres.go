@@ -78,8 +78,8 @@ func listenTo(url string) sqldb.ListenFunc {
 	}
 }
 
-// advisoryClient takes PostgreSQL's advisory locks in the cheapest way: by prepared statements, on
-// a connection of pgx that each goroutine keeps.
+// advisoryClient takes PostgreSQL's advisory locks in the cheapest way: with prepared statements,
+// and a dedicated pgx connection for each goroutine.
 type advisoryClient struct {
 	conns              []*pgx.Conn
 	used               int

@@ -74,7 +74,7 @@ func (r *roundRecord) fill(rep roundReport, server serverStats, link linkDelays)
 	r.fillServer(server)
 	for name := range v {
 		if math.IsNaN(v[name]) || math.IsInf(v[name], 0) {
-			delete(v, name) // the divisor was zero
+			delete(v, name) // drop the results of divisions by zero
 		}
 	}
 }
@@ -140,7 +140,8 @@ func loadResults(dir string) (results, error) {
 				all[r.Scenario] = map[string][]roundRecord{}
 			}
 			if r.Err != "" {
-				// The earlier rounds of a lock that has failed prove nothing.
+				// Discard the earlier rounds of a peer that has failed, since they can't be
+				// trusted.
 				all[r.Scenario][r.Peer] = nil
 			}
 			all[r.Scenario][r.Peer] = append(all[r.Scenario][r.Peer], r)

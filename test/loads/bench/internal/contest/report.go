@@ -12,7 +12,7 @@ type column struct {
 	divisor      float64 // converts a value to the unit that is shown
 	digits       int
 	showMax      bool // also show the largest value of all rounds
-	showRatio    bool // divide by the scenario's first peer, round by round
+	showRatio    bool // show the ratio to the first peer's value in the same round
 }
 
 var (

@@ -21,7 +21,8 @@ func countRequests(stream io.Reader, n *atomic.Int64) {
 	}
 }
 
-// sentinelNamePrefix starts the name that a sentinel gives its connection in its first command.
+// sentinelNamePrefix is the prefix of a sentinel's connection name. A sentinel sets that name with
+// its first command.
 var sentinelNamePrefix = []byte("sentinel-")
 
 // skipCommand reads and discards one command. It reports whether an argument starts with

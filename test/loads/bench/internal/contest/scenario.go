@@ -10,7 +10,7 @@ import (
 type scenario struct {
 	name, title    string
 	deployment     string   // set only under an open load
-	peers          []string // ratios are relative to the first
+	peers          []string // ratios are relative to the first peer
 	servers        int
 	linkDelay      time.Duration // added to each round trip
 	processes      int
@@ -25,7 +25,8 @@ var (
 	singleServerPeers = []string{barePeer, redsyncPeer, redislockPeer, rueidisPeer, distmutexPeer, distmutexNewPeer}
 	libraryPeers      = []string{redsyncPeer, redsyncPeer + tunedSuffix, redislockPeer, redislockPeer + tunedSuffix, rueidisPeer}
 
-	// concurrentPeers is for processes whose requests overlap.
+	// concurrentPeers lists the peers for scenarios in which a process has several requests in
+	// flight.
 	concurrentPeers = append(allTunings(redsyncPeer, redislockPeer), rueidisPeer)
 
 	contendingPeers = append(slices.Clone(libraryPeers), distmutexPeer)

@@ -105,7 +105,7 @@ func serverInfoField(ctx context.Context, c *goredis.Client, name string) string
 type serverStats struct {
 	calls map[string]float64 // calls by command, including those that scripts make
 	reads float64            // reads from connections
-	cpu   float64            // seconds
+	cpu   float64            // CPU time in seconds
 
 	cycles float64 // cycles that the clients have completed
 }
@@ -131,7 +131,7 @@ func readServerStats(ctx context.Context, c *goredis.Client) (serverStats, error
 }
 
 func floatOrZero(s string) float64 {
-	f, _ := strconv.ParseFloat(s, 64) // any other reply counts as 0
+	f, _ := strconv.ParseFloat(s, 64) // text that is not a number counts as 0
 	return f
 }
 

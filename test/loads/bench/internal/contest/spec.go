@@ -27,13 +27,13 @@ type jobSpec struct {
 
 	Cycles  int // the number of cycles of a tightLoopJob
 	Hold    time.Duration
-	Samples bool   // keep how long each cycle took
+	Samples bool   // record the duration of each cycle
 	Profile string // prefix of the profiles' file names; empty for none
 	Shared  string // the memory-mapped file for verifying exclusion
 }
 
-// key returns the key that a goroutine locks, and its number. Each peer has its own keys, so that
-// on shared servers its leftovers can't block another peer.
+// key returns the key that a goroutine locks, and the key's number. Each peer has its own keys, so
+// that locks that one peer leaves on a shared server can't block another peer.
 func (s *jobSpec) key(goroutine int) (string, int) {
 	if !s.OwnKeys {
 		return s.numberedKey(0), 0

@@ -20,9 +20,9 @@ func quantile(values []float64, q float64) float64 {
 	return s[low] + (at-float64(low))*(s[low+1]-s[low])
 }
 
-// percentile returns the smallest value that the given share of the values does not exceed, or NaN
-// if there are no values. Unlike an interpolated quantile, the percentile of pooled rounds always
-// lies between the percentiles of the single rounds.
+// percentile returns the nearest-rank percentile, for example the 99th if share is 0.99, or NaN if
+// there are no values. It does not interpolate, so the percentile of pooled rounds always lies
+// between the percentiles of the single rounds.
 func percentile(values []float64, share float64) float64 {
 	if len(values) == 0 {
 		return math.NaN()

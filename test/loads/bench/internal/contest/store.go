@@ -22,7 +22,7 @@ type latencyProbe func(context.Context) error
 // latencyProbes sends a server's cheapest read and write, on one connection.
 type latencyProbes struct {
 	read  latencyProbe
-	write latencyProbe // waits for the disk; nil if the server never does
+	write latencyProbe // a write that waits for the disk; nil if the server has no such write
 }
 
 // median runs the probe repeatedly, and returns its median time in microseconds.

@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// topology says how Redis servers belong together.
+// topology is the way in which the Redis servers are deployed.
 type topology string
 
 const (
@@ -38,8 +38,9 @@ func (t topology) start(h *fakeTB, f redistest.Flavour, n int) (primaries []*red
 	return primaries, redistest.Addrs(primaries)
 }
 
-// routeOverLinks makes clients reach the primaries through the delay proxies. Sentinels and cluster
-// nodes tell clients where the primaries are, so it makes them advertise the proxies' addresses.
+// routeOverLinks makes clients reach the primaries through the delay proxies. Clients learn the
+// primaries' addresses from sentinels and cluster nodes, so routeOverLinks configures those servers
+// to advertise the proxies' addresses.
 func (t topology) routeOverLinks(ctx context.Context, s *serverSet) error {
 	if t == sentinelTopology {
 		return monitorThroughLink(ctx, s.addrs, s.links[0])

@@ -13,8 +13,8 @@ import (
 // so a scenario runs each tuning that can matter in it, and the page shows the fastest. The tables
 // of waits show every tuning.
 const (
-	// tunedSuffix means a pause of tunedPause between tries, a connection for each goroutine,
-	// redsync's WithFailFast, and on distinct keys an unlock in a goroutine.
+	// tunedSuffix selects a pause of tunedPause between attempts, one connection per goroutine, and
+	// redsync's WithFailFast. If each cycle locks a new key, Unlock also runs in the background.
 	tunedSuffix = "/tuned"
 
 	// These three tunings add go-redis's AutoPipeline, each in one of its modes.
@@ -27,8 +27,9 @@ const (
 	// gains nothing if all nodes have the same latency.
 	gatedSuffix = tunedSuffix + "+gate"
 
-	// slowRetrySuffix is like gatedSuffix, with pauses of up to slowRetryPause. A refused try of
-	// redsync sends two requests to each node, so short pauses can use up the processor.
+	// slowRetrySuffix is like gatedSuffix, but pauses for up to slowRetryPause between attempts.
+	// Short pauses can saturate the CPU, since each refused attempt of redsync sends two requests
+	// to each node.
 	slowRetrySuffix = gatedSuffix + "+relaxed"
 
 	slowRetryPause = 5 * time.Millisecond
@@ -36,8 +37,8 @@ const (
 )
 
 // randomPause returns a random retry delay, so that polling processes don't synchronize. For most
-// tunings the delay is at most tunedPause, because Go rounds an idle process's sleep up to whole
-// milliseconds and would double a slightly longer one.
+// tunings the delay is at most tunedPause, 1 ms. A slightly longer delay would last 2 ms, because
+// Go rounds an idle process's sleep up to whole milliseconds.
 func (s *jobSpec) randomPause() time.Duration {
 	if strings.HasSuffix(s.Peer, slowRetrySuffix) {
 		return 1 + rand.N(slowRetryPause)
@@ -66,8 +67,8 @@ func withoutTuning(peer string) string {
 	return library
 }
 
-// peerLabel returns a peer's name for the page. Every tuning is called "tuned" there, except
-// relaxed.
+// peerLabel returns a peer's name as the page shows it: slowRetrySuffix becomes "/relaxed", and
+// every other tuning becomes "/tuned".
 func peerLabel(peer string) string {
 	switch {
 	case strings.HasSuffix(peer, slowRetrySuffix):
@@ -78,7 +79,7 @@ func peerLabel(peer string) string {
 	return peer
 }
 
-// dialAll returns the clients of a peer: several for a quorum, and else one.
+// dialAll returns a peer's Redis clients: several for a quorum, otherwise a single client.
 func dialAll(s *jobSpec) []goredis.UniversalClient {
 	poolSize := 0
 	if s.isTuned() {

@@ -114,8 +114,8 @@ func TestQuorumCostsTwoTripsToItsMajority(t *testing.T) {
 	}
 }
 
-// Many processes wait in the queue of one server. Each gets the lock once, and a hand-over costs at
-// most one round trip: the release, and the notification.
+// Many processes wait in the queue of one server, and each gets the lock once. A hand-over takes at
+// most one round trip: half for the release, and half for the notification of the next waiter.
 func TestHandOverInAQueueCostsOneTrip(t *testing.T) {
 	const waiters = 1000
 	for _, d := range []time.Duration{time.Millisecond, 50 * time.Millisecond} {

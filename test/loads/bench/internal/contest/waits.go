@@ -12,8 +12,8 @@ const (
 	p99 = 0.99
 )
 
-// waitPercentile returns the time in ms within which a share of a peer's calls got the lock. It
-// pools the calls of all rounds.
+// waitPercentile returns a percentile of a peer's waits for the lock, in ms: for example the 99th
+// if share is 0.99. It pools the calls of all rounds.
 func (a results) waitPercentile(scenario, peer string, share float64) figure {
 	var pooled, ofRounds []float64
 	for _, r := range a[scenario][peer] {
@@ -25,8 +25,9 @@ func (a results) waitPercentile(scenario, peer string, share float64) figure {
 	return figure{percentile(pooled, share) / 1000, quantile(ofRounds, 0), quantile(ofRounds, 1), a.failed(scenario, peer)}
 }
 
-// bestTuned returns the tuned library that has the lowest wait. If one has failed, it returns
-// that one, since the next best might flatter distmutex.
+// bestTuned returns the tuned library with the shortest wait at the given percentile. If a tuned
+// library has failed, it returns that library instead, since a comparison with the next best might
+// flatter distmutex.
 func (a results) bestTuned(sc scenario, share float64) (best string) {
 	least := math.Inf(1)
 	for _, peer := range a.peers(sc) {
@@ -44,8 +45,8 @@ func (a results) bestTuned(sc scenario, share float64) (best string) {
 	return best
 }
 
-// waitTable has a row for each scenario and lock, and says how they were measured. It is empty
-// without results.
+// waitTable returns a table with a row for each scenario and peer, and a note on how the waits were
+// measured. It returns "" if there are no results.
 func (a results) waitTable(loads []scenario) string {
 	var rows strings.Builder
 	for _, sc := range loads {
@@ -92,8 +93,8 @@ func readmeWaitTable(a results) string {
 	return tableHeader("wait in ms: median / 99th percentile", heads) + rows.String()
 }
 
-// readmeRow is a row of the README's table. The two tuned figures may come from different
-// libraries.
+// readmeRow returns a row of the README's table. The best tuned median and the best tuned 99th
+// percentile may come from different libraries.
 func (a results) readmeRow(load string, sc scenario) []string {
 	cell := func(medianPeer, tailPeer string) string {
 		return fmt.Sprintf("%s / %s", a.waitPercentile(sc.name, medianPeer, p50), a.waitPercentile(sc.name, tailPeer, p99))

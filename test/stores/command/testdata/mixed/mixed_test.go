@@ -1,5 +1,5 @@
-// TestReleasedCasInVirtualTime compiles this file in the main module, with the released package cas
-// laid over the folder internal/releasedcas.
+// TestReleasedCasInVirtualTime compiles this file as part of the main module. A build overlay
+// supplies the released version of package cas as internal/releasedcas.
 package mixed
 
 import (

@@ -1,6 +1,7 @@
 // Contender takes the lock "key" again and again, in several sessions. It prints the token of each
-// hold, and unlocks when it has read a line. The test builds it with a released distmutex.
-// With a verb, it makes that call once and prints the result.
+// hold, and unlocks when it has read a line of input. If the argument try, list or revoke is given,
+// it instead makes that call once and prints the result. The test builds this program against a
+// released distmutex.
 //
 //	contender ENDPOINT PREFIX [try|list|revoke]
 package main
