@@ -225,9 +225,9 @@ func (t *trial) wantMatchingGrant(want, got backend.Lease) {
 	now := time.Now()
 	switch {
 	case got.Key != want.Key || got.Owner != want.Owner:
-		t.provenFatalf("granted key %q and owner: want %q and the owner that asked", got.Key, want.Key)
+		t.Errorf("granted key %q and owner: want %q and the owner that asked", got.Key, want.Key)
 	case got.TTL > want.TTL:
-		t.provenFatalf("granted a term of %v, want at most the %v asked for", got.TTL, want.TTL)
+		t.Errorf("granted a term of %v, want at most the %v asked for", got.TTL, want.TTL)
 	case got.Start.Before(want.Start) || got.Start.After(now):
 		t.Errorf("granted from %v, want from between %v and %v", got.Start, want.Start, now)
 	case !t.unfenced && got.Token < max(want.Token, 1):
