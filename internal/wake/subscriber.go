@@ -37,7 +37,8 @@ type Subscriber struct {
 	channels  map[string]*channel
 	addresses map[string]*Waiter // the recipients of inbox messages, by address
 	running   bool
-	starts    int // how often the Subscriber has begun to run
+	starts    int    // how often the Subscriber has begun to run
+	lastCalls uint64 // the result of Calls at the last heartbeat
 }
 
 // Config configures a Subscriber. It must not change after the first Listen.
@@ -66,9 +67,13 @@ type Config struct {
 	Heartbeat time.Duration
 
 	// SpareBeats is the number of heartbeats for which a healthy connection stays open after its
-	// last channel was dropped. It applies only from the Subscriber's second run on. Otherwise a
-	// backend that is used once and never closed would keep an idle connection open for that long.
+	// last channel was dropped. In the Subscriber's first run, it applies only while the owner
+	// keeps making calls. Otherwise a backend that is used once and never closed would keep an idle
+	// connection open for that long.
 	SpareBeats int
+
+	// Calls returns how many calls the owner has begun. It may be nil if SpareBeats is zero.
+	Calls func() uint64
 }
 
 const defaultHeartbeat = 3 * time.Second
@@ -313,10 +318,18 @@ func (s *Subscriber) dropIdle() (idle []string) {
 	return idle
 }
 
+// maxIdleHeartbeats returns SpareBeats, or zero if the owner may have been dropped without Close.
+// It is called once for each heartbeat.
 func (s *Subscriber) maxIdleHeartbeats() int {
+	if s.SpareBeats == 0 {
+		return 0
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.starts < 2 {
+	calls := s.Calls()
+	ownerIsIdle := calls == s.lastCalls
+	s.lastCalls = calls
+	if ownerIsIdle && s.starts < 2 {
 		return 0
 	}
 	return s.SpareBeats

@@ -46,6 +46,7 @@ type Client struct {
 	inCluster atomic.Bool
 
 	calls          inflight.Counter // the calls in progress
+	begunCalls     atomic.Uint64
 	background     inflight.Counter // the goroutines that Go has started
 	lifetime       context.Context  // Close ends it
 	cancelLifetime context.CancelFunc
