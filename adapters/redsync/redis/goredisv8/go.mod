@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/alicebob/miniredis/v2 v2.40.0
-	github.com/distmutex/distmutex v0.0.0-20270101033009-162d08c3da5a
+	github.com/distmutex/distmutex v0.0.0-20270101042155-7b9d4938410d
 	github.com/go-redis/redis/v8 v8.11.5
 )
 
