@@ -4,33 +4,39 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // Fault is an answer that the contract does not allow.
 type Fault struct {
 	Law  int
 	Text string
+	Kind stall.FailureKind
 
 	// Passing means that the fault may be transient: a request still in flight, as on a quorum, may
 	// explain the answer. The fault is reported only if retries get the same answer.
 	Passing bool
-
-	Proven bool // the answer is wrong even if the machine has stalled
 }
 
-// Faultf returns an ordinary fault, which is reported without retrying the call.
+// Faultf returns the fault of a wrong answer, which is reported without retrying the call.
 func Faultf(law int, format string, args ...any) *Fault {
-	return &Fault{Law: law, Text: fmt.Sprintf(format, args...)}
+	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Kind: stall.WrongAnswer}
 }
 
 // Provenf returns a fault that is reported even if the test process has stalled.
 func Provenf(law int, format string, args ...any) *Fault {
-	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Proven: true}
+	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Kind: stall.Proof}
+}
+
+// Timingf returns a fault that a stall can cause, such as a lease that ends late.
+func Timingf(law int, format string, args ...any) *Fault {
+	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Kind: stall.Timing}
 }
 
 // Transientf returns a fault that counts only if it persists.
 func Transientf(law int, format string, args ...any) *Fault {
-	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Passing: true}
+	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Kind: stall.Timing, Passing: true}
 }
 
 // The laws that the models know, by their numbers in the report.

@@ -69,7 +69,7 @@ func (s Search[S]) shrinkCandidates(steps []S) (all [][]S) {
 }
 
 // firstFailure plays the sequences from 0 to n-1. It stops them all at the first fault for which
-// counts returns true.
+// counts returns true. Of several such faults, it returns the one that is hardest to excuse.
 func (s Search[S]) firstFailure(ctx context.Context, n int, sequence func(int) []S, counts func(*Fault) bool) (judged int, first *Failure[S]) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -82,7 +82,7 @@ func (s Search[S]) firstFailure(ctx context.Context, n int, sequence func(int) [
 				log := s.Play(ctx, steps)
 				mu.Lock()
 				judged += log.Judged
-				if first == nil && log.Fault != nil && counts(log.Fault) {
+				if log.Fault != nil && counts(log.Fault) && (first == nil || log.Fault.Kind > first.Log.Fault.Kind) {
 					first = &Failure[S]{steps[:log.Steps], log}
 					stop()
 				}

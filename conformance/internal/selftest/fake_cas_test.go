@@ -30,7 +30,8 @@ type casServer struct {
 	rows        map[string]cas.Entry
 	halfWritten map[string]cas.Entry // what reads see of the records that are being written
 	clockOffset time.Duration
-	latency     time.Duration // added to each request
+	latency     time.Duration    // added to each request
+	machine     *stallingMachine // nil if the machine never stalls
 	started     time.Time
 	clients     []*casStore
 
@@ -69,6 +70,10 @@ func (s *casStore) send(ctx context.Context, method string, do func()) error {
 		var cancel func()
 		ctx, cancel = deadlineOnly(ctx)
 		defer cancel()
+	}
+	if s.machine != nil {
+		s.machine.carryMessage()
+		defer s.machine.carryMessage()
 	}
 	var held, down bool
 	var slow time.Duration

@@ -86,7 +86,7 @@ func refusalRenewsHolder(f *faultyBackend) {
 func stallingHarness() suite.Harness {
 	open := func(t testing.TB) backend.Backend {
 		return withAroundHook(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
-			if !strings.Contains(t.Name(), "/keys/") {
+			if !strings.Contains(t.Name(), "/keys/") && ctx.Err() == nil {
 				time.Sleep(time.Second)
 				return backend.Reply{}, backend.ErrUnavailable
 			}

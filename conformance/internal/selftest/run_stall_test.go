@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -20,14 +19,14 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// refusingHarness makes Acquire run before() and return ErrHeld, in the given number of trials.
+// refusingHarness makes Acquire run before() and return ErrSplit, in the given number of trials.
 func refusingHarness(trials int, before func()) suite.Harness {
 	made := 0
 	return faultyHarness(func(f *faultyBackend) {
 		if made++; made <= trials {
 			f.acquire = func(context.Context, backend.Lease) (backend.Lease, error) {
 				before()
-				return backend.Lease{}, backend.ErrHeld
+				return backend.Lease{}, backend.ErrSplit
 			}
 		}
 	})
@@ -99,19 +98,43 @@ func TestLeasesMayExpireDuringSlowCalls(t *testing.T) {
 	}
 }
 
-// provenFailurePattern matches the failures that no stall can cause.
-var provenFailurePattern = regexp.MustCompile(`two held the key at once|part of law 5|want more than the \d+ before|` +
-	`(granted|got|Renew) .* before the end of |a rival was granted the key|granted a key that is held|<nil>, want ErrLost`)
+// withLongStalls makes the suite believe that the machine has stalled in each trial.
+func withLongStalls(h suite.Harness) suite.Harness {
+	return suite.WithStalls(h, func() time.Duration { return time.Minute })
+}
 
-func TestStallDoesNotExcuseProvenFailure(t *testing.T) {
+func TestStallDoesNotExcuseWhatItCannotCause(t *testing.T) {
 	for _, id := range []string{
 		"exclusion/one-holder", "exclusion/simultaneous", "term/lasts", "expiry/calls", "tokens/over-release", "raise/larger",
-		"batch/each-key", "clock/back", "raise/smaller", "renew/foreign",
+		"batch/each-key", "clock/back", "raise/smaller", "renew/foreign", "acquire/grant", "acquire/start", "acquire/repeat",
+		"renew/repeat", "renew/keeps-token", "release/taken", "inspect/holder", "list/held", "list/prefix", "errors/kinds",
+		"errors/text", "input/ttl", "cancel/dead-context", "transfer/once", "history/orders", "lost/acquire",
 	} {
-		all := allPlantedFaults()
-		p := all[slices.IndexFunc(all, func(p plantedFault) bool { return p.id == id })]
-		if r := recordCase(t, suite.WithStalls(p.harness(), func() time.Duration { return time.Minute }), id); !r.failed {
-			t.Errorf("%s has excused %s\n%s", id, p.fault, r)
+		for _, p := range slices.DeleteFunc(allPlantedFaults(), func(p plantedFault) bool { return p.id != id }) {
+			if r := recordCase(t, withLongStalls(p.harness()), id); !r.failed {
+				t.Errorf("%s has excused %s\n%s", id, p.fault, r)
+			}
+		}
+	}
+	for _, id := range []string{"store/newest", "store/replace", "store/records", "store/delete-atomic", "store/scan-prefix"} {
+		for _, m := range storeMistakes[id] {
+			if r := recordCase(t, withLongStalls(casHarness(m)), id); !r.failed {
+				t.Errorf("%s has excused a store that %s\n%s", id, m, r)
+			}
+		}
+	}
+}
+
+func TestStallExcusesALossOnlyAfterTheTerm(t *testing.T) {
+	for delay, wantBroken := range map[time.Duration]bool{10 * time.Second: true, 21 * time.Second: false} {
+		h := faultyHarness(func(f *faultyBackend) {
+			f.renew = func(context.Context, backend.Lease) error {
+				time.Sleep(delay)
+				return backend.ErrLost
+			}
+		})
+		if r := recordCase(t, withLongStalls(h), "renew/repeat"); r.failed != wantBroken {
+			t.Errorf("ErrLost after %v of a term of 20 s: broken is %v, want %v\n%s", delay, r.failed, wantBroken, r)
 		}
 	}
 }
@@ -123,7 +146,7 @@ func TestStallExcusesNoTokenBelowItsFloor(t *testing.T) {
 			return f.Backend.Acquire(ctx, want)
 		}
 	})
-	if r := recordCase(t, suite.WithStalls(h, func() time.Duration { return time.Minute }), "model/leases"); !r.failed {
+	if r := recordCase(t, withLongStalls(h), "model/leases"); !r.failed {
 		t.Errorf("the model has excused a backend that ignores floors\n%s", r)
 	}
 }
@@ -144,32 +167,10 @@ func TestSecondGrantAfterAStallDoesNotFailTheCase(t *testing.T) {
 					return f.Backend.Acquire(ctx, want)
 				}
 			})
-			if r := recordCase(t, suite.WithStalls(h, func() time.Duration { return time.Minute }), id); r.failed {
+			if r := recordCase(t, withLongStalls(h), id); r.failed {
 				t.Errorf("%s fails after a stall in Acquire %d\n%s", id, nth+1, r)
 			}
 		}
-	}
-}
-
-// On a stalling machine, a case must fail only for a result that no stall can cause.
-func TestEveryCaseAllowsForStalls(t *testing.T) {
-	effort.Full(t, "the suite on backends with planted faults")
-	final, seen := 0, make(map[string]bool)
-	for _, p := range allPlantedFaults() {
-		if seen[p.id] && !effort.IsLong() {
-			continue
-		}
-		seen[p.id] = true
-		r := recordCase(t, suite.WithStalls(p.harness(), func() time.Duration { return time.Minute }), p.id)
-		switch {
-		case r.failed && provenFailurePattern.MatchString(r.String()):
-			final++
-		case r.failed:
-			t.Errorf("%s: case %s failed on a machine that stalls\n%s", p.fault, p.id, r)
-		}
-	}
-	if final == 0 {
-		t.Error("a stall excused two holders")
 	}
 }
 

@@ -1,7 +1,7 @@
 // Package stall distinguishes a failure of a backend from a stall of the machine.
 //
 // A stall can make a correct backend miss any time limit. So each trial of a conformance case
-// watches for stalls, and a failure after a stall counts only if the case keeps failing.
+// watches for stalls. A failure that a stall can have caused counts only if the case keeps failing.
 package stall
 
 import (
@@ -21,6 +21,15 @@ const (
 
 	// PromptCallLimit is a time within which a prompt call returns, even on a very busy machine.
 	PromptCallLimit = 3 * time.Second
+)
+
+// FailureKind says when a stall can be the cause of a failure. A larger kind is harder to excuse.
+type FailureKind int
+
+const (
+	Timing      FailureKind = iota // always: something came too late
+	WrongAnswer                    // only if the trial shows how, as by a lease that has run out
+	Proof                          // never
 )
 
 // Excuse says how the suite treats a failed trial.

@@ -152,14 +152,12 @@ func batchCancel(t *trial) {
 		results, err := t.batches.send(ctx, wants)
 		t.batches.wantResults(err)
 		for i, r := range results {
-			if !errors.Is(r.Err, want) {
-				t.Errorf("a lease of a batch: %v, want %v", r.Err, want)
-			}
+			t.wantContextError("a lease of a batch", r.Err, want)
 			t.undo(t.b, wants[i])
 			t.batches.withKeyOf(wants[i], t.wantKeyFree)
 		}
-		if _, err := backend.Resolve(unrecorded(t.b)).Probe(ctx, []string{t.key}); !errors.Is(err, want) && !errors.Is(err, errors.ErrUnsupported) {
-			t.Errorf("Probe: %v, want %v", err, want)
+		if _, err := backend.Resolve(unrecorded(t.b)).Probe(ctx, []string{t.key}); !errors.Is(err, errors.ErrUnsupported) {
+			t.wantContextError("Probe", err, want)
 		}
 	}
 }

@@ -28,9 +28,7 @@ func cancelDeadContext(t *trial) {
 		for verb, call := range verbsOf(t.b) {
 			t.wantPromptReturn(verb+" with a context that has ended", func() {
 				other := t.newLease(longTTL)
-				if err := call(ctx, other); !errors.Is(err, want) {
-					t.Errorf("%s: %v, want %v", verb, err, want)
-				}
+				t.wantContextError(verb, call(ctx, other), want)
 				t.undo(t.b, other)
 			})
 		}
@@ -46,9 +44,7 @@ func cancelUndone(t *trial) {
 				continue
 			}
 			other := t.newLease(longTTL)
-			if err := call(ctx, other); !errors.Is(err, want) {
-				t.Errorf("%s: %v, want %v", verb, err, want)
-			}
+			t.wantContextError(verb, call(ctx, other), want)
 			t.undo(t.b, other)
 			t.wantKeyFree()
 		}
@@ -59,7 +55,7 @@ func cancelRenew(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	for want, ctx := range endedContexts(t) {
 		if err := t.b.Renew(ctx, held); !errors.Is(err, want) || errors.Is(err, backend.ErrLost) {
-			t.Errorf("Renew: %v, want %v and not ErrLost", err, want)
+			t.provenFatalf("Renew: %v, want %v and not ErrLost", err, want)
 		}
 		t.wantStillHeld(held)
 	}
@@ -69,9 +65,7 @@ func cancelRenew(t *trial) {
 func cancelRelease(t *trial) {
 	for want, ctx := range endedContexts(t) {
 		held := t.mustAcquire(t.b, t.newLease(longTTL))
-		if err := t.b.Release(ctx, held); !errors.Is(err, want) {
-			t.Errorf("Release: %v, want %v", err, want)
-		}
+		t.wantContextError("Release", t.b.Release(ctx, held), want)
 		t.wantReleaseFrees(t.b, held)
 	}
 }
@@ -116,7 +110,7 @@ func cancelAbandoned(t *trial) {
 		return len(abandoned) == 0
 	}) {
 		t.key = abandoned[0].Key
-		t.Fatalf("the key of a cancelled Acquire is still held %v after its term", wakeUpTimeout)
+		t.timingFatalf("the key of a cancelled Acquire is still held %v after its term", wakeUpTimeout)
 	}
 }
 

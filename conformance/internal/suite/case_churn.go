@@ -142,6 +142,6 @@ func churnCancels(t *trial) {
 	}
 	// Give the client time to recover: a circuit breaker may mistake the timeouts for an outage.
 	if err := t.faults.awaitClient(t.b); err != nil {
-		t.Fatalf("after %d calls were cancelled in flight, their client does not work again within %v: %v", cancelled, t.faults.recoveryLimit(), err)
+		t.timingFatalf("after %d calls were cancelled in flight, their client does not work again within %v: %v", cancelled, t.faults.recoveryLimit(), err)
 	}
 }

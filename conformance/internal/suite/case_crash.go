@@ -77,13 +77,13 @@ func wantFreeAfterCutOff(t *trial, cut string) {
 			t.mustRelease(t.peer, want)
 			return
 		case refusedAtDeadline, refused && errors.Is(err, context.DeadlineExceeded):
-			t.Fatalf("a client was cut off in the middle of %s. %v after its term the key is still held: "+
+			t.timingFatalf("a client was cut off in the middle of %s. %v after its term the key is still held: "+
 				"write a lease and its expiry in one request", cut, promptCallLimit)
 		case errors.Is(err, context.DeadlineExceeded):
-			t.Fatalf("a client was cut off in the middle of %s. For %v after its term no Acquire of the key was answered: "+
+			t.timingFatalf("a client was cut off in the middle of %s. For %v after its term no Acquire of the key was answered: "+
 				"what the client had locked in the store (a row, in a transaction) stays locked. Let each verb be one request", cut, promptCallLimit)
 		case !errors.Is(err, backend.ErrHeld):
-			t.Fatalf("a client was cut off in the middle of %s. %v after its term the key can't be had: %v", cut, promptCallLimit, err)
+			t.timingFatalf("a client was cut off in the middle of %s. %v after its term the key can't be had: %v", cut, promptCallLimit, err)
 		}
 		refused = true
 		time.Sleep(10 * time.Millisecond)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 var errorsChecks = []check{
@@ -19,6 +20,14 @@ type errorSample struct {
 	what   string
 	err    error
 	target error // the sentinel that err must match; nil if err must be an InvalidError
+}
+
+// failureKind returns Proof, unless the sample's call may have timed out.
+func (k errorSample) failureKind() stall.FailureKind {
+	if k.target == context.Canceled || k.target == context.DeadlineExceeded {
+		return stall.Proof
+	}
+	return proofIfAnswered(k.err)
 }
 
 func collectErrors(t *trial) []errorSample {
@@ -65,14 +74,14 @@ func errorsKinds(t *trial) {
 	for _, k := range collectErrors(t) {
 		var invalid *backend.InvalidError
 		if got := errors.As(k.err, &invalid); got != (k.target == nil) {
-			t.Errorf("%s: %v: is it an InvalidError: %v, want %v", k.what, k.err, got, k.target == nil)
+			t.fail(k.failureKind(), "%s: %v: is it an InvalidError: %v, want %v", k.what, k.err, got, k.target == nil)
 		}
 		if backend.IsDefinite(k.err) && errors.Is(k.err, backend.ErrUnavailable) {
-			t.Errorf("%s: %v: an answer is marked as ErrUnavailable", k.what, k.err)
+			t.fail(k.failureKind(), "%s: %v: an answer is marked as ErrUnavailable", k.what, k.err)
 		}
 		for _, is := range []error{backend.ErrHeld, backend.ErrLost, context.Canceled, context.DeadlineExceeded} {
 			if got := errors.Is(k.err, is); got != (is == k.target) {
-				t.Errorf("%s: %v: errors.Is(%q) is %v, want %v", k.what, k.err, is, got, is == k.target)
+				t.fail(k.failureKind(), "%s: %v: errors.Is(%q) is %v, want %v", k.what, k.err, is, got, is == k.target)
 			}
 		}
 	}
@@ -81,15 +90,15 @@ func errorsKinds(t *trial) {
 func errorsText(t *trial) {
 	for _, k := range collectErrors(t) {
 		if k.err == nil {
-			t.Errorf("%s: nil, want an error", k.what)
+			t.fail(k.failureKind(), "%s: nil, want an error", k.what)
 			continue
 		}
 		if k.target != nil && !strings.Contains(k.err.Error(), t.key) {
-			t.Errorf("%s: %q does not name the key %q", k.what, k.err, t.key)
+			t.fail(k.failureKind(), "%s: %q does not name the key %q", k.what, k.err, t.key)
 		}
 		for _, owner := range t.owners {
 			if strings.Contains(k.err.Error(), owner) {
-				t.Errorf("%s: the error gives an owner away", k.what)
+				t.fail(k.failureKind(), "%s: the error gives an owner away", k.what)
 			}
 		}
 	}

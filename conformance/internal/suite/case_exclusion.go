@@ -77,7 +77,7 @@ func exclusionSomebody(t *trial) {
 		}
 		wg.Wait()
 		if !won.Load() {
-			t.Fatalf("8 asked for a free key at the same time, and all were refused: nobody has it. " +
+			t.timingFatalf("8 asked for a free key at the same time, and all were refused: nobody has it. " +
 				"ErrHeld says that another has the key; where several each got a part of it, the answer is ErrSplit, and the parts are given back")
 		}
 	}
@@ -108,7 +108,7 @@ func exclusionContention(t *trial) {
 	}
 	wg.Wait()
 	if t.ctx.Err() != nil {
-		t.Errorf("not every caller had held the key when the time was up")
+		t.timingFatalf("not every caller had held the key when the time was up")
 	}
 	judgeHistory(t)
 }
@@ -138,7 +138,7 @@ func exclusionAbandoned(t *trial) {
 	}
 	wg.Wait()
 	if t.ctx.Err() != nil {
-		t.Errorf("not every caller had held the key when the time was up")
+		t.timingFatalf("not every caller had held the key when the time was up")
 	}
 	judgeHistory(t)
 }

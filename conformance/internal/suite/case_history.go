@@ -141,6 +141,12 @@ func (p *randomClient) acquireRandomly(want *backend.Lease) (got backend.Lease, 
 
 // useAndRelease makes random calls as the holder, then releases the lease or lets it expire.
 func (p *randomClient) useAndRelease(want, got backend.Lease, forgets bool) {
+	until := got.Until()
+	noteExpiry := func() {
+		if !time.Now().Before(until) {
+			p.t.offSchedule.Store(true)
+		}
+	}
 	p.pause(time.Millisecond)
 	for range 1 + p.IntN(3) {
 		switch p.IntN(4) {
@@ -167,10 +173,12 @@ func (p *randomClient) useAndRelease(want, got backend.Lease, forgets bool) {
 		}
 	}
 	if forgets {
+		noteExpiry()
 		sleepUntil(got.Start.Add(got.TTL + p.t.allowedLate + briefWait)) // let a rival take the key
 		_ = p.b.Renew(p.t.ctx, got)
 		return
 	}
+	defer noteExpiry()
 	_ = p.t.retryUnknown(func() error { return p.b.Release(p.t.ctx, got) })
 	switch p.IntN(3) {
 	case 0:

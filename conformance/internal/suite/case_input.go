@@ -29,7 +29,7 @@ func wantInvalid(t *trial, l backend.Lease, field, value string) {
 		if !errors.As(err, &invalid) || invalid.Field != field {
 			t.Errorf("%s with %s %q: %v, want an InvalidError of %s", verb, field, value, err, field)
 		} else if errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrLost) {
-			t.Errorf("%s with %s %q: %v, which says that it is contention or loss", verb, field, value, err)
+			t.provenFatalf("%s with %s %q: %v, which says that it is contention or loss", verb, field, value, err)
 		}
 		if err == nil {
 			_ = t.b.Release(ctx, l)

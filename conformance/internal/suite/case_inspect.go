@@ -30,7 +30,7 @@ func inspectHeld(t *trial) {
 	t.mustRelease(t.b, held)
 	for deadline := time.Now().Add(promptCallLimit); t.operator.inspect().Held; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("Inspect of a key that was released %v ago: it is held", promptCallLimit)
+			t.timingFatalf("Inspect of a key that was released %v ago: it is held", promptCallLimit)
 		}
 	}
 	t.wantKeyFree()

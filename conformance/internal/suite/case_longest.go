@@ -60,9 +60,11 @@ func longestHold(t *trial) {
 		switch {
 		case !c.now().Before(until):
 			t.notChecked("the answers came too late to judge a term of " + held.TTL.String())
-		case err != nil || !errors.Is(rivalErr, backend.ErrHeld):
-			t.Fatalf("%v after the grant of a lease that was always renewed in time, another owner's Acquire: %v, and the holder's Renew: %v; want ErrHeld and nil. "+
+		case rivalErr == nil || backend.IsDefinite(err):
+			t.provenFatalf("%v after the grant of a lease that was always renewed in time, another owner's Acquire: %v, and the holder's Renew: %v; want ErrHeld and nil. "+
 				"Check whether the store removes holds or records by their age", age, rivalErr, err)
+		case err != nil || !errors.Is(rivalErr, backend.ErrHeld):
+			t.Fatalf("%v after a grant, another owner's Acquire: %v, and the holder's Renew: %v; want ErrHeld and nil", age, rivalErr, err)
 		}
 		t.markAllReleased()
 		t.releaseAtEnd(held)

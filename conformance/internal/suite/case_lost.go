@@ -9,6 +9,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/report"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 var lostChecks = []check{
@@ -99,7 +100,7 @@ func lostUnavailable(t *trial) {
 		case err == nil && verb == "Wait": // Wait may return without a grant
 		case err == nil, backend.IsDefinite(err):
 			t.faults.wantRequestsBlocked(t.b)
-			t.Errorf("%s of a client that is disconnected: %v, want an unknown outcome", verb, err)
+			t.fail(stall.Timing, "%s of a client that is disconnected: %v, want an unknown outcome", verb, err)
 		case !waitedOut && !errors.Is(err, backend.ErrUnavailable):
 			t.Errorf("%s: %v: %s", verb, err, notUnavailableText)
 		}

@@ -254,7 +254,7 @@ func parkInput(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	for want, ctx := range endedContexts(t) {
 		if err := p.Park(ctx, held, longPark, parkingHolder); !errors.Is(err, want) || errors.Is(err, backend.ErrLost) {
-			t.Errorf("Park with a context that has ended: %v, want %v and not ErrLost", err, want)
+			t.provenFatalf("Park with a context that has ended: %v, want %v and not ErrLost", err, want)
 		}
 	}
 	t.wantStillHeld(held)

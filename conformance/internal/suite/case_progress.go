@@ -45,7 +45,7 @@ func measureProgress(t *trial, load progress.Load) {
 		return backend.Wrap(p.Remote(client), counted, backend.Prefix(t.key)), nil
 	})
 	if errors.Is(err, progress.ErrOverlap) {
-		t.Fatalf("%v", err)
+		t.provenFatalf("%v", err)
 	}
 	if err != nil {
 		t.notChecked(err.Error())

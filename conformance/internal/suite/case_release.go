@@ -52,7 +52,7 @@ func releaseForeign(t *trial) {
 	t.wantReleaseLost("by another than the holder", t.b, other)
 	t.wantReleaseLost("by another than the holder", t.peer, other)
 	if hidesLosses(t, other.Token) {
-		t.Errorf("Release by another than the holder: each ErrLost says SentAgain, so Unlock would never report a loss; want a plain ErrLost if the first request is answered")
+		t.timingFatalf("Release by another than the holder: each ErrLost says SentAgain, so Unlock would never report a loss; want a plain ErrLost if the first request is answered")
 	}
 	t.wantStillHeld(held)
 	t.mustRelease(t.b, held)

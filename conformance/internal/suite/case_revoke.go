@@ -37,7 +37,7 @@ func revokeTerm(t *trial) {
 			return machineStalled
 		}
 		if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
-			t.Errorf("Acquire by the holder after the end of the revoked term: %v, want ErrHeld", err)
+			t.timingFatalf("Acquire by the holder after the end of the revoked term: %v, want ErrHeld", err)
 		}
 		return scenarioConclusive
 	})

@@ -227,7 +227,7 @@ func shareInspect(t *trial) {
 			if seen := t.operator.inspect(); seen.Readers == want && seen.Held == (want > 0) && (want == 0 || seen.Left > 0) {
 				return
 			} else if late {
-				t.Fatalf("Inspect of a key with %d readers: Held %v, Readers %d, Left %v", want, seen.Held, seen.Readers, seen.Left)
+				t.timingFatalf("Inspect of a key with %d readers: Held %v, Readers %d, Left %v", want, seen.Held, seen.Readers, seen.Left)
 			}
 		}
 	}

@@ -44,7 +44,7 @@ func storeClockBounds(t *storeTrial) {
 		for _, earlier := range all[:i] {
 			shortest, longest := r.asked.Sub(earlier.answered), r.answered.Sub(earlier.asked)
 			if least, most := r.since(earlier); most < shortest-backend.Drift(shortest) || least > longest+backend.Drift(longest) {
-				t.Fatalf("by the bounds of two Gets, the store's clock advanced by %v to %v, but %v to %v passed between them; "+
+				t.timingFatalf("by the bounds of two Gets, the store's clock advanced by %v to %v, but %v to %v passed between them; "+
 					"for a clock that is truncated, Latest is one tick after Earliest", least, most, shortest, longest)
 			}
 		}
@@ -83,10 +83,10 @@ func storeClockSource(t *storeTrial) {
 		t.notChecked("a Get failed while it was held: " + err.Error())
 	}
 	if _, most := held.since(before); most < delay-backend.Drift(delay) {
-		t.Fatalf("a Get whose request was held for %v has a clock at most %v after that of the Get before, %s", delay, most, own)
+		t.timingFatalf("a Get whose request was held for %v has a clock at most %v after that of the Get before, %s", delay, most, own)
 	}
 	if held.width() > before.width()+delay/2 {
-		t.Fatalf("a Get whose request was held for %v has bounds that are %v apart, and the Get before %v, %s", delay, held.width(), before.width(), own)
+		t.timingFatalf("a Get whose request was held for %v has bounds that are %v apart, and the Get before %v, %s", delay, held.width(), before.width(), own)
 	}
 
 	restore := t.h.Faults.Slow(t.TB, unrecorded(t.b), delay)
@@ -98,7 +98,7 @@ func storeClockSource(t *storeTrial) {
 		t.harnessFailed("Faults.Slow does nothing, as a Get took less than %v", delay)
 	}
 	if _, most := t.readClock(t.other, t.key).since(slow); most < delay-backend.Drift(delay) {
-		t.Fatalf("a Get whose answer was delayed by %v has a clock at most %v before that of the next Get, %s", delay, most, own)
+		t.timingFatalf("a Get whose answer was delayed by %v has a clock at most %v before that of the next Get, %s", delay, most, own)
 	}
 }
 

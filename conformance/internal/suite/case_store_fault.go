@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // methodCalls returns a call of each method except Watch. Each write uses its own record.
@@ -54,11 +55,11 @@ func storeContext(t *storeTrial) {
 		cancel()
 		switch {
 		case running:
-			t.Fatalf("%s did not return with its context, nor for %v", m.name, promptCallLimit)
+			t.timingFatalf("%s did not return with its context, nor for %v", m.name, promptCallLimit)
 		case err == nil && m.name == "Get":
 			t.harnessFailed("Faults.Pause does nothing, as a Get was answered")
 		case err == nil, errors.Is(err, cas.ErrConflict):
-			t.Errorf("%s on a paused store: %v, want the error of its context", m.name, err)
+			t.fail(stall.Timing, "%s on a paused store: %v, want the error of its context", m.name, err)
 		}
 	}
 }
@@ -98,7 +99,7 @@ func storeUnavailable(t *storeTrial) {
 		waitedOut := ctx.Err() != nil && err != nil // the call may block until ctx ends
 		cancel()
 		if !waitedOut && !t.isOutage(err) {
-			t.Errorf("%s of a client that is disconnected: %v, want an error that backend.Unavailable has marked", m.name, err)
+			t.fail(stall.Timing, "%s of a client that is disconnected: %v, want an error that backend.Unavailable has marked", m.name, err)
 		}
 	}
 }

@@ -177,7 +177,7 @@ func storeScanStops(t *storeTrial) {
 		t.wantScanSucceeded(err)
 	}
 	if calls.Load() != 1 || !errors.Is(err, stop) {
-		t.Fatalf("Scan with a visit that fails: %d calls of visit and %v, want one call and its error", calls.Load(), err)
+		t.provenFatalf("Scan with a visit that fails: %d calls of visit and %v, want one call and its error", calls.Load(), err)
 	}
 }
 
@@ -197,7 +197,7 @@ func storeScanReentrant(t *storeTrial) {
 		return <-answer
 	})
 	if errors.Is(err, blocked) {
-		t.Fatalf("a Swap that visit called did not return during the Scan, which must hold no lock or connection that others need")
+		t.timingFatalf("a Swap that visit called did not return during the Scan, which must hold no lock or connection that others need")
 	}
 	t.wantScanSucceeded(err)
 }
@@ -231,10 +231,10 @@ func storeScanLimit(t *storeTrial) {
 		return t.mine.(cas.Scanner).Scan(t.ctx, t.key, func(string, cas.Entry) error { return nil })
 	})
 	if running {
-		t.Fatalf("Scan of a paused store did not return for %v", limit)
+		t.timingFatalf("Scan of a paused store did not return for %v", limit)
 	}
 	if err == nil {
-		t.Fatalf("Scan of a paused store: nil, want an error")
+		t.timingFatalf("Scan of a paused store: nil, want an error")
 	}
 }
 

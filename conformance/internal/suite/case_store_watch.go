@@ -34,11 +34,11 @@ func storeWatchWakes(t *storeTrial) {
 				return
 			}
 		} else if missed++; missed == tries {
-			t.Fatalf("%d times, Watch had not returned %v after the waiter's turn began; waiters are then late by a second", tries, promptCallLimit)
+			t.timingFatalf("%d times, Watch had not returned %v after the waiter's turn began; waiters are then late by a second", tries, promptCallLimit)
 		}
 	}
 	if t.h.Wakes {
-		t.Fatalf("Watch never returned nil, although the harness says Wakes; its last error: %v", failure)
+		t.timingFatalf("Watch never returned nil, although the harness says Wakes; its last error: %v", failure)
 	}
 	t.notChecked(fmt.Sprintf("Watch fails, so waiters poll: %v", failure))
 }
@@ -50,7 +50,7 @@ func storeWatchContext(t *storeTrial) {
 		defer cancel()
 		if running, _ := stillRunningAfter(promptCallLimit, func() error { return t.mine.(cas.Watcher).Watch(ctx, t.key, last.Version, waiter) }); running {
 			t.mustPut(t.other, t.key, last, t.recordWithTurn(waiter)) // make the Watch return
-			t.Fatalf("Watch did not return with its context, nor for %v", promptCallLimit)
+			t.timingFatalf("Watch did not return with its context, nor for %v", promptCallLimit)
 		}
 		<-ctx.Done()
 	}

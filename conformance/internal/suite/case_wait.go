@@ -117,9 +117,9 @@ func waitSeen(t *trial) {
 		got, err := waiterOf(t.b).Wait(ctx, want)
 		switch {
 		case err == nil:
-			t.Errorf("a Wait whose context has ended: nil, want %v", because)
+			t.provenFatalf("a Wait whose context has ended: nil, want %v", because)
 		case got.Key != "":
-			t.Errorf("a Wait for a free key, beside %v: the key %q, want none, as nobody held it", err, got.Key)
+			t.provenFatalf("a Wait for a free key, beside %v: the key %q, want none, as nobody held it", err, got.Key)
 		}
 		t.undo(t.b, want)
 		t.wantKeyFree()

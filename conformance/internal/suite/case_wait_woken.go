@@ -41,7 +41,7 @@ func waitWoken(t *trial) {
 	}
 	why := fmt.Sprintf(onlyPollsFormat, t.seen.HandOver.Round(10*time.Microsecond))
 	if t.h.Wakes {
-		t.Fatalf("%s", why)
+		t.timingFatalf("%s", why)
 	}
 	t.end(report.Finding{Result: report.NotApplicable, Why: why, Lacks: wakeUpsFeature})
 }

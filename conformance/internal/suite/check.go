@@ -90,5 +90,6 @@ const (
 	needForget
 	needMoveClock
 	needAnyFault = needLoseReply | needLoseReplyAfter | needHold | needDelay | needDelayAfter | needSlow | needDisconnect | needDeny | needCutOff |
-		needPause | needMinority | needCrash | needForget | needMoveClock
+		needPause | needMinority | needLeaseEndingFault
+	needLeaseEndingFault = needCrash | needForget | needMoveClock
 )

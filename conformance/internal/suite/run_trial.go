@@ -71,9 +71,8 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 		tb.Fatalf("Harness.New returned nil, want a client of the backend")
 	}
 	t := &trial{
-		referee:     &referee{TB: tb, check: c, h: h, out: newOutput(tb), trialNumber: 1},
+		referee:     &referee{TB: tb, check: c, h: h, out: newOutput(tb), trialNumber: 1, began: began},
 		key:         "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text(),
-		began:       began,
 		unfenced:    h.Unfenced,
 		allowedLate: h.Late,
 	}

@@ -9,7 +9,7 @@ import (
 func TestWatchdogTellsASlowCaseFromOneThatHangs(t *testing.T) {
 	const limit = 10
 	h := Harness{hangLimit: limit * watchdogTick}
-	running := new(trial)
+	running := &trial{referee: new(referee)}
 	var w watchdog
 	w.setTrial(running)
 	callSlowly := func() {

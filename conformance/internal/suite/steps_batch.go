@@ -158,7 +158,7 @@ func (t batchSteps) probeUntil(keys []string, want string, right func([]backend.
 		case right(stamps):
 			return
 		case began.After(deadline):
-			t.Fatalf("Probe: stamps %v … %v, want %s", stamps[:2], stamps[len(stamps)-2:], want)
+			t.timingFatalf("Probe: stamps %v … %v, want %s", stamps[:2], stamps[len(stamps)-2:], want)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/report"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // faultSteps cause the faults of the harness, and check what must hold during and after them.
@@ -129,7 +130,7 @@ func (t *faultSteps) wantReturn(what string, call func() error, end func()) erro
 	case err := <-answer:
 		return err
 	case <-time.After(promptCallLimit):
-		t.Errorf("%s did not return with its context, nor for %v", what, promptCallLimit)
+		t.fail(stall.Timing, "%s did not return with its context, nor for %v", what, promptCallLimit)
 		end()
 		return <-answer
 	}
@@ -143,7 +144,7 @@ func (t *faultSteps) wantTimedOut(what string, b backend.Backend, err error) {
 		t.wantRequestsBlocked(b)
 	}
 	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrLost) {
-		t.Errorf("%s: %v, want context.DeadlineExceeded and no answer", what, err)
+		t.fail(stall.Timing, "%s: %v, want context.DeadlineExceeded and no answer", what, err)
 	}
 }
 

@@ -57,7 +57,7 @@ func (t *faultSteps) cancelInFlight(m namedCall) error {
 	}
 	cancel()
 	if !stall.Eventually(cancelLimit, func() bool { return len(answer) > 0 }) {
-		t.Fatalf("%s goes on %v after it was cancelled: each wait has to watch ctx.Done(), not just the deadline", m.name, cancelLimit)
+		t.timingFatalf("%s goes on %v after it was cancelled: each wait has to watch ctx.Done(), not just the deadline", m.name, cancelLimit)
 	}
 	return <-answer
 }
@@ -79,7 +79,7 @@ func wantAllCancellable(t *trial, begin outageFunc) {
 		case err == nil && m.name == "Wait": // Wait may return without a grant
 		case err == nil, backend.IsDefinite(err):
 			t.faults.wantRequestsBlocked(t.b)
-			t.Fatalf("%s that nobody answers: %v, want an unknown outcome", m.name, err)
+			t.timingFatalf("%s that nobody answers: %v, want an unknown outcome", m.name, err)
 		case t.needs&needDisconnect != 0: // a disconnected call may fail before the cancel
 		case !errors.Is(err, context.Canceled) && !backend.Unsent(err):
 			t.Errorf("%s that was cancelled on its way: %v, want context.Canceled", m.name, err)

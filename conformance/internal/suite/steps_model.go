@@ -48,17 +48,14 @@ func compareWithModel[S any](t *trial, size searchSize, search model.Search[S]) 
 	}
 
 	t.law = failure.Log.Fault.Law
-	fail := t.Fatalf
-	if failure.Log.Fault.Proven {
-		fail = t.provenFatalf
-	}
-	if failure.Log.Fault.Proven || !t.excused() {
+	kind := failure.Log.Fault.Kind
+	if !t.excused(kind, nil) {
 		ctx, cancel := searchContext(t, 2*size.time)
 		defer cancel()
 		realEnd = t.h.watchdog.elapsed() + 5*searchRealTimeLimit
 		failure = search.Shrink(ctx, failure)
 	}
-	fail("%s\nin these calls:\n%s", failure.Log.Fault.Text, failure.Log)
+	t.fail(kind, "%s\nin these calls:\n%s", failure.Log.Fault.Text, failure.Log)
 }
 
 // searchContext returns a context that ends after limit. In virtual time it may outlast t.ctx.

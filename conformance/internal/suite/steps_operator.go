@@ -35,7 +35,7 @@ func (t operatorSteps) wantWaiters(want int, when string) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("Inspect %s: Waiting is %d, want %d, or -1 if that is not known", when, got, want)
+			t.timingFatalf("Inspect %s: Waiting is %d, want %d, or -1 if that is not known", when, got, want)
 		}
 	}
 }
@@ -119,7 +119,7 @@ func (t operatorSteps) wantNoneListed(when string) {
 			return
 		}
 		if began.After(deadline) {
-			t.Fatalf("List %s: %q, want no key", when, slices.Sorted(maps.Keys(got)))
+			t.timingFatalf("List %s: %q, want no key", when, slices.Sorted(maps.Keys(got)))
 		}
 	}
 }

@@ -76,8 +76,10 @@ func (t parkSteps) mustRestartTerm(r termRestart, held backend.Lease) (backend.L
 		return got, false
 	case err != nil:
 		t.Fatalf("%s by the owner of a parked key: %v, want nil", r.verb, err)
-	case got.Token != held.Token:
-		t.Fatalf("%s by the owner of a parked key: token %d, want %d as before", r.verb, got.Token, held.Token)
+	case got.Token > held.Token: // a layer may forget the token some time after the holder's term
+		t.timingFatalf("%s by the owner of a parked key: token %d, want %d as before", r.verb, got.Token, held.Token)
+	case got.Token < held.Token:
+		t.Fatalf("%s by the owner of a parked key: the token went back from %d to %d", r.verb, held.Token, got.Token)
 	}
 	return got, true
 }

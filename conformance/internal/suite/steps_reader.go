@@ -70,7 +70,7 @@ func (t readerSteps) awaitKeptOut() {
 			if !t.h.Wakes {
 				t.end(wakesUnsetFinding("readers overtake a writer, whose Wait may only poll"))
 			}
-			t.Fatalf("a reader got the key although a writer had waited for %v, want ErrHeld", wakeUpTimeout)
+			t.timingFatalf("a reader got the key although a writer had waited for %v, want ErrHeld", wakeUpTimeout)
 		}
 	}
 }

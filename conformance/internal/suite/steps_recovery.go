@@ -28,7 +28,7 @@ func (t *faultSteps) wantClientsRecover() {
 	}
 	for _, b := range []backend.Backend{t.b, t.peer} {
 		if err := t.awaitClient(b); err != nil {
-			t.Fatalf("a client does not work again within %v after the fault: %v", t.recoveryLimit(), err)
+			t.timingFatalf("a client does not work again within %v after the fault: %v", t.recoveryLimit(), err)
 		}
 	}
 }
@@ -46,7 +46,7 @@ func (t *faultSteps) awaitClient(b backend.Backend) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), t.recoveryLimit())
 	defer cancel()
 	// These faults may still be dropping leases, so two holders are no failure after them.
-	mayLoseLeases := t.needs&(needCrash|needForget|needMoveClock) != 0
+	mayLoseLeases := t.needs&needLeaseEndingFault != 0
 	first := t.cycle(ctx, b)
 	for err, pause := first, 10*time.Millisecond; err != nil; pause = min(2*pause, time.Second) {
 		if errors.Is(err, errTwoHolders) && !mayLoseLeases {

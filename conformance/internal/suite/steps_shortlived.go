@@ -89,7 +89,7 @@ func (m *shortLivedClient) cleanUp() {
 func (m *shortLivedClient) end() {
 	m.trial.Helper()
 	if !m.endAndWait() {
-		m.trial.Fatalf("the client's cleanup functions did not return within %v", recoveryTimeout)
+		m.trial.timingFatalf("the client's cleanup functions did not return within %v", recoveryTimeout)
 	}
 }
 
@@ -113,7 +113,7 @@ func wantNoLeaks(t *trial, all []*shortLivedClient) {
 	t.Helper()
 	var left []string
 	if !stall.Eventually(wakeUpTimeout, func() bool { left = leakedStacks(all); return len(left) == 0 }) {
-		t.Fatalf("%d clients were ended one after the other, and each has left this goroutine behind, for %v:\n%s",
+		t.timingFatalf("%d clients were ended one after the other, and each has left this goroutine behind, for %v:\n%s",
 			len(all), wakeUpTimeout, strings.Join(left, "\n"))
 	}
 }

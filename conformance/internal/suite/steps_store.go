@@ -45,6 +45,7 @@ func (t *storeTrial) isOutage(err error) bool {
 func (t *storeTrial) retryOutage(send func() error) (repeated bool, err error) {
 	err = send()
 	for n := 0; n < 3 && t.isOutage(err); n++ {
+		t.offSchedule.Store(true)
 		time.Sleep(briefWait << n)
 		repeated, err = true, send()
 	}
@@ -142,7 +143,7 @@ func (t *storeTrial) wantConflict(what, key, version string, present cas.Entry) 
 		return err
 	})
 	if !errors.Is(err, cas.ErrConflict) {
-		t.fatalfFor(err)("Swap %s: %v, want cas.ErrConflict", what, err)
+		t.Fatalf("Swap %s: %v, want cas.ErrConflict", what, err)
 	}
 	t.wantEntry("after a Swap that was refused", key, present)
 }

@@ -48,7 +48,7 @@ func (t termSteps) runTimed(scenario func(term time.Duration) string) {
 	if missed == machineStalled {
 		t.harnessFailed("with every term up to %v, the calls took too much of it: set Harness.Term to a longer one", t.slack)
 	}
-	t.Fatalf("%s, with every term up to %v (%s)", missed, t.slack, lateExpiryAdvice)
+	t.timingFatalf("%s, with every term up to %v (%s)", missed, t.slack, lateExpiryAdvice)
 }
 
 // withShortLease runs scenario through runTimed, passing it a short lease acquired through t.b.
@@ -81,7 +81,7 @@ func (t termSteps) renewInTime(held *backend.Lease) bool {
 	err := t.retryUnknown(func() error { return t.b.Renew(t.ctx, *held) })
 	left := time.Until(until)
 	if left > 0 && err != nil {
-		t.fatalfFor(err)("Renew %v before the end of validity: %v, want nil", left, err)
+		t.Fatalf("Renew %v before the end of validity: %v, want nil", left, err)
 	}
 	return left > 0
 }
@@ -233,15 +233,15 @@ func (t termSteps) wantExpiry(term time.Duration) (next backend.Lease) {
 		over := (began.Sub(answered) - term).Round(time.Millisecond)
 		switch {
 		case err == nil && over > promptCallLimit+t.allowedLate:
-			t.Fatalf("a term of %v ended %v after its end (%s)", term, over, lateExpiryAdvice)
+			t.timingFatalf("a term of %v ended %v after its end (%s)", term, over, lateExpiryAdvice)
 		case err == nil:
 			t.mustRelease(t.peer, got)
 			return got
 		case !errors.Is(err, backend.ErrHeld):
 			t.Fatalf("Acquire: %v, want a grant or ErrHeld", err)
 		case over > wakeUpTimeout+t.allowedLate:
-			t.sawEndlessLease = !t.excused()
-			t.Fatalf("a term of %v still goes on %v after its end, though nobody renews it", term, over)
+			t.sawEndlessLease = !t.excused(stall.Timing, nil)
+			t.timingFatalf("a term of %v still goes on %v after its end, though nobody renews it", term, over)
 		}
 		time.Sleep(term / 10)
 	}

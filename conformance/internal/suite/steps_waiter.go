@@ -100,11 +100,11 @@ func (t waiterSteps) wantServed(got <-chan backend.Lease, within time.Duration) 
 	select {
 	case l, ok := <-got:
 		if !ok {
-			t.Fatalf("a waiter gave up without the key")
+			t.timingFatalf("a waiter gave up without the key")
 		}
 		return l
 	case <-time.After(within):
-		t.Fatalf("a waiter for a key that is free did not get it within %v", within)
+		t.timingFatalf("a waiter for a key that is free did not get it within %v", within)
 	}
 	return backend.Lease{}
 }

@@ -22,8 +22,7 @@ type trial struct {
 	b, peer backend.Backend
 	ctx     context.Context // ends at the trial's time-out, or with the case
 	cancel  context.CancelFunc
-	key     string    // unique to this run; only the cases about keys use odd characters
-	began   time.Time // taken before the clients were made
+	key     string // unique to this run; only the cases about keys use odd characters
 
 	// These group the test helpers for expiry, faults and the optional interfaces.
 	terms    termSteps
@@ -35,14 +34,12 @@ type trial struct {
 	operator operatorSteps
 
 	unfenced              bool
-	longTTL               time.Duration // the constant longTTL, capped by the backend's MaxTTL
 	shortTTL, allowedLate time.Duration
 	slack                 time.Duration // added to allowedLate in the current scenario
 
 	loadCalls atomic.Int64 // finished calls of a load, which the history omits
 
-	replacedOwners sync.Map // maps an owner that got ErrSplit to its replacement
-	history        history.History
+	replacedOwners sync.Map       // maps an owner that got ErrSplit to its replacement
 	background     sync.WaitGroup // the goroutines that still use the trial
 	atEnd          []func()       // ends the faults and clients that a failed case leaves behind
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // isOutcomeUnknown reports whether err leaves the outcome open, so that the call has to be
@@ -112,13 +113,27 @@ func (t *trial) mustRelease(b backend.Backend, held backend.Lease) {
 	}
 }
 
-// wantErrLost checks that call returns ErrLost. A nil error fails the case even after a stall.
+// wantErrLost checks that call returns ErrLost. No stall excuses any other answer.
 func (t *trial) wantErrLost(what string, call func() error) {
 	t.Helper()
-	if err := t.retryUnknown(call); err == nil {
-		t.provenFatalf("%s: %v, want ErrLost", what, err)
-	} else if !errors.Is(err, backend.ErrLost) {
-		t.Errorf("%s: %v, want ErrLost", what, err)
+	if err := t.retryUnknown(call); !errors.Is(err, backend.ErrLost) {
+		t.fail(proofIfAnswered(err), "%s: %v, want ErrLost", what, err)
+	}
+}
+
+// proofIfAnswered returns the kind of a failure that only a time-out of the call can excuse.
+func proofIfAnswered(err error) stall.FailureKind {
+	if err == nil || backend.IsDefinite(err) {
+		return stall.Proof
+	}
+	return stall.Timing
+}
+
+// wantContextError checks the error of a call whose context had ended with want.
+func (t *trial) wantContextError(what string, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.fail(stall.Proof, "%s: %v, want %v", what, err, want)
 	}
 }
 
@@ -216,7 +231,7 @@ func (t *trial) wantPromptReturn(what string, call func()) {
 			return
 		}
 	}
-	t.Errorf("%s took more than %v three times", what, promptCallLimit)
+	t.timingFatalf("%s took more than %v three times", what, promptCallLimit)
 }
 
 // wantMatchingGrant checks a grant against what was asked.

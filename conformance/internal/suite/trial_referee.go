@@ -2,6 +2,7 @@ package suite
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"runtime"
 	"sync"
@@ -24,6 +25,11 @@ type referee struct {
 	out     *trialOutput
 	virtual bool // the trial runs in synctest's virtual time
 
+	began       time.Time     // taken before the clients were made
+	longTTL     time.Duration // the constant longTTL, capped by the backend's MaxTTL
+	history     history.History
+	offSchedule atomic.Bool // a request may arrive late, or a short lease ended while in use
+
 	trialNumber  int                  // counted from 1
 	stall        func() time.Duration // returns the machine's longest stall in this trial
 	earlierStall time.Duration        // the longest stall in the trials before
@@ -44,38 +50,37 @@ func (r *referee) Logf(format string, args ...any) {
 	}
 }
 
+// Errorf and Fatalf report a wrong answer. If the answer is an error, pass it as one of args, since
+// stallExplains looks at it.
 func (r *referee) Errorf(format string, args ...any) {
 	r.Helper()
-	if !r.logIfExcused(format, args...) {
-		r.countFailure(format, args...)
-	}
+	r.fail(stall.WrongAnswer, format, args...)
 }
 
 func (r *referee) Fatalf(format string, args ...any) {
 	r.Helper()
-	r.Errorf(format, args...)
+	r.fail(stall.WrongAnswer, format, args...)
 	runtime.Goexit()
 }
 
-// provenFatalf fails the case even if the machine stalled or an earlier failure was excused. Use it
-// for results that no stall can cause, such as two valid holders at once.
+// timingFatalf ends the case for a result that any stall can cause, such as a missed time limit.
+func (r *referee) timingFatalf(format string, args ...any) {
+	r.Helper()
+	r.fail(stall.Timing, format, args...)
+	runtime.Goexit()
+}
+
+// provenFatalf ends the case for a result that no stall can cause, such as two valid holders.
 func (r *referee) provenFatalf(format string, args ...any) {
 	r.Helper()
-	r.countFailure(format, args...)
+	r.fail(stall.Proof, format, args...)
 	runtime.Goexit()
 }
 
-// fatalfFor returns provenFatalf for a wrong answer, and Fatalf for an unknown outcome.
-func (r *referee) fatalfFor(err error) func(format string, args ...any) {
-	if err == nil || backend.IsDefinite(err) {
-		return r.provenFatalf
-	}
-	return r.Fatalf
-}
-
-func (r *referee) countFailure(format string, args ...any) {
+// fail counts a failure against the backend, unless it is excused.
+func (r *referee) fail(kind stall.FailureKind, format string, args ...any) {
 	r.Helper()
-	if !r.h.watchdog.abandoned.Load() {
+	if !r.logIfExcused(kind, format, args...) {
 		r.out.fail(r.heading(r.brokenLaw(), r.h.Seed), hintFor(r.id, args), format, args...)
 	}
 }
@@ -110,7 +115,7 @@ func (r *referee) harnessOrBackendFailed(format string, args ...any) {
 // abort fails the test without blaming the backend for breaking a rule.
 func (r *referee) abort(why string) {
 	r.Helper()
-	if !r.logIfExcused("%s", why) {
+	if !r.logIfExcused(stall.Timing, "%s", why) {
 		r.TB.Errorf("%s", why)
 	}
 	r.end(report.Aborted(why))
@@ -143,23 +148,29 @@ func (r *referee) finalFinding() report.Finding {
 }
 
 // logIfExcused reports whether a stall or slow calls may have caused a failure, and if so logs it.
-func (r *referee) logIfExcused(format string, args ...any) bool {
+func (r *referee) logIfExcused(kind stall.FailureKind, format string, args ...any) bool {
 	r.Helper()
 	if r.h.watchdog.abandoned.Load() {
 		return true // the watchdog has already judged the abandoned case
 	}
-	if r.excused() {
+	excused := r.excused(kind, args)
+	if excused {
 		why := cmp.Or(r.tooSlowReason, fmt.Sprint("longest stall of the machine: ", r.stall().Round(time.Millisecond)))
 		r.Logf("not counted (%s): %s", why, fmt.Sprintf(format, args...))
 	}
-	return r.excused()
+	return excused
 }
 
-// excused reports whether the trial's failures are blamed on the machine or on slow calls. That is
-// decided once, at the first failure, since later failures may be its consequences.
-func (r *referee) excused() bool {
+// excused reports whether a failure is blamed on the machine or on slow calls. The trial's first
+// failure decides that for the later ones, which may be its consequences. Proof is never excused.
+func (r *referee) excused(kind stall.FailureKind, args []any) bool {
+	if kind == stall.Proof {
+		return false
+	}
 	r.excuseOnce.Do(func() {
-		r.excuse = stall.ExcuseFor(r.trialNumber, r.stall(), r.earlierStall)
+		if kind == stall.Timing || r.stallExplains(args) {
+			r.excuse = stall.ExcuseFor(r.trialNumber, r.stall(), r.earlierStall)
+		}
 		if r.h.pastDeadline() && !r.virtual {
 			r.excuse = stall.TimeIsUp
 		} else if r.excuse == stall.NoExcuse {
@@ -167,6 +178,24 @@ func (r *referee) excused() bool {
 		}
 	})
 	return r.hasExcuse()
+}
+
+// stallExplains reports whether the trial shows a way from a stall to a wrong answer. args are the
+// arguments of the failure's message.
+func (r *referee) stallExplains(args []any) bool {
+	for _, arg := range args {
+		err, isError := arg.(error)
+		unanswered := isError && !backend.IsDefinite(err)
+		// Another owner's request may have arrived late, and may not be undone yet.
+		refusedForRival := errors.Is(err, backend.ErrHeld) && !r.history.RefusedWithoutRival()
+		if unanswered || refusedForRival {
+			return true
+		}
+	}
+	mayBeSwept := r.needs&needCASStore != 0 && time.Since(r.began) > longTTL
+	// A stall may leave a lease on so few nodes of a quorum that a tolerated fault ends it.
+	mayBeLost := r.needs&needLeaseEndingFault != 0
+	return mayBeSwept || mayBeLost || r.offSchedule.Load() || r.history.HasSplit() || r.history.LeaseRanOut(r.longTTL)
 }
 
 func (r *referee) hasExcuse() bool { return r.excuse != stall.NoExcuse || r.tooSlowReason != "" }

@@ -122,7 +122,7 @@ func (p *player) giveUp(ctx context.Context, failed call) *model.Fault {
 			return nil
 		}
 	}
-	return model.Faultf(model.Errors, "the call is valid and keeps failing, want an answer")
+	return model.Timingf(model.Errors, "the call is valid and keeps failing, want an answer")
 }
 
 // record logs a call, and snapshots its results to detect if the backend modifies them later.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/model"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // Limits are the ways in which a correct backend may differ from another.
@@ -76,6 +77,15 @@ func (h *hold) lose() {
 func (h *hold) end() {
 	h.lose()
 	h.expiresBy = time.Time{}
+}
+
+// notHolderFault returns the fault of a call that has treated h as the holder.
+func (h *hold) notHolderFault() *model.Fault {
+	f := model.Faultf(model.Ownership, "%s does not hold the key, want ErrLost", h.name)
+	if !h.revoked && !h.expiresBy.IsZero() { // only time has ended the hold
+		f.Kind = stall.Timing
+	}
+	return f
 }
 
 // keyState is the model of one key. Its methods check a call's answer, and apply it if correct.
@@ -171,7 +181,7 @@ func (s *keyState) judgeGrant(c *call) *model.Fault {
 			h.name, rival.promisedUntil().Sub(c.answered).Round(time.Microsecond), rival.name)
 	}
 	if h.revoked {
-		return model.Faultf(model.Ownership, "%s got the key although its hold was revoked", h.name)
+		return model.Timingf(model.Ownership, "%s got the key although its hold was revoked", h.name)
 	}
 	if f := cmp.Or(s.judgeFields(c), s.judgeToken(c)); f != nil {
 		return f
@@ -249,10 +259,12 @@ func (s *keyState) judgeToken(c *call) *model.Fault {
 	switch {
 	case got.Token < max(floor, 1):
 		return model.Provenf(model.Tokens, "the token is %d, want at least %d", got.Token, max(floor, 1))
-	case got.Token < h.minToken: // a stall excuses this: layers may forget expired leases' tokens
-		return model.Faultf(model.Tokens, "the token is %d, want at least %d", got.Token, h.minToken)
 	case got.Token <= others:
 		return model.Provenf(model.Tokens, "the token is %d, want more than the %d of an earlier hold", got.Token, others)
+	case got.Token < h.minToken && c.answered.Before(h.validUntil):
+		return model.Provenf(model.Tokens, "the token is %d, want at least %d", got.Token, h.minToken)
+	case got.Token < h.minToken: // a layer may forget the token of a lease that has run out
+		return model.Timingf(model.Tokens, "the token is %d, want at least %d", got.Token, h.minToken)
 	case got.Token > h.maxToken && keepsToken:
 		return model.Faultf(model.Repetition, "the token of a holder has changed to %d, want %d", got.Token, h.maxToken)
 	case got.First != 0 && (got.First <= others || got.First > got.Token):
@@ -264,7 +276,7 @@ func (s *keyState) judgeToken(c *call) *model.Fault {
 func (s *keyState) judgeRefusal(c *call) *model.Fault {
 	h := c.subject
 	if h.surelyOwnsKeyDuring(c) {
-		return model.Faultf(model.Repetition, "%s holds the key, want the grant again", h.name)
+		return model.Timingf(model.Repetition, "%s holds the key, want the grant again", h.name)
 	}
 	if f := s.judgeRefusalFields(c); f != nil {
 		return f
@@ -292,7 +304,7 @@ func (s *keyState) judgeRefusalFields(c *call) *model.Fault {
 	case got.Token < 0 || got.Token > backend.MaxToken:
 		return model.Faultf(model.Tokens, "the lease that comes with ErrHeld has the token %d", got.Token)
 	case s.exceedsEveryTerm(c, got.TTL):
-		return model.Faultf(model.Validity, "the lease that comes with ErrHeld has a TTL of %v, want the rest of the holder's term"+lateExpiryAdvice, got.TTL)
+		return model.Timingf(model.Validity, "the lease that comes with ErrHeld has a TTL of %v, want the rest of the holder's term"+lateExpiryAdvice, got.TTL)
 	case holder == nil || errors.Is(c.err, backend.ErrSplit):
 		return nil
 	case got.Shared:
@@ -318,7 +330,7 @@ func judgeHolderOnlyCall(c *call) *model.Fault {
 	h := c.subject
 	switch {
 	case c.err == nil && !h.mayOwnKeyDuring(c):
-		return model.Faultf(model.Ownership, "%s does not hold the key, want ErrLost", h.name)
+		return h.notHolderFault()
 	case c.err != nil && h.surelyOwnsKeyDuring(c):
 		return model.Faultf(model.Validity, "%s was promised the key for another %v", h.name, h.promisedUntil().Sub(c.answered).Round(time.Microsecond))
 	case c.err != nil && !h.revoked:
@@ -396,7 +408,7 @@ func (s *keyState) judgeReleaseAnswer(c *call) *model.Fault {
 	case !lost && taker != nil:
 		return model.Faultf(model.Ownership, "the key is locked for %s, want ErrLost (see backend.ReleaseAnswer)", taker.name)
 	case !lost && free && longOver && !s.Unfenced:
-		return model.Faultf(model.Repetition, "the term of %s is long over, want ErrLost (see backend.ReleaseAnswer)", h.name)
+		return model.Timingf(model.Repetition, "the term of %s is long over, want ErrLost (see backend.ReleaseAnswer)", h.name)
 	}
 	return nil
 }

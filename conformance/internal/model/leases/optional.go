@@ -41,7 +41,7 @@ func (s *keyState) judgeTransfer(c *call) *model.Fault {
 	case c.err != nil:
 		return nil
 	case !source.mayLockKeyDuring(c) || source.revoked:
-		return model.Faultf(model.Ownership, "%s does not hold the key, want ErrLost", source.name)
+		return source.notHolderFault()
 	}
 	if f := cmp.Or(s.judgeFields(c), s.judgeToken(c)); f != nil {
 		return f
@@ -63,7 +63,7 @@ func (s *keyState) judgeRevoke(c *call) *model.Fault {
 	case c.answered.Before(h.termEnd) && c.answered.Add(c.revokeLeft).Before(h.termEnd):
 		return model.Faultf(model.Exclusion, "%s may rely on the key for another %v", h.name, h.termEnd.Sub(c.answered).Round(time.Microsecond))
 	case s.exceedsEveryTerm(c, c.revokeLeft):
-		return model.Faultf(model.Validity, "no term of the key was that long"+lateExpiryAdvice)
+		return model.Timingf(model.Validity, "no term of the key was that long"+lateExpiryAdvice)
 	}
 	h.revoked = true
 	h.parkEnd = time.Time{}

@@ -87,7 +87,7 @@ func (c *clockReadings) judge(now clockReading) *model.Fault {
 		shortest, longest := now.asked.Sub(before.answered), now.answered.Sub(before.asked)
 		fits := most >= shortest-backend.Drift(shortest) && least <= longest+backend.Drift(longest)
 		if !fits && !now.earliest.IsZero() {
-			return model.Faultf(model.Validity, "by Earliest and Latest, the store's clock has advanced by %v to %v since an earlier Get, but %v to %v have passed",
+			return model.Timingf(model.Validity, "by Earliest and Latest, the store's clock has advanced by %v to %v since an earlier Get, but %v to %v have passed",
 				least, most, shortest, longest)
 		}
 	}

@@ -130,7 +130,7 @@ func (p *player) logAnswer(q request, asked time.Time, question, answer string, 
 	if q.ctx.Err() != nil || model.Overloaded(q.ctx, err) {
 		return false, nil
 	}
-	return false, model.Faultf(model.Errors, "the call is valid, want an answer; mark an error that passes by itself with backend.Unavailable")
+	return false, model.Timingf(model.Errors, "the call is valid, want an answer; mark an error that passes by itself with backend.Unavailable")
 }
 
 // keepEntry saves an entry, so that the end of the sequence can check that it has not changed.

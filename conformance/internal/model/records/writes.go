@@ -79,7 +79,7 @@ func (p *player) swap(q request, r *record, version, data string) *model.Fault {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	return model.Faultf(model.Exclusion, "%s has that version and nobody else writes it, want no conflict", r.name)
+	return model.Timingf(model.Exclusion, "%s has that version and nobody else writes it, want no conflict", r.name)
 }
 
 // mayCreate reports whether a Swap may create the missing record r even with a wrong version.

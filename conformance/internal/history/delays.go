@@ -1,0 +1,53 @@
+package history
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// LeaseRanOut reports whether a lease that asked for at least ttl has outlived a validity that it
+// was granted: it is still not released, or a call of its owner ended after that validity.
+func (h *History) LeaseRanOut(ttl time.Duration) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	lastUse := make(map[string]time.Time) // by owner
+	released := make(map[string]bool)
+	for _, c := range h.calls {
+		owner := c.asked.Owner
+		released[owner] = released[owner] || c.verb == "release" && c.ended > 0 && c.err == nil
+		lastUse[owner] = time.Now()
+		if released[owner] && c.ended > 0 {
+			lastUse[owner] = h.timeOf(c.ended)
+		}
+	}
+	return slices.ContainsFunc(h.calls, func(c *Call) bool {
+		lease, renewed := c.got, c.verb == "renew" && c.err == nil
+		if renewed {
+			lease = c.asked
+		}
+		if began := h.timeOf(c.began); c.asked.Start.After(began) { // the case imitates a fast clock
+			lease.Start = began
+		}
+		return (c.granted() || renewed) && c.asked.TTL >= ttl && !lastUse[c.asked.Owner].Before(lease.Until())
+	})
+}
+
+// HasSplit reports whether a call got ErrSplit, as it may if a node of a quorum is late.
+func (h *History) HasSplit() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.ContainsFunc(h.calls, func(c *Call) bool { return errors.Is(c.err, backend.ErrSplit) })
+}
+
+// RefusedWithoutRival reports whether a call got ErrHeld for a key that no other owner has used.
+func (h *History) RefusedWithoutRival() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.ContainsFunc(h.calls, func(c *Call) bool {
+		isRival := func(other *Call) bool { return other.asked.Key == c.asked.Key && other.asked.Owner != c.asked.Owner }
+		return errors.Is(c.err, backend.ErrHeld) && !slices.ContainsFunc(h.calls, isRival)
+	})
+}
