@@ -38,7 +38,7 @@ func (h *History) holds() []*hold {
 				delete(of, owner)
 				asked[owner] = c.began
 			}
-			a = &hold{owner: owner, requestEvent: asked[owner], grantEvent: c.ended, firstToken: c.got.Token, lastToken: c.got.Token, until: c.got.Until(), shared: c.got.Shared}
+			a = &hold{owner: owner, requestEvent: asked[owner], grantEvent: c.ended, firstToken: c.got.Token, lastToken: c.got.Token, until: c.got.Until(), shared: c.got.Shared && c.asked.Reader}
 			if h.timeOf(a.grantEvent).Before(a.until) {
 				of[owner], all = a, append(all, a)
 			}

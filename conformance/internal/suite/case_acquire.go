@@ -2,6 +2,7 @@ package suite
 
 import (
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -88,9 +89,7 @@ func acquireRepeatRenews(t *trial) {
 		if !time.Now().Before(first.Until()) {
 			return machineStalled
 		}
-		if err != nil {
-			t.Fatalf("Acquire repeated %v before the end of validity: %v, want a grant", time.Until(first.Until()), err)
-		}
+		t.wantGranted(fmt.Sprintf("Acquire repeated %v before the end of validity", time.Until(first.Until())), err)
 		sleepUntil(latestTermEnd(granted, term))
 		return t.terms.wantRefusedBefore(began.Add(term - backend.Drift(term)))
 	})
@@ -133,9 +132,7 @@ func acquireRefusalChangesNothing(t *trial) {
 		if !t.unfenced {
 			greedy.Token = held.Token + 1000
 		}
-		if _, err := t.tryAcquire(b, greedy); !errors.Is(err, backend.ErrHeld) {
-			t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
-		}
+		t.wantError("Acquire of a key that another holds", errorOf(t.tryAcquire(b, greedy)), backend.ErrHeld)
 		t.wantSameToken(want, held)
 	}
 	t.mustRelease(t.b, held)

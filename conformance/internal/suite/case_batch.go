@@ -28,7 +28,7 @@ func batchEachKey(t *trial) {
 	wants := t.batches.newLeases(6)
 	others := make(map[int]backend.Lease)
 	for _, i := range []int{0, 3} {
-		others[i] = t.mustAcquire(t.peer, t.batches.rivalLease(wants[i]))
+		others[i] = t.mustAcquire(t.peer, t.rivalLease(wants[i]))
 	}
 	for i, r := range t.batches.results(wants...) {
 		other, taken := others[i]
@@ -51,14 +51,14 @@ func batchTokens(t *trial) {
 	last := make([]backend.Token, len(wants))
 	for round := range 3 {
 		for i := range wants {
-			earlier := t.mustAcquire(t.peer, t.batches.rivalLease(wants[i]))
+			earlier := t.mustAcquire(t.peer, t.rivalLease(wants[i]))
 			t.wantLaterToken(earlier.Token, last[i])
 			if i == 1 { // raise this token so far that no clock-based token exceeds it
 				earlier.Token += 1e9
 				earlier = t.mustAcquire(t.peer, earlier)
 			}
 			t.mustRelease(t.peer, earlier)
-			last[i], wants[i] = earlier.Token, t.batches.rivalLease(wants[i])
+			last[i], wants[i] = earlier.Token, t.rivalLease(wants[i])
 		}
 		wants[round].Token = last[round] + 1e10
 		for i, held := range t.batches.mustAcquireAll(wants...) {
@@ -115,7 +115,7 @@ func batchRepeat(t *trial) {
 func batchInput(t *trial) {
 	wants := t.batches.newLeases(backend.MaxBatch + 1)
 	for what, bad := range map[string][]backend.Lease{
-		"no lease": nil, "too many leases": wants, "a key twice": {wants[0], wants[1], t.batches.rivalLease(wants[0])},
+		"no lease": nil, "too many leases": wants, "a key twice": {wants[0], wants[1], t.rivalLease(wants[0])},
 	} {
 		if _, err := unrecorded(t.b).(backend.Batcher).AcquireBatch(t.ctx, bad); !errors.As(err, new(*backend.InvalidError)) {
 			t.Fatalf("AcquireBatch of %s: %v, want an *InvalidError", what, err)
@@ -156,7 +156,7 @@ func batchCancel(t *trial) {
 			t.undo(t.b, wants[i])
 			t.batches.withKeyOf(wants[i], t.wantKeyFree)
 		}
-		if _, err := backend.Resolve(unrecorded(t.b)).Probe(ctx, []string{t.key}); !errors.Is(err, errors.ErrUnsupported) {
+		if _, err := stackOf(t.b).Probe(ctx, []string{t.key}); !errors.Is(err, errors.ErrUnsupported) {
 			t.wantContextError("Probe", err, want)
 		}
 	}
@@ -179,7 +179,7 @@ func batchProbe(t *trial) {
 		}
 	}
 	take := func(i int) backend.Lease {
-		return t.mustAcquire(t.b, t.batches.rivalLease(backend.Lease{Key: keys[i]}))
+		return t.mustAcquire(t.b, t.newLeaseOf(keys[i], longTTL))
 	}
 
 	t.batches.probeUntil(keys, "zero for keys that were never held", heldAre())
@@ -240,7 +240,7 @@ func batchLate(t *trial) {
 	}
 	ctx, cancel = context.WithTimeout(t.ctx, briefWait)
 	defer cancel()
-	err := t.faults.wantReturn("Probe", func() error { _, err := backend.Resolve(unrecorded(t.b)).Probe(ctx, []string{t.key}); return err }, deliver)
+	err := t.faults.wantReturn("Probe", func() error { _, err := stackOf(t.b).Probe(ctx, []string{t.key}); return err }, deliver)
 	if !errors.Is(err, errors.ErrUnsupported) {
 		t.faults.wantTimedOut("Probe that nobody answers", t.b, err)
 	}

@@ -63,8 +63,7 @@ func (h *busyHolder) write(round int) {
 func (h *busyHolder) cycleOtherKey() {
 	t := h.t
 	h.otherKeyCycles++
-	want := t.newLease(longTTL)
-	want.Key += fmt.Sprint(":", h.otherKeyCycles%8, "'")
+	want := t.newLeaseOf(t.key+fmt.Sprint(":", h.otherKeyCycles%8, "'"), longTTL)
 	got, err := t.peer.Acquire(t.ctx, want)
 	if err != nil || t.peer.Release(t.ctx, got) != nil { // other cases judge these answers
 		t.releaseAtEnd(want)
@@ -98,9 +97,9 @@ func busyRefusals(t *trial) {
 		}
 	}
 	pretends := func() {
-		other := t.batches.rivalLease(h.held)
+		other := t.rivalLease(h.held)
 		other.Token = max(h.held.Token, 1)
-		if err := t.retryUnknown(func() error { return t.peer.Renew(t.ctx, other) }); h.countRead(err) && !errors.Is(err, backend.ErrLost) {
+		if err := t.tryRenew(t.peer, other); h.countRead(err) && !errors.Is(err, backend.ErrLost) {
 			t.Fatalf("Renew by another owner, while the holder renewed the key: %v, want ErrLost", err)
 		}
 		if err := t.retryUnknown(func() error { return t.peer.Release(t.ctx, other) }); h.countRead(err) && !errors.Is(err, backend.ErrLost) {
@@ -117,16 +116,12 @@ func busyInspect(t *trial) {
 		h.write(round)
 		h.mustSucceed("Describe by the holder", round, func() error {
 			by := descriptions[round/2%2]
-			return backend.Resolve(unrecorded(t.b)).Describe(t.ctx, h.held, by)
+			return stackOf(t.b).Describe(t.ctx, h.held, by)
 		})
 	}
 	inspects := func(b backend.Backend) func() {
 		return func() {
-			var seen backend.Inspection
-			err := t.retryUnknown(func() (err error) {
-				seen, err = backend.Resolve(unrecorded(b)).Inspect(t.ctx, t.key)
-				return err
-			})
+			seen, err := t.operator.tryInspect(b)
 			if h.countRead(err) && (err != nil || !inspectionMatches(seen, h.held, descriptions...)) {
 				t.Fatalf("Inspect, while the holder renewed and described the key: %+v by %+v, and the error %v; want it held with token %d by one of %+v",
 					seen, seen.Holder, err, h.held.Token, descriptions)

@@ -30,9 +30,7 @@ func churnHolds(t *trial) {
 		if l.stopIfOverloaded(err) {
 			break
 		}
-		if err != nil {
-			t.Fatalf("Acquire of a key that was released after hold %d: %v, want a grant", round, err)
-		}
+		t.wantGranted(fmt.Sprintf("Acquire of a key that was released after hold %d", round), err)
 		t.wantLaterToken(held.Token, last)
 		last = held.Token
 		t.relyOn(held)
@@ -103,8 +101,7 @@ func churnCancels(t *trial) {
 	}
 	// cancelsIn cancels an Acquire, Renew and Release of key. It reports whether t.b still works.
 	cancelsIn := func(key string) bool {
-		held := t.newLease(longTTL)
-		held.Key = key
+		held := t.newLeaseOf(key, longTTL)
 		acquire := func(ctx context.Context) error {
 			got, err := t.b.Acquire(ctx, held)
 			if err == nil {

@@ -41,7 +41,7 @@ func edgeTerm(t *trial) {
 		wantNoOverflow(t, "Acquire", held)
 		renewed := held
 		renewed.Start = time.Now()
-		wantNilWhileValid(t, "Renew for "+held.TTL.String(), held, t.retryUnknown(func() error { return t.b.Renew(t.ctx, renewed) }))
+		wantNilWhileValid(t, "Renew for "+held.TTL.String(), held, t.tryRenew(t.b, renewed))
 		wantNoOverflow(t, "Renew", renewed)
 		wantNilWhileValid(t, "Release", renewed, t.tryRelease(t.b, renewed))
 		t.markAllReleased()
@@ -129,7 +129,7 @@ func edgeKey(t *trial) {
 	}
 	t.relyOn(held)
 	if (needInspector | needDescriber).met(t) {
-		wantNilWhileValid(t, "Describe", held, t.retryUnknown(func() error { return backend.Resolve(unrecorded(t.b)).Describe(t.ctx, held, parkingHolder) }))
+		wantNilWhileValid(t, "Describe", held, t.retryUnknown(func() error { return stackOf(t.b).Describe(t.ctx, held, parkingHolder) }))
 		if seen := t.operator.inspect(); !inspectionMatches(seen, held, parkingHolder) {
 			t.Fatalf("Inspect of the longest key: %+v by %+v, want it held with token %d by %+v", seen, seen.Holder, held.Token, parkingHolder)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/stall"
@@ -31,11 +30,7 @@ func (k errorSample) failureKind() stall.FailureKind {
 }
 
 func collectErrors(t *trial) []errorSample {
-	cancelled, cancel := context.WithCancel(t.ctx)
-	cancel()
-	late, cancel := context.WithDeadline(t.ctx, time.Unix(0, 0))
-	defer cancel()
-
+	ended := endedContexts(t)
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	other := t.newLease(longTTL)
 	bad := other
@@ -62,8 +57,8 @@ func collectErrors(t *trial) []errorSample {
 		}
 	}
 	add("of another's lease", t.ctx, other, backend.ErrLost, "Renew", "Release")
-	add("under a cancelled context", cancelled, other, context.Canceled, "Acquire", "Renew", "Release", "Wait")
-	add("after the deadline", late, other, context.DeadlineExceeded, "Acquire", "Renew", "Release", "Wait")
+	add("under a cancelled context", ended[context.Canceled], other, context.Canceled, "Acquire", "Renew", "Release", "Wait")
+	add("after the deadline", ended[context.DeadlineExceeded], other, context.DeadlineExceeded, "Acquire", "Renew", "Release", "Wait")
 	add("with a term of 1 ns", t.ctx, bad, nil, "Acquire", "Renew", "Release", "Wait")
 	t.wantStillHeld(held)
 	t.mustRelease(t.b, held)

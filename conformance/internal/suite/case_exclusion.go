@@ -3,7 +3,6 @@ package suite
 import (
 	"errors"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -31,18 +30,13 @@ func exclusionSimultaneous(t *trial) {
 	for range 10 {
 		t.key += "'"
 		grants := make(chan backend.Lease, 8)
-		var wg sync.WaitGroup
-		for i := range cap(grants) {
-			b := []backend.Backend{t.b, t.peer}[i%2]
-			wg.Go(func() {
-				if got, err := t.tryAcquire(b, t.newLease(longTTL)); err == nil {
-					grants <- got
-				} else if !errors.Is(err, backend.ErrHeld) {
-					t.Errorf("Acquire among many: %v, want a grant or ErrHeld", err)
-				}
-			})
-		}
-		wg.Wait()
+		t.runCallers(cap(grants), func(_ int, b backend.Backend) {
+			if got, err := t.tryAcquire(b, t.newLease(longTTL)); err == nil {
+				grants <- got
+			} else if !errors.Is(err, backend.ErrHeld) {
+				t.Errorf("Acquire among many: %v, want a grant or ErrHeld", err)
+			}
+		})
 		if n := len(grants); n > 1 {
 			t.Fatalf("%d of %d were granted the key at the same time", n, cap(grants))
 		}
@@ -57,25 +51,20 @@ func exclusionSomebody(t *trial) {
 	for range scaledRounds(t, 10) {
 		t.key += "'"
 		var won atomic.Bool
-		var wg sync.WaitGroup
-		for i := range 8 {
-			b := []backend.Backend{t.b, t.peer}[i%2]
-			wg.Go(func() {
-				for n := range maxCollisions {
-					began := time.Now()
-					_, err := t.tryAcquire(b, t.newLease(longTTL))
-					if err == nil {
-						won.Store(true)
-					}
-					if !errors.Is(err, backend.ErrSplit) {
-						return
-					}
-					took := max(time.Since(began), time.Millisecond)
-					time.Sleep(rand.N(took << n))
+		t.runCallers(8, func(_ int, b backend.Backend) {
+			for n := range maxCollisions {
+				began := time.Now()
+				_, err := t.tryAcquire(b, t.newLease(longTTL))
+				if err == nil {
+					won.Store(true)
 				}
-			})
-		}
-		wg.Wait()
+				if !errors.Is(err, backend.ErrSplit) {
+					return
+				}
+				took := max(time.Since(began), time.Millisecond)
+				time.Sleep(rand.N(took << n))
+			}
+		})
 		if !won.Load() {
 			t.timingFatalf("8 asked for a free key at the same time, and all were refused: nobody has it. " +
 				"ErrHeld says that another has the key; where several each got a part of it, the answer is ErrSplit, and the parts are given back")
@@ -84,29 +73,22 @@ func exclusionSomebody(t *trial) {
 }
 
 func exclusionContention(t *trial) {
-	var wg sync.WaitGroup
-	for i := range 6 {
-		b := []backend.Backend{t.b, t.peer}[i%2]
-		wg.Go(func() {
-			for n := 0; n < 5 && t.ctx.Err() == nil; {
-				// Random pauses mix callers that wait with callers that don't.
-				time.Sleep(rand.N(3 * time.Millisecond))
-				got, err := t.tryAcquire(b, t.newLease(longTTL))
-				switch {
-				case err == nil:
-					time.Sleep(rand.N(time.Millisecond))
-					if err := t.tryRelease(b, got); err != nil {
-						t.Errorf("Release by the holder: %v, want nil", err)
-					}
-					n++
-				case !errors.Is(err, backend.ErrHeld):
-					t.Errorf("Acquire among many: %v, want a grant or ErrHeld", err)
-					return
-				}
+	t.runCallers(6, func(_ int, b backend.Backend) {
+		for n := 0; n < 5 && t.ctx.Err() == nil; {
+			// Random pauses mix callers that wait with callers that don't.
+			time.Sleep(rand.N(3 * time.Millisecond))
+			got, err := t.tryAcquire(b, t.newLease(longTTL))
+			switch {
+			case err == nil:
+				time.Sleep(rand.N(time.Millisecond))
+				t.mustRelease(b, got)
+				n++
+			case !errors.Is(err, backend.ErrHeld):
+				t.Errorf("Acquire among many: %v, want a grant or ErrHeld", err)
+				return
 			}
-		})
-	}
-	wg.Wait()
+		}
+	})
 	if t.ctx.Err() != nil {
 		t.timingFatalf("not every caller had held the key when the time was up")
 	}
@@ -114,29 +96,24 @@ func exclusionContention(t *trial) {
 }
 
 func exclusionAbandoned(t *trial) {
-	var wg sync.WaitGroup
-	for i := range 4 {
-		b := []backend.Backend{t.b, t.peer}[i%2]
-		wg.Go(func() {
-			for n := 0; n < 4 && t.ctx.Err() == nil; {
-				time.Sleep(rand.N(3 * time.Millisecond))
-				want := t.newLease(t.shortTTL)
-				got, err := t.tryAcquire(b, want)
-				if err != nil {
-					if !errors.Is(err, backend.ErrHeld) {
-						t.undo(b, want) // undo any grant: with so short a TTL, replies can be late
-					}
-					continue
+	t.runCallers(4, func(_ int, b backend.Backend) {
+		for n := 0; n < 4 && t.ctx.Err() == nil; {
+			time.Sleep(rand.N(3 * time.Millisecond))
+			want := t.newLease(t.shortTTL)
+			got, err := t.tryAcquire(b, want)
+			if err != nil {
+				if !errors.Is(err, backend.ErrHeld) {
+					t.undo(b, want) // undo any grant: with so short a TTL, replies can be late
 				}
-				if n++; n%2 == 0 {
-					continue // abandon the lease
-				}
-				time.Sleep(rand.N(t.shortTTL / 4))
-				_ = b.Release(t.ctx, got) // may return ErrLost after a stall
+				continue
 			}
-		})
-	}
-	wg.Wait()
+			if n++; n%2 == 0 {
+				continue // abandon the lease
+			}
+			time.Sleep(rand.N(t.shortTTL / 4))
+			_ = b.Release(t.ctx, got) // may return ErrLost after a stall
+		}
+	})
 	if t.ctx.Err() != nil {
 		t.timingFatalf("not every caller had held the key when the time was up")
 	}
@@ -144,28 +121,21 @@ func exclusionAbandoned(t *trial) {
 }
 
 func exclusionManyKeys(t *trial) {
-	var wg sync.WaitGroup
-	for range 8 {
+	t.runCallers(8, func(int, backend.Backend) {
 		want := t.newLease(longTTL)
 		want.Key += want.Owner
-		wg.Go(func() {
-			for range 10 {
-				want.Owner += "'"
-				want.Start = time.Now()
-				got, err := t.tryAcquire(t.b, want)
-				time.Sleep(rand.N(time.Millisecond))
-				if err == nil {
-					err = t.retryUnknown(func() error { return t.b.Renew(t.ctx, got) })
-				}
-				if err == nil {
-					err = t.tryRelease(t.b, got)
-				}
-				if err != nil {
-					t.Errorf("a cycle on a key of one's own: %v, want nil", err)
-					return
-				}
+		for range 10 {
+			want.Owner += "'"
+			want.Start = time.Now()
+			got, err := t.tryAcquire(t.b, want)
+			time.Sleep(rand.N(time.Millisecond))
+			if err == nil {
+				err = t.tryRenew(t.b, got)
 			}
-		})
-	}
-	wg.Wait()
+			if err == nil {
+				err = t.tryRelease(t.b, got)
+			}
+			t.wantNil("a cycle on a key of one's own", err)
+		}
+	})
 }

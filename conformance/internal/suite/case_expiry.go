@@ -263,7 +263,7 @@ func (d *expiryRace) judge() {
 		fail("a third owner was granted it too")
 	}
 	if d.call.verb == "Describe" {
-		seen, err := backend.Resolve(unrecorded(t.peer)).Inspect(t.ctx, d.key)
+		seen, err := stackOf(t.peer).Inspect(t.ctx, d.key)
 		if err == nil && seen.Holder != nil && *seen.Holder == parkingHolder {
 			fail("Inspect described the rival's lease as the previous holder's")
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -83,18 +82,16 @@ type randomClient struct {
 
 // runRandomClients runs copies of p concurrently. Each round has its own random numbers.
 func runRandomClients(t *trial, round, players int, p randomClient) {
-	var wg sync.WaitGroup
 	p.stop = time.Now().Add(promptCallLimit + 10*t.shortTTL)
 	if t.h.Around != nil {
 		p.stop = p.stop.Add(10 * promptCallLimit)
 	}
 	p.outOfTime = t.realTimeLimit(promptCallLimit)
-	for i := range players {
+	t.runCallers(players, func(i int, b backend.Backend) {
 		p := p
-		p.t, p.b, p.Rand = t, []backend.Backend{t.b, t.peer}[i%2], t.newRand(round*players+i)
-		wg.Go(p.play)
-	}
-	wg.Wait()
+		p.t, p.b, p.Rand = t, b, t.newRand(round*players+i)
+		p.play()
+	})
 }
 
 func (p *randomClient) play() {

@@ -39,10 +39,8 @@ func inspectHeld(t *trial) {
 func inspectHolder(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	by := backend.Holder{Host: "host", PID: 7, Process: "program", Label: "label", Since: held.Start.UTC().Truncate(time.Millisecond)}
-	describe := func() error { return backend.Resolve(unrecorded(t.b)).Describe(t.ctx, held, by) }
-	if err := t.retryUnknown(describe); err != nil {
-		t.Fatalf("Describe by the holder: %v, want nil", err)
-	}
+	describe := func() error { return stackOf(t.b).Describe(t.ctx, held, by) }
+	t.wantNil("Describe by the holder", t.retryUnknown(describe))
 	if seen := t.operator.inspect(); seen.Holder == nil || *seen.Holder != by || seen.Token != held.Token {
 		t.Errorf("Inspect after Describe: token %d of %+v, want %d of %+v", seen.Token, seen.Holder, held.Token, by)
 	}

@@ -18,8 +18,7 @@ var keysChecks = []check{
 
 func keysAnyBytes(t *trial) {
 	for _, key := range oddkeys.Containing(t.key) {
-		want := t.newLease(longTTL)
-		want.Key = key
+		want := t.newLeaseOf(key, longTTL)
 		got := t.mustAcquire(t.b, want)
 		if got.Key != key || got.Owner != want.Owner {
 			t.Errorf("Acquire of %q: key %q and owner, want both as asked", key, got.Key)
@@ -32,15 +31,12 @@ func keysAnyBytes(t *trial) {
 func keysApart(t *trial) {
 	var all []backend.Lease
 	for _, key := range oddkeys.Containing(t.key) {
-		want := t.newLease(longTTL)
-		want.Key = key
+		want := t.newLeaseOf(key, longTTL)
 		got, err := t.tryAcquire(t.b, want)
 		if errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("two keys are one lock: %s", describeCollision(t, key, all))
 		}
-		if err != nil {
-			t.Fatalf("Acquire of %q beside %d other keys: %v, want a grant", key, len(all), err)
-		}
+		t.wantGranted(fmt.Sprintf("Acquire of %q beside %d other keys", key, len(all)), err)
 		all = append(all, got)
 	}
 	// ErrLost after the end of the term is correct, so it skips the case instead of failing it.
@@ -49,15 +45,13 @@ func keysApart(t *trial) {
 		if errors.Is(err, backend.ErrLost) && held.Ended(time.Now()) {
 			t.notChecked("the calls were so slow that a term ended")
 		}
-		if err != nil {
-			t.Fatalf("%s by the holder: %v, want nil", call, err)
-		}
+		t.wantNil(call+" by the holder", err)
 	}
 	for i, held := range all {
 		if i > 0 { // check that the previous Release has not harmed this lease
 			renewed := held
 			renewed.Start = time.Now()
-			judge("Renew", held, t.retryUnknown(func() error { return t.b.Renew(t.ctx, renewed) }))
+			judge("Renew", held, t.tryRenew(t.b, renewed))
 			held = renewed
 		}
 		judge("Release", held, t.tryRelease(t.b, held))
@@ -93,8 +87,7 @@ func describeCollision(t *trial, key string, all []backend.Lease) string {
 	}
 	for _, held := range all {
 		_ = t.tryRelease(t.b, held)
-		want := t.newLease(longTTL)
-		want.Key = key
+		want := t.newLeaseOf(key, longTTL)
 		if _, err := t.tryAcquire(t.b, want); err == nil {
 			return name(held.Key) + " and " + name(key)
 		}

@@ -97,7 +97,7 @@ func runLateScenario(t *trial, scene lateScenario, answers int) (hit bool) {
 
 	harm := fmt.Sprintf("request %d of %s and its Release arrived after the Release was answered", answers+1, scene.what)
 	if scene.rivalHoldsKey {
-		if err := t.retryUnknown(func() error { return t.peer.Renew(t.ctx, next) }); err != nil {
+		if err := t.tryRenew(t.peer, next); err != nil {
 			t.Fatalf("%s: now the next holder's Renew fails (%v). Each write has to be conditional on what was read", harm, err)
 		}
 		t.mustRelease(t.peer, next)

@@ -16,30 +16,13 @@ var queueChecks = []check{
 	{"line/dead-head", lawWaking, "A waiter that dies keeps the key from those behind it for no longer than its term.", needWaiter | needExpiry, queueDeadHead},
 }
 
-func queueMany(t *trial) { takeTurns(t, 8, 3) }
+func queueMany(t *trial) { runWaiters(t, 8, 3) }
 
-func queueHandOver(t *trial) { takeTurns(t, 2, 20) }
+func queueHandOver(t *trial) { runWaiters(t, 2, 20) }
 
-// takeTurns runs concurrent waiters that lock and release the key for a number of turns.
-func takeTurns(t *trial, waiters, turns int) {
-	var wg sync.WaitGroup
-	for i := range waiters {
-		b := []backend.Backend{t.b, t.peer}[i%2]
-		wg.Go(func() {
-			for n := range turns {
-				got, err := t.waiters.lock(t.ctx, b, longTTL, 0)
-				if err != nil {
-					t.Errorf("a waiter had held the key %d times of %d when the time was up: %v", n, turns, err)
-					return
-				}
-				time.Sleep(time.Millisecond)
-				if err := t.tryRelease(b, got); err != nil {
-					t.Errorf("Release by the holder: %v, want nil", err)
-				}
-			}
-		})
-	}
-	wg.Wait()
+// runWaiters lets several waiters take turns, and checks their holds.
+func runWaiters(t *trial, waiters, turns int) {
+	t.runCallers(waiters, func(_ int, b backend.Backend) { t.waiters.takeTurns(b, t.newLease, turns, time.Millisecond) })
 	judgeHistory(t)
 }
 

@@ -62,11 +62,8 @@ func listEnded(t *trial) {
 		if !time.Now().Before(held.Until()) {
 			return machineStalled
 		}
-		if err != nil {
-			t.Fatalf("Describe by the holder: %v, want nil", err)
-		}
-		t.terms.showLeaseToClients()
-		sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate))
+		t.wantNil("Describe by the holder", err)
+		t.terms.sleepPastExpiry(term)
 		t.operator.wantNoneListed("after the end of the term")
 		return scenarioConclusive
 	})
@@ -86,9 +83,7 @@ func listParked(t *trial) {
 
 func listRevoked(t *trial) {
 	held := t.operator.acquireDescribed("")[0]
-	if _, err := t.operator.revoke(held.Token); err != nil {
-		t.Fatalf("Revoke of a hold that lasts: %v, want nil", err)
-	}
+	t.wantNil("Revoke of a hold that lasts", errorOf(t.operator.revoke(held.Token)))
 	if seen := t.operator.list(t.key)[t.key]; !seen.Revoked && time.Now().Before(held.Until()) {
 		t.Errorf("List of a revoked key: %+v, want it revoked", seen)
 	}

@@ -56,7 +56,7 @@ func longestHold(t *trial) {
 		age := renewedAt.Sub(began).Round(time.Second)
 		_, rivalErr := t.tryAcquire(t.peer, t.newLease(longTTL))
 		held.Start = time.Now()
-		err := t.retryUnknown(func() error { return t.b.Renew(t.ctx, held) })
+		err := t.tryRenew(t.b, held)
 		switch {
 		case !c.now().Before(until):
 			t.notChecked("the answers came too late to judge a term of " + held.TTL.String())

@@ -58,9 +58,7 @@ func lostRefusal(t *trial) {
 	for range 3 {
 		other := t.newLease(longTTL)
 		t.faults.loseReply(t.peer, other)
-		if _, err := t.tryAcquire(t.peer, other); !errors.Is(err, backend.ErrHeld) {
-			t.Fatalf("an attempt whose refusal was lost, repeated: %v, want ErrHeld", err)
-		}
+		t.wantError("an attempt whose refusal was lost, repeated", errorOf(t.tryAcquire(t.peer, other)), backend.ErrHeld)
 	}
 	t.wantStillHeld(held)
 	t.wantReleaseFrees(t.b, held)

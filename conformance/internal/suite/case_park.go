@@ -86,7 +86,7 @@ func parkRepeat(t *trial) {
 var termRestarts = []termRestart{
 	{"Renew", func(t *trial, held backend.Lease) (backend.Lease, error) {
 		held.Start = time.Now()
-		return held, t.retryUnknown(func() error { return t.b.Renew(t.ctx, held) })
+		return held, t.tryRenew(t.b, held)
 	}},
 	{"Acquire", func(t *trial, held backend.Lease) (backend.Lease, error) {
 		held.Start = time.Now()
@@ -111,9 +111,7 @@ func parkForeign(t *trial) {
 	refuses := func(when string, b backend.Backend, l backend.Lease) {
 		t.Helper()
 		t.releaseAtEnd(l)
-		if _, err := t.parks.tryPark(b, l, longPark); !errors.Is(err, backend.ErrLost) {
-			t.Fatalf("Park %s: %v, want ErrLost", when, err)
-		}
+		t.wantError("Park "+when, errorOf(t.parks.tryPark(b, l, longPark)), backend.ErrLost)
 	}
 	released := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.mustRelease(t.b, released)
@@ -153,9 +151,7 @@ func parkTransfer(t *trial) {
 			t.Fatalf("Transfer of a parked key: %v, want a grant", err)
 		}
 		t.wantLaterToken(next.Token, held.Token)
-		if _, err := t.parks.tryPark(t.b, held, longPark); !errors.Is(err, backend.ErrLost) {
-			t.Errorf("Park by the previous holder: %v, want ErrLost", err)
-		}
+		t.wantError("Park by the previous holder", errorOf(t.parks.tryPark(t.b, held, longPark)), backend.ErrLost)
 		missed := t.terms.wantRefusedBefore(next.Until())
 		t.terms.wantExpiry(term)
 		return missed
@@ -167,9 +163,7 @@ func parkRevoke(t *trial) {
 		if left, err := t.operator.revoke(held.Token); err != nil || left > term+t.allowedLate+promptCallLimit {
 			t.Fatalf("Revoke of a parked key whose holder's term is over: %v left, %v; want nothing left, and nil", left, err)
 		}
-		if _, err := t.parks.tryPark(t.b, held, longPark); !errors.Is(err, backend.ErrLost) {
-			t.Errorf("Park after a Revoke: %v, want ErrLost", err)
-		}
+		t.wantError("Park after a Revoke", errorOf(t.parks.tryPark(t.b, held, longPark)), backend.ErrLost)
 		t.terms.wantExpiry(term)
 		return scenarioConclusive
 	})
@@ -232,9 +226,7 @@ func parkWaiter(t *trial) {
 			return machineStalled
 		}
 		w := t.waiters.enqueue(t.b, longTTL, 0)
-		if _, err := t.operator.revoke(held.Token); err != nil {
-			t.Fatalf("Revoke of a parked key: %v, want nil", err)
-		}
+		t.wantNil("Revoke of a parked key", errorOf(t.operator.revoke(held.Token)))
 		t.mustRelease(t.b, t.waiters.wantServed(w, term+t.allowedLate+wakeUpTimeout))
 		return scenarioConclusive
 	})

@@ -1,6 +1,7 @@
 package suite
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -28,9 +29,7 @@ func releaseRepeat(t *trial) {
 	for range 3 {
 		// No other owner wants the key, so ErrLost is wrong even if the backend resends the
 		// request.
-		if err := t.retryReleaseIfUnknown(t.b, held, t.b.Release(t.ctx, held)); err != nil {
-			t.Fatalf("Release by the holder: %v, want nil", err)
-		}
+		t.wantNil("Release by the holder", t.retryReleaseIfUnknown(t.b, held, t.b.Release(t.ctx, held)))
 	}
 	t.wantKeyFree()
 }
@@ -95,9 +94,7 @@ func releaseAfterRenewal(t *trial) {
 			if !time.Now().Before(held.Until()) {
 				return machineStalled
 			}
-			if err != nil {
-				t.Fatalf("Release %v before the end of validity: %v, want nil", time.Until(held.Until()), err)
-			}
+			t.wantNil(fmt.Sprintf("Release %v before the end of validity", time.Until(held.Until())), err)
 		}
 		return scenarioConclusive
 	})

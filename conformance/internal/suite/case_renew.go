@@ -37,7 +37,7 @@ func renewLonger(t *trial) {
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
 		longer := held
 		longer.TTL, longer.Start = t.longTTL, time.Now()
-		err := t.retryUnknown(func() error { return t.b.Renew(t.ctx, longer) })
+		err := t.tryRenew(t.b, longer)
 		if !time.Now().Before(held.Until()) {
 			return machineStalled
 		}

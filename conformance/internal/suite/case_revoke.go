@@ -17,14 +17,10 @@ func revokeHolder(t *trial) {
 	want := t.newLease(longTTL)
 	held := t.mustAcquire(t.b, want)
 	for range 2 { // repeat the call, as after a lost reply
-		if _, err := t.operator.revoke(held.Token); err != nil {
-			t.Fatalf("Revoke of a hold that lasts: %v, want nil", err)
-		}
+		t.wantNil("Revoke of a hold that lasts", errorOf(t.operator.revoke(held.Token)))
 	}
 	t.wantErrLost("Renew after a Revoke", func() error { return t.b.Renew(t.ctx, held) })
-	if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
-		t.Errorf("Acquire by the holder after a Revoke: %v, want ErrHeld", err)
-	}
+	t.wantError("Acquire by the holder after a Revoke", errorOf(t.tryAcquire(t.b, want)), backend.ErrHeld)
 	t.wantReleaseLost("after a Revoke", t.b, held)
 	t.wantErrHeld(t.peer)
 }
@@ -46,9 +42,7 @@ func revokeTerm(t *trial) {
 func revokeOther(t *trial) {
 	first := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.mustRelease(t.b, first)
-	if _, err := t.operator.revoke(first.Token); !errors.Is(err, backend.ErrLost) {
-		t.Errorf("Revoke of a hold that is over: %v, want ErrLost", err)
-	}
+	t.wantError("Revoke of a hold that is over", errorOf(t.operator.revoke(first.Token)), backend.ErrLost)
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	for _, token := range []backend.Token{first.Token, held.Token + 1} {
 		if _, err := t.operator.revoke(token); !errors.Is(err, backend.ErrLost) {

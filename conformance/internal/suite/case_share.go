@@ -3,8 +3,6 @@ package suite
 import (
 	"context"
 	"errors"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -189,33 +187,14 @@ func shareAfterWriter(t *trial) {
 }
 
 func shareMany(t *trial) {
-	const writing = 1000
-	var inside atomic.Int64 // counts current holders: 1 per reader, 1000 per writer
-	var wg sync.WaitGroup
-	for i := range 6 {
-		b, attempt, weight := []backend.Backend{t.b, t.peer}[i%2], t.readers.newAttempt, int64(1)
+	t.runCallers(6, func(i int, b backend.Backend) {
+		attempt := t.readers.newAttempt
 		if i < 2 {
-			attempt, weight = t.newLease, writing
+			attempt = t.newLease
 		}
-		wg.Go(func() {
-			for n := range 4 {
-				got, err := t.waiters.lockAs(t.ctx, b, func() backend.Lease { return attempt(longTTL) })
-				if err != nil {
-					t.Errorf("a waiter had held the key %d times of 4 when the time was up: %v", n, err)
-					return
-				}
-				if sum := inside.Add(weight); sum > writing && time.Now().Before(got.Until()) {
-					t.Errorf("%d writers and %d readers hold the key at once", sum/writing, sum%writing)
-				}
-				time.Sleep(time.Duration(1+i) * time.Millisecond)
-				inside.Add(-weight)
-				if err := t.tryRelease(b, got); err != nil {
-					t.Errorf("Release by a holder: %v, want nil", err)
-				}
-			}
-		})
-	}
-	wg.Wait()
+		t.waiters.takeTurns(b, attempt, 4, time.Duration(1+i)*time.Millisecond)
+	})
+	judgeHistory(t)
 	t.wantKeyFree()
 }
 
@@ -248,9 +227,7 @@ func shareRevoke(t *trial) {
 	writer := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.mustRelease(t.b, writer)
 	first := t.readers.mustRead(t.b, longTTL)
-	if _, err := t.operator.revoke(writer.Token); !errors.Is(err, backend.ErrLost) {
-		t.Errorf("Revoke of the writer before the readers: %v, want ErrLost", err)
-	}
+	t.wantError("Revoke of the writer before the readers", errorOf(t.operator.revoke(writer.Token)), backend.ErrLost)
 	t.wantStillHeld(first)
 	token := t.operator.inspect().Token
 	second := t.readers.mustRead(t.b, longTTL)

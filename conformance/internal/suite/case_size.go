@@ -60,9 +60,8 @@ type manyLeases struct {
 func (c *manyLeases) idleKeys() []backend.Lease {
 	t := c.t
 	idle := make([]backend.Lease, sampledKeyCount)
-	c.runConcurrently(sampledKeyCount, func(i int) {
-		want := t.newLease(longTTL)
-		want.Key += ":idle:" + strconv.Itoa(i)
+	t.runCallers(sampledKeyCount, func(i int, _ backend.Backend) {
+		want := t.newLeaseOf(t.key+":idle:"+strconv.Itoa(i), longTTL)
 		held := t.mustAcquire(t.b, want)
 		wantNilWhileValid(t, "Release", held, t.tryRelease(t.b, held))
 		idle[i] = held
@@ -77,13 +76,8 @@ func (c *manyLeases) fill() {
 	t := c.t
 	c.filling = newLoad(t, largeLoadSize, fillTimeLimit)
 	c.filling.forEachRound(func(round int) {
-		want := t.newLease(longTTL)
-		want.Key += ":" + strconv.Itoa(round)
-		var got backend.Lease
-		err := t.retryUnknown(func() (err error) {
-			got, err = t.b.Acquire(t.ctx, want)
-			return err
-		})
+		want := t.newLeaseOf(t.key+":"+strconv.Itoa(round), longTTL)
+		got, err := retryForResult(t, func() (backend.Lease, error) { return t.b.Acquire(t.ctx, want) })
 		switch {
 		case err == nil:
 			c.mu.Lock()
@@ -113,7 +107,7 @@ func (c *manyLeases) verify() {
 	l.forEachRound(func(i int) {
 		held := c.held[i]
 		c.track(held.Key, func() {
-			got, err := t.tryAcquire(t.peer, t.batches.rivalLease(held))
+			got, err := t.tryAcquire(t.peer, t.rivalLease(held))
 			switch {
 			case errors.Is(err, backend.ErrHeld):
 				c.verified.Add(1)
@@ -149,20 +143,16 @@ func (c *manyLeases) release() {
 	c.released = true
 	t := c.t
 	var lost atomic.Pointer[backend.Lease]
-	var wg sync.WaitGroup
-	for w := range loadWorkers {
-		wg.Go(func() {
-			for i := w; i < len(c.held) && t.ctx.Err() == nil; i += loadWorkers {
-				held := &c.held[i]
-				err := t.tryRelease(t.b, *held)
-				if errors.Is(err, backend.ErrLost) && time.Now().Before(held.Until()) {
-					lost.CompareAndSwap(nil, held)
-				}
-				stall.Eventually(promptCallLimit, func() bool { return !t.isOutcomeUnknown(err) || !t.isOutcomeUnknown(t.b.Release(t.ctx, *held)) })
+	t.runCallers(loadWorkers, func(w int, _ backend.Backend) {
+		for i := w; i < len(c.held) && t.ctx.Err() == nil; i += loadWorkers {
+			held := &c.held[i]
+			err := t.tryRelease(t.b, *held)
+			if errors.Is(err, backend.ErrLost) && time.Now().Before(held.Until()) {
+				lost.CompareAndSwap(nil, held)
 			}
-		})
-	}
-	wg.Wait()
+			stall.Eventually(promptCallLimit, func() bool { return !t.isOutcomeUnknown(err) || !t.isOutcomeUnknown(t.b.Release(t.ctx, *held)) })
+		}
+	})
 	if held := lost.Load(); held != nil && c.first.Load() == nil {
 		c.track(held.Key, func() { t.Fatalf("Release of one of %d held keys by its holder: ErrLost, want nil", len(c.held)) })
 	}
@@ -171,7 +161,7 @@ func (c *manyLeases) release() {
 // compareTokens acquires the keys of released leases again, and checks that their tokens rise.
 func (c *manyLeases) compareTokens(released []backend.Lease, when string) {
 	t := c.t
-	c.runConcurrently(len(released), func(i int) {
+	t.runCallers(len(released), func(i int, _ backend.Backend) {
 		last := released[i]
 		c.track(last.Key, func() {
 			switch next, err := t.acquireWhenFree(t.peer, last.Key); {
@@ -183,15 +173,6 @@ func (c *manyLeases) compareTokens(released []backend.Lease, when string) {
 			}
 		})
 	})
-}
-
-// runConcurrently runs n steps in parallel, to save time for the load when the store is slow.
-func (c *manyLeases) runConcurrently(n int, step func(i int)) {
-	var steps []func()
-	for i := range n {
-		steps = append(steps, func() { step(i) })
-	}
-	(&loadLoop{t: c.t}).runAll(steps...)
 }
 
 // sampleLeases returns a few leases, from the first to nearly the last.

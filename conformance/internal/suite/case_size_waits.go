@@ -80,15 +80,11 @@ func takeMany(l *loadLoop, b backend.Backend) (all []backend.Lease) {
 }
 
 func releaseMany(t *trial, b backend.Backend, all []backend.Lease) {
-	var wg sync.WaitGroup
-	for w := range loadWorkers {
-		wg.Go(func() {
-			for i := w; i < len(all); i += loadWorkers {
-				releaseQuietly(t.ctx, b, all[i])
-			}
-		})
-	}
-	wg.Wait()
+	t.runCallers(loadWorkers, func(w int, _ backend.Backend) {
+		for i := w; i < len(all); i += loadWorkers {
+			releaseQuietly(t.ctx, b, all[i])
+		}
+	})
 }
 
 // renewsWithin repeats a Renew until it succeeds, and reports whether it did so in time.
@@ -111,7 +107,7 @@ func renewsWithin(t *trial, held *backend.Lease, limit time.Duration) bool {
 
 // waitForHeldKey waits for held.Key as a rival of its holder, until ctx ends or a call fails.
 func waitForHeldKey(ctx context.Context, t *trial, held backend.Lease) {
-	want := t.batches.rivalLease(held)
+	want := t.rivalLease(held)
 	defer func() { releaseQuietly(t.ctx, t.b, want) }()
 	for {
 		got, err := waiterOf(t.b).Wait(ctx, want)
@@ -126,7 +122,7 @@ func waitForHeldKey(ctx context.Context, t *trial, held backend.Lease) {
 			return
 		}
 		ticket := want.Ticket
-		want = t.batches.rivalLease(held)
+		want = t.rivalLease(held)
 		want.Ticket = ticket
 	}
 }

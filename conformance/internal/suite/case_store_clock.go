@@ -5,50 +5,27 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/model/records"
 )
 
-// clockReading is a reading of the store's clock, with the local times before and after the call. A
-// stall only widens that interval, so it can't make a correct clock look wrong.
-type clockReading struct {
-	cas.Entry
-	asked, answered time.Time
-}
-
-func (t *storeTrial) readClock(s cas.Store, key string) clockReading {
+func (t *storeTrial) readClock(s cas.Store, key string) records.ClockReading {
 	t.Helper()
 	asked := time.Now()
-	return clockReading{t.mustGet(s, key), asked, time.Now()}
-}
-
-func (r clockReading) width() time.Duration { return r.Latest.Sub(r.Earliest) }
-
-// since returns lower and upper bounds on how far the store's clock has advanced since earlier.
-func (r clockReading) since(earlier clockReading) (least, most time.Duration) {
-	return r.Earliest.Sub(earlier.Latest), r.Latest.Sub(earlier.Earliest)
+	return records.ClockReading{Entry: t.mustGet(s, key), Asked: asked, Answered: time.Now()}
 }
 
 func storeClockBounds(t *storeTrial) {
 	t.mustCreate(t.key)
-	var all []clockReading
+	var all records.ClockReadings
 	for i := range 12 { // read for more than a second, which is the tick of a coarse clock
 		r := t.readClock([]cas.Store{t.mine, t.other}[i%2], []string{t.key, t.key, t.key + "'"}[i%3])
-		all = append(all, r)
-		switch {
-		case r.Earliest.IsZero() != r.Latest.IsZero(), r.width() < 0:
-			t.Fatalf("Get: Earliest %v and Latest %v, want both and in that order", r.Earliest, r.Latest)
-		case r.Earliest.IsZero() != all[0].Earliest.IsZero():
-			t.Fatalf("one Get returned a clock and another none, want it with and without a record")
-		case r.Earliest.IsZero():
-			continue
+		if f := all.Judge(r); f != nil {
+			t.fail(f.Kind, "%s", f.Text)
+			return
 		}
-		for _, earlier := range all[:i] {
-			shortest, longest := r.asked.Sub(earlier.answered), r.answered.Sub(earlier.asked)
-			if least, most := r.since(earlier); most < shortest-backend.Drift(shortest) || least > longest+backend.Drift(longest) {
-				t.timingFatalf("by the bounds of two Gets, the store's clock advanced by %v to %v, but %v to %v passed between them; "+
-					"for a clock that is truncated, Latest is one tick after Earliest", least, most, shortest, longest)
-			}
+		if !r.Earliest.IsZero() {
+			time.Sleep(110 * time.Millisecond)
 		}
-		time.Sleep(110 * time.Millisecond)
 	}
 }
 
@@ -57,13 +34,13 @@ func storeClockBounds(t *storeTrial) {
 func storeClockSource(t *storeTrial) {
 	before := t.readClock(t.other, t.key)
 	delay := 400 * time.Millisecond
-	if before.width() < promptCallLimit { // add the clock's resolution, so the delay shows
-		delay += before.width().Truncate(time.Millisecond)
+	if before.Width() < promptCallLimit { // add the clock's resolution, so the delay shows
+		delay += before.Width().Truncate(time.Millisecond)
 	}
 	const own = "as if the client's clock was read"
 
 	deliver := t.faults.start("the client's requests are held", t.h.Faults.Hold, t.b)
-	var held clockReading
+	var held records.ClockReading
 	var err error
 	answered := make(chan struct{})
 	go func() {
@@ -82,22 +59,22 @@ func storeClockSource(t *storeTrial) {
 	if <-answered; err != nil {
 		t.notChecked("a Get failed while it was held: " + err.Error())
 	}
-	if _, most := held.since(before); most < delay-backend.Drift(delay) {
+	if _, most := held.Since(before); most < delay-backend.Drift(delay) {
 		t.timingFatalf("a Get whose request was held for %v has a clock at most %v after that of the Get before, %s", delay, most, own)
 	}
-	if held.width() > before.width()+delay/2 {
-		t.timingFatalf("a Get whose request was held for %v has bounds that are %v apart, and the Get before %v, %s", delay, held.width(), before.width(), own)
+	if held.Width() > before.Width()+delay/2 {
+		t.timingFatalf("a Get whose request was held for %v has bounds that are %v apart, and the Get before %v, %s", delay, held.Width(), before.Width(), own)
 	}
 
 	restore := t.h.Faults.Slow(t.TB, unrecorded(t.b), delay)
-	slow := func() clockReading {
+	slow := func() records.ClockReading {
 		defer restore()
 		return t.readClock(t.mine, t.key)
 	}()
-	if slow.answered.Sub(slow.asked) < delay {
+	if slow.Answered.Sub(slow.Asked) < delay {
 		t.harnessFailed("Faults.Slow does nothing, as a Get took less than %v", delay)
 	}
-	if _, most := t.readClock(t.other, t.key).since(slow); most < delay-backend.Drift(delay) {
+	if _, most := t.readClock(t.other, t.key).Since(slow); most < delay-backend.Drift(delay) {
 		t.timingFatalf("a Get whose answer was delayed by %v has a clock at most %v before that of the next Get, %s", delay, most, own)
 	}
 }
@@ -107,7 +84,7 @@ func storeClockMoves(t *storeTrial) {
 	before := t.readClock(t.mine, t.key)
 	t.h.Faults.MoveClock(t.TB, unrecorded(t.b), by)
 	defer t.h.Faults.MoveClock(t.TB, unrecorded(t.b), -by)
-	if _, most := t.readClock(t.mine, t.key).since(before); most < by-backend.Drift(by) {
+	if _, most := t.readClock(t.mine, t.key).Since(before); most < by-backend.Drift(by) {
 		t.Fatalf("the store's clock was set ahead by %v, but the bounds of Get advanced by at most %v", by, most)
 	}
 }

@@ -1,6 +1,7 @@
 package suite
 
 import (
+	"fmt"
 	"strconv"
 
 	"github.com/distmutex/distmutex/backend/cas"
@@ -11,9 +12,7 @@ func storeDelete(t *storeTrial) {
 		key := t.key + r.name
 		old, neighbour := t.mustCreate(key), t.mustCreate(key+"'")
 		for _, when := range []string{"with the present version", "of a record that is gone"} {
-			if _, err := r.remove(key, old.Version); err != nil {
-				t.Fatalf("%s %s: %v, want no error", r.name, when, err)
-			}
+			t.wantNil(fmt.Sprintf("%s %s", r.name, when), errorOf(r.remove(key, old.Version)))
 			t.wantEntry("after "+r.name+" "+when, key, cas.Entry{})
 		}
 		t.wantEntry("after "+r.name+" of another key", key+"'", neighbour)

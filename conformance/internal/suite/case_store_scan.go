@@ -152,9 +152,7 @@ func (t *storeTrial) wantScanSucceeded(err error) {
 	if t.isOutage(err) {
 		t.notChecked("the store was unavailable")
 	}
-	if err != nil {
-		t.Fatalf("Scan: %v, want nil", err)
-	}
+	t.wantNil("Scan", err)
 }
 
 func storeScanSerial(t *storeTrial) {

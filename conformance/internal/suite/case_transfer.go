@@ -1,7 +1,6 @@
 package suite
 
 import (
-	"errors"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -15,9 +14,7 @@ var transferChecks = []check{
 func mustTransfer(t *trial, from, to backend.Lease) backend.Lease {
 	t.Helper()
 	got, err := tryTransfer(t, from, to)
-	if err != nil {
-		t.Fatalf("Transfer by a caller that knows the owner: %v, want a grant", err)
-	}
+	t.wantGranted("Transfer by a caller that knows the owner", err)
 	return got
 }
 
@@ -27,15 +24,11 @@ func transferHolder(t *trial) {
 	next := mustTransfer(t, held, t.newLease(longTTL))
 	t.wantLaterToken(next.Token, held.Token)
 	t.wantErrLost("Renew by the previous holder", func() error { return t.b.Renew(t.ctx, held) })
-	if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
-		t.Errorf("Acquire by the previous holder: %v, want ErrHeld", err)
-	}
+	t.wantError("Acquire by the previous holder", errorOf(t.tryAcquire(t.b, want)), backend.ErrHeld)
 	t.wantErrHeld(t.b)
 	t.mustRenew(t.peer, next)
 	t.mustRelease(t.peer, next)
-	if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
-		t.Errorf("Acquire by the previous holder, when the key is free: %v, want ErrHeld", err)
-	}
+	t.wantError("Acquire by the previous holder, when the key is free", errorOf(t.tryAcquire(t.b, want)), backend.ErrHeld)
 
 	// Test Release last: a store that bars released owners would pass the checks above anyway.
 	held = t.mustAcquire(t.b, t.newLease(longTTL))
@@ -53,14 +46,10 @@ func transferOnce(t *trial) {
 	if again := mustTransfer(t, held, to); again.Token != first.Token {
 		t.Errorf("the second call gives token %d, want %d as the first", again.Token, first.Token)
 	}
-	if _, err := tryTransfer(t, held, t.newLease(longTTL)); !errors.Is(err, backend.ErrLost) {
-		t.Errorf("another Transfer of the same lease: %v, want ErrLost", err)
-	}
+	t.wantError("another Transfer of the same lease", errorOf(tryTransfer(t, held, t.newLease(longTTL))), backend.ErrLost)
 	t.mustRenew(t.peer, first)
 	t.mustRelease(t.peer, first)
 	time.Sleep(time.Millisecond)
-	if _, err := tryTransfer(t, held, to); !errors.Is(err, backend.ErrLost) {
-		t.Errorf("a late copy of the call, after the Release: %v, want ErrLost", err)
-	}
+	t.wantError("a late copy of the call, after the Release", errorOf(tryTransfer(t, held, to)), backend.ErrLost)
 	t.wantKeyFree()
 }

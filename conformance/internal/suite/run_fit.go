@@ -21,8 +21,7 @@ var harnessCheck = check{"harness", 1, "The harness describes its backend.", 0, 
 const maxLateness = 20 * time.Second
 
 func checkGrantSettings(t *trial) {
-	want := t.newLease(longTTL)
-	want.Key += ":held"
+	want := t.newLeaseOf(t.key+":held", longTTL)
 	got, err := t.tryAcquire(t.b, want)
 	// The server may still be starting.
 	for t.isOutcomeUnknown(err) && time.Since(want.Start) < promptCallLimit {
@@ -77,8 +76,7 @@ func checkExpirySettings(t *trial) {
 // multipliesTerms reports whether the delay in expiry grows with the TTL, as when the store reads
 // milliseconds as seconds. That is a backend bug, which no Harness setting can allow for.
 func multipliesTerms(t *trial, watchedOver time.Duration, watchedEnded bool) bool {
-	want := t.newLease(backend.MinTTL)
-	want.Key += ":shortest"
+	want := t.newLeaseOf(t.key+":shortest", backend.MinTTL)
 	if _, err := t.tryAcquire(t.b, want); err != nil { // the term may end before the answer comes
 		return false
 	}

@@ -24,13 +24,6 @@ func (t batchSteps) newLeases(n int) []backend.Lease {
 	return wants
 }
 
-// rivalLease returns a lease request for l.Key with a new owner.
-func (t batchSteps) rivalLease(l backend.Lease) backend.Lease {
-	want := t.newLease(longTTL)
-	want.Key = l.Key
-	return want
-}
-
 // withKeyOf runs checks with the trial's key set to l.Key.
 func (t batchSteps) withKeyOf(l backend.Lease, checks func()) {
 	key := t.key
@@ -145,11 +138,7 @@ func (t batchSteps) probeUntil(keys []string, want string, right func([]backend.
 	t.Helper()
 	for deadline := time.Now().Add(promptCallLimit); ; time.Sleep(10 * time.Millisecond) {
 		began := time.Now()
-		var stamps []backend.Stamp
-		err := t.retryUnknown(func() (err error) {
-			stamps, err = backend.Resolve(unrecorded(t.peer)).Probe(t.ctx, keys)
-			return err
-		})
+		stamps, err := retryForResult(t.trial, func() ([]backend.Stamp, error) { return stackOf(t.peer).Probe(t.ctx, keys) })
 		switch {
 		case errors.Is(err, errors.ErrUnsupported):
 			t.notChecked("the backend has declined the probe")

@@ -69,8 +69,7 @@ func (c *movedClock) restore() {
 func (c *movedClock) expiresLeases(sweep time.Duration) bool {
 	t := c.t
 	t.faults.awaitRecovery()
-	want := t.newLease(longTTL)
-	want.Key += ":clock"
+	want := t.newLeaseOf(t.key+":clock", longTTL)
 	held := t.mustAcquire(t.b, want)
 	defer t.faults.awaitRecovery()
 	defer c.restore()

@@ -76,8 +76,7 @@ func (t *faultSteps) awaitRecovery(before ...backend.Lease) bool {
 	deadline := time.Now().Add(recoveryTimeout)
 	for _, b := range []backend.Backend{t.b, t.peer} {
 		for {
-			probe := t.newLease(longTTL)
-			probe.Key += "~"
+			probe := t.newLeaseOf(t.key+"~", longTTL)
 			got, err := b.Acquire(t.ctx, probe)
 			if err == nil {
 				err = b.Release(t.ctx, got)
@@ -110,7 +109,7 @@ func (t *faultSteps) wantSurvived(held backend.Lease) {
 	t.wantErrHeld(t.peer)
 	for deadline := time.Now().Add(promptCallLimit); ; time.Sleep(20 * time.Millisecond) {
 		held.Start = time.Now()
-		err := t.retryUnknown(func() error { return t.b.Renew(t.ctx, held) })
+		err := t.tryRenew(t.b, held)
 		if err == nil {
 			return
 		}

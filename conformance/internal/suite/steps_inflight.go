@@ -93,10 +93,10 @@ func wantAllCancellable(t *trial, begin outageFunc) {
 // optionalCalls returns one call for each optional method except Wait. If the backend lacks a
 // method, its call returns at once.
 func optionalCalls(t *trial) []namedCall {
-	s := backend.Resolve(unrecorded(t.b))
+	s := stackOf(t.b)
 	parked := t.mustAcquire(t.b, t.batches.newLeases(1)[0])
 	held := t.mustAcquire(t.b, t.batches.newLeases(1)[0])
-	next := t.batches.rivalLease(held)
+	next := t.rivalLease(held)
 	batch := t.batches.newLeases(2)
 	for _, l := range append(batch, next) {
 		t.releaseAtEnd(l)

@@ -80,7 +80,7 @@ func callAcquire(t *trial, held backend.Lease) (backend.Lease, error) {
 }
 
 func callAcquireBatch(t *trial, held backend.Lease) (backend.Lease, error) {
-	results, err := backend.Resolve(unrecorded(t.b)).AcquireBatch(t.ctx, []backend.Lease{repeatLease(t, held)})
+	results, err := stackOf(t.b).AcquireBatch(t.ctx, []backend.Lease{repeatLease(t, held)})
 	if err != nil || len(results) != 1 { // the batch/… cases report such failures
 		return backend.Lease{}, errors.ErrUnsupported
 	}
@@ -88,9 +88,9 @@ func callAcquireBatch(t *trial, held backend.Lease) (backend.Lease, error) {
 }
 
 func callTransfer(t *trial, held backend.Lease) (backend.Lease, error) {
-	to := t.batches.rivalLease(held)
+	to := t.rivalLease(held)
 	t.history.EndHolds("a Transfer is asked for by", held.Key, held.Owner)
-	got, err := backend.Resolve(unrecorded(t.b)).Transfer(t.ctx, held, to)
+	got, err := stackOf(t.b).Transfer(t.ctx, held, to)
 	if err != nil {
 		return to, err
 	}
@@ -100,18 +100,18 @@ func callTransfer(t *trial, held backend.Lease) (backend.Lease, error) {
 func callPark(t *trial, held backend.Lease) (backend.Lease, error) {
 	held.Start = time.Now()
 	t.history.Fault("a park is asked for by", held.Key, held.Owner)
-	err := backend.Resolve(unrecorded(t.b)).Park(t.ctx, held, t.longTTL, parkingHolder)
+	err := stackOf(t.b).Park(t.ctx, held, t.longTTL, parkingHolder)
 	held.TTL = t.longTTL
 	return held, err
 }
 
 func callRevoke(t *trial, held backend.Lease) (backend.Lease, error) {
 	t.history.Fault("a Revoke is asked for, of", held.Key, held.Owner)
-	_, err := backend.Resolve(unrecorded(t.b)).Revoke(t.ctx, held.Key, held.Token)
+	_, err := stackOf(t.b).Revoke(t.ctx, held.Key, held.Token)
 	return backend.Lease{}, err
 }
 
 func callDescribe(t *trial, held backend.Lease) (backend.Lease, error) {
 	t.history.Fault("a Describe is asked for by", held.Key, held.Owner)
-	return backend.Lease{}, backend.Resolve(unrecorded(t.b)).Describe(t.ctx, held, parkingHolder)
+	return backend.Lease{}, stackOf(t.b).Describe(t.ctx, held, parkingHolder)
 }

@@ -102,7 +102,7 @@ func (l *loadLoop) mustSucceed(what string, round int, call func() error) bool {
 func (l *loadLoop) wantRefused(b backend.Backend, held backend.Lease, when string) bool {
 	t := l.t
 	t.Helper()
-	rival := t.batches.rivalLease(held)
+	rival := t.rivalLease(held)
 	got, err := t.tryAcquire(b, rival)
 	switch {
 	case errors.Is(err, backend.ErrHeld):
@@ -152,6 +152,16 @@ func (l *loadLoop) runAll(all ...func()) {
 	if ended.Load() {
 		runtime.Goexit()
 	}
+}
+
+// runCallers runs n callers at once, on the two clients in turn. If one ends the case, as Fatalf
+// does, runCallers waits for the others and then ends the calling goroutine too.
+func (t *trial) runCallers(n int, caller func(i int, b backend.Backend)) {
+	var all []func()
+	for i := range n {
+		all = append(all, func() { caller(i, []backend.Backend{t.b, t.peer}[i%2]) })
+	}
+	(&loadLoop{t: t}).runAll(all...)
 }
 
 // overlap calls write once per round, while others run repeatedly in goroutines. It limits others
@@ -232,8 +242,7 @@ func newKey(t *trial) string { return t.key + ":" + crand.Text()[:12] }
 
 // acquireOnce makes one attempt for a new owner.
 func acquireOnce(t *trial, b backend.Backend, key string, ttl time.Duration) (backend.Lease, error) {
-	want := t.newLease(ttl)
-	want.Key = key
+	want := t.newLeaseOf(key, ttl)
 	return attemptOnce(t, b, want)
 }
 

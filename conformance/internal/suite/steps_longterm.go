@@ -63,7 +63,7 @@ func renewFor(t *trial, held backend.Lease, term time.Duration) backend.Lease {
 		return renewed
 	}
 	renewed.TTL = held.TTL
-	wantNilWhileValid(t, "Renew", held, t.retryUnknown(func() error { return t.b.Renew(t.ctx, renewed) }))
+	wantNilWhileValid(t, "Renew", held, t.tryRenew(t.b, renewed))
 	return renewed
 }
 

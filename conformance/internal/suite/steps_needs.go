@@ -25,13 +25,13 @@ func (n needs) missing(t *trial) report.Finding {
 		return report.NotOffered("Describer")
 	case n&needRevoker != 0 && !offersRevoke(t):
 		return report.NotOffered("Revoker")
-	case n&needTransferrer != 0 && !backend.Resolve(unrecorded(t.b)).CanTransfer():
+	case n&needTransferrer != 0 && !stackOf(t.b).CanTransfer():
 		return report.NotOffered("Transferrer")
 	case n&needParker != 0 && !offersPark(t):
 		return report.NotOffered("Parker")
 	case n&needLister != 0 && !offersList(t):
 		return report.NotOffered("Lister")
-	case n&needBatcher != 0 && !backend.Resolve(unrecorded(t.b)).CanBatch():
+	case n&needBatcher != 0 && !stackOf(t.b).CanBatch():
 		return report.NotOffered("Batcher")
 	case n&needReaders != 0 && !offersReaders(t):
 		return report.NotOffered(report.ReadersFeature)
@@ -80,26 +80,26 @@ func (n needs) missingInStore(t *trial) string {
 }
 
 func offersInspect(t *trial) bool {
-	_, err := backend.Resolve(unrecorded(t.b)).Inspect(t.ctx, t.key)
+	_, err := stackOf(t.b).Inspect(t.ctx, t.key)
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
 func offersDescribe(t *trial) bool {
-	err := backend.Resolve(unrecorded(t.b)).Describe(t.ctx, t.newLease(longTTL), backend.Holder{})
+	err := stackOf(t.b).Describe(t.ctx, t.newLease(longTTL), backend.Holder{})
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
 func offersRevoke(t *trial) bool {
-	_, err := backend.Resolve(unrecorded(t.b)).Revoke(t.ctx, t.key, 1)
+	_, err := stackOf(t.b).Revoke(t.ctx, t.key, 1)
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
 func offersPark(t *trial) bool {
-	return !errors.Is(backend.Resolve(unrecorded(t.b)).Park(t.ctx, t.newLease(longTTL), backend.MinTTL, parkingHolder), errors.ErrUnsupported)
+	return !errors.Is(stackOf(t.b).Park(t.ctx, t.newLease(longTTL), backend.MinTTL, parkingHolder), errors.ErrUnsupported)
 }
 
 func offersList(t *trial) bool {
-	_, err := backend.Resolve(unrecorded(t.b)).List(t.ctx, t.key)
+	_, err := stackOf(t.b).List(t.ctx, t.key)
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 

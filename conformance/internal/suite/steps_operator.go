@@ -14,16 +14,15 @@ import (
 type operatorSteps struct{ *trial }
 
 // inspect calls Inspect through the peer, not the holder's client.
-func (t operatorSteps) inspect() (seen backend.Inspection) {
+func (t operatorSteps) inspect() backend.Inspection {
 	t.Helper()
-	err := t.retryUnknown(func() (err error) {
-		seen, err = backend.Resolve(unrecorded(t.peer)).Inspect(t.ctx, t.key)
-		return err
-	})
-	if err != nil {
-		t.Fatalf("Inspect: %v, want nil", err)
-	}
+	seen, err := t.tryInspect(t.peer)
+	t.wantNil("Inspect", err)
 	return seen
+}
+
+func (t operatorSteps) tryInspect(b backend.Backend) (backend.Inspection, error) {
+	return retryForResult(t.trial, func() (backend.Inspection, error) { return stackOf(b).Inspect(t.ctx, t.key) })
 }
 
 // wantWaiters polls Inspect until Waiting equals want, or is -1 for unknown.
@@ -47,20 +46,14 @@ func (t operatorSteps) list(prefix string) map[string]backend.Inspection {
 	return t.byKey(prefix, all, err)
 }
 
-func (t operatorSteps) tryList(prefix string) (all []backend.Listing, err error) {
-	err = t.retryUnknown(func() (err error) {
-		all, err = backend.Resolve(unrecorded(t.peer)).List(t.ctx, prefix)
-		return err
-	})
-	return all, err
+func (t operatorSteps) tryList(prefix string) ([]backend.Listing, error) {
+	return retryForResult(t.trial, func() ([]backend.Listing, error) { return stackOf(t.peer).List(t.ctx, prefix) })
 }
 
 // byKey checks the prefix, order and uniqueness of List's keys, and returns the result as a map.
 func (t operatorSteps) byKey(prefix string, all []backend.Listing, err error) map[string]backend.Inspection {
 	t.Helper()
-	if err != nil {
-		t.Fatalf("List of %q: %v, want nil", prefix, err)
-	}
+	t.wantNil(fmt.Sprintf("List of %q", prefix), err)
 	byKey := make(map[string]backend.Inspection)
 	for i, l := range all {
 		if !strings.HasPrefix(l.Key, prefix) {
@@ -76,15 +69,14 @@ func (t operatorSteps) byKey(prefix string, all []backend.Listing, err error) ma
 
 // describe calls Describe with the key as the label, so that a description identifies its lease.
 func (t operatorSteps) describe(held backend.Lease) error {
-	return t.retryUnknown(func() error { return backend.Resolve(unrecorded(t.b)).Describe(t.ctx, held, holderOf(held)) })
+	return t.retryUnknown(func() error { return stackOf(t.b).Describe(t.ctx, held, holderOf(held)) })
 }
 
 // acquireDescribed acquires t.key+suffix for each suffix, and calls Describe on each lease.
 func (t operatorSteps) acquireDescribed(suffixes ...string) (all []backend.Lease) {
 	t.Helper()
 	for _, suffix := range suffixes {
-		want := t.newLease(longTTL)
-		want.Key += suffix
+		want := t.newLeaseOf(t.key+suffix, longTTL)
 		held := t.mustAcquire(t.b, want)
 		wantNilWhileValid(t.trial, "Describe", held, t.describe(held))
 		all = append(all, held)
@@ -126,11 +118,7 @@ func (t operatorSteps) wantNoneListed(when string) {
 
 // revoke revokes the hold with the given token through the peer.
 func (t operatorSteps) revoke(token backend.Token) (left time.Duration, err error) {
-	err = t.retryUnknown(func() (err error) {
-		left, err = backend.Resolve(unrecorded(t.peer)).Revoke(t.ctx, t.key, token)
-		return err
-	})
-	return left, err
+	return retryForResult(t.trial, func() (time.Duration, error) { return stackOf(t.peer).Revoke(t.ctx, t.key, token) })
 }
 
 func holderOf(held backend.Lease) backend.Holder {

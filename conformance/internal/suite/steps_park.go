@@ -1,6 +1,7 @@
 package suite
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -19,7 +20,7 @@ type parkSteps struct{ *trial }
 func (t parkSteps) tryPark(b backend.Backend, held backend.Lease, d time.Duration) (until time.Time, err error) {
 	held.Start = time.Now()
 	t.faults.recordForOwner("a park for "+d.String()+" is asked for by", held.Owner)
-	err = t.retryUnknown(func() error { return backend.Resolve(unrecorded(b)).Park(t.ctx, held, d, parkingHolder) })
+	err = t.retryUnknown(func() error { return stackOf(b).Park(t.ctx, held, d, parkingHolder) })
 	return held.Start.Add(d - backend.Drift(d)), err
 }
 
@@ -30,9 +31,7 @@ func (t parkSteps) mustPark(held backend.Lease, valid time.Time, d time.Duration
 	if !time.Now().Before(valid) {
 		return until, false
 	}
-	if err != nil {
-		t.Fatalf("Park for %v by the holder: %v, want nil", d, err)
-	}
+	t.wantNil(fmt.Sprintf("Park for %v by the holder", d), err)
 	return until, true
 }
 

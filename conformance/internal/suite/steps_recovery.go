@@ -68,15 +68,14 @@ var errTwoHolders = errors.New("two held the key at once")
 // cycle acquires a new key, checks that a rival is refused, and renews and releases the key. It
 // returns an error for the first wrong answer.
 func (t *faultSteps) cycle(ctx context.Context, b backend.Backend) error {
-	want := t.newLease(longTTL)
-	want.Key += "~" + crand.Text()[:8]
+	want := t.newLeaseOf(t.key+"~"+crand.Text()[:8], longTTL)
 	held, err := b.Acquire(ctx, want)
 	if err != nil {
 		t.releaseAtEnd(want)
 		releaseQuietly(ctx, b, want)
 		return fmt.Errorf("a free key is not granted: %w", err)
 	}
-	rival := t.batches.rivalLease(want)
+	rival := t.rivalLease(want)
 	if _, err := b.Acquire(ctx, rival); !errors.Is(err, backend.ErrHeld) {
 		t.releaseAtEnd(want)
 		t.releaseAtEnd(rival)

@@ -142,9 +142,7 @@ func (t *storeTrial) wantConflict(what, key, version string, present cas.Entry) 
 		_, err := t.other.Swap(t.ctx, key, version, t.newRecord(""))
 		return err
 	})
-	if !errors.Is(err, cas.ErrConflict) {
-		t.Fatalf("Swap %s: %v, want cas.ErrConflict", what, err)
-	}
+	t.wantError("Swap "+what, err, cas.ErrConflict)
 	t.wantEntry("after a Swap that was refused", key, present)
 }
 

@@ -78,7 +78,7 @@ func (t termSteps) renewInTime(held *backend.Lease) bool {
 	t.Helper()
 	until := held.Until()
 	held.Start = time.Now()
-	err := t.retryUnknown(func() error { return t.b.Renew(t.ctx, *held) })
+	err := t.tryRenew(t.b, *held)
 	left := time.Until(until)
 	if left > 0 && err != nil {
 		t.Fatalf("Renew %v before the end of validity: %v, want nil", left, err)
@@ -94,9 +94,7 @@ func (t termSteps) wantExpired(what string, call func() error) string {
 	if err == nil {
 		return what + " after the end of the term: nil, want ErrLost"
 	}
-	if !errors.Is(err, backend.ErrLost) {
-		t.Errorf("%s after the end of the term: %v, want ErrLost", what, err)
-	}
+	t.wantError(what+" after the end of the term", err, backend.ErrLost)
 	return scenarioConclusive
 }
 
@@ -108,9 +106,7 @@ func (t termSteps) acquireShort(b backend.Backend, want backend.Lease) (backend.
 	if time.Since(want.Start) > want.TTL/2 {
 		return got, false
 	}
-	if err != nil {
-		t.Fatalf("Acquire of a key that nobody else holds: %v, want a grant", err)
-	}
+	t.wantGranted("Acquire of a key that nobody else holds", err)
 	return got, true
 }
 

@@ -69,6 +69,18 @@ func (t waiterSteps) mustLock(b backend.Backend, ttl time.Duration, floor backen
 	return got
 }
 
+// takeTurns waits for the key, holds it briefly and releases it, a number of times.
+func (t waiterSteps) takeTurns(b backend.Backend, attempt func(ttl time.Duration) backend.Lease, turns int, hold time.Duration) {
+	for n := range turns {
+		got, err := t.lockAs(t.ctx, b, func() backend.Lease { return attempt(longTTL) })
+		if err != nil {
+			t.timingFatalf("a waiter had held the key %d times of %d when the time was up: %v", n, turns, err)
+		}
+		time.Sleep(hold)
+		t.mustRelease(b, got)
+	}
+}
+
 // enqueue starts a waiter, and gives it time to join the queue. The returned channel receives the
 // waiter's lease, or is closed if the waiter fails.
 func (t waiterSteps) enqueue(b backend.Backend, ttl time.Duration, floor backend.Token) <-chan backend.Lease {
@@ -114,9 +126,7 @@ func (t waiterSteps) waitAndCancel(b backend.Backend) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	time.AfterFunc(50*time.Millisecond, cancel)
-	if _, err := t.lock(ctx, b, longTTL, 0); !errors.Is(err, context.Canceled) {
-		t.Errorf("a cancelled Wait: %v, want context.Canceled", err)
-	}
+	t.wantError("a cancelled Wait", errorOf(t.lock(ctx, b, longTTL, 0)), context.Canceled)
 }
 
 // wakesUnsetFinding returns a "not checked" finding that asks the author to set Harness.Wakes.

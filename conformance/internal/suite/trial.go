@@ -74,7 +74,7 @@ func (t *trial) markAllReleased() {
 
 // waiterOf returns the Waiter of a client, or nil if it has none.
 func waiterOf(b backend.Backend) backend.Waiter {
-	w := backend.Resolve(unrecorded(b)).Waiter()
+	w := stackOf(b).Waiter()
 	if r, is := b.(*history.Client); is && w != nil {
 		return r.RecordWaits(w)
 	}
@@ -84,13 +84,22 @@ func waiterOf(b backend.Backend) backend.Waiter {
 // unrecorded returns the client as the harness made it, whose calls bypass the history.
 func unrecorded(b backend.Backend) backend.Backend { return b.(*history.Client).Backend }
 
-// newLease returns a lease of the trial's key for a new owner. It caps ttl at the backend's MaxTTL.
-func (t *trial) newLease(ttl time.Duration) backend.Lease {
+// stackOf returns the optional interfaces of a client. Their calls bypass the history.
+func stackOf(b backend.Backend) *backend.Stack { return backend.Resolve(unrecorded(b)) }
+
+// newLease returns a lease of the trial's key for a new owner.
+func (t *trial) newLease(ttl time.Duration) backend.Lease { return t.newLeaseOf(t.key, ttl) }
+
+// rivalLease returns a long lease of l.Key for a new owner.
+func (t *trial) rivalLease(l backend.Lease) backend.Lease { return t.newLeaseOf(l.Key, longTTL) }
+
+// newLeaseOf returns a lease of key for a new owner. It caps ttl at the backend's MaxTTL.
+func (t *trial) newLeaseOf(key string, ttl time.Duration) backend.Lease {
 	owner := crand.Text()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.owners = append(t.owners, owner)
-	return backend.Lease{Key: t.key, Owner: owner, TTL: min(ttl, backend.MaxTTLOf(t.b)), Start: time.Now()}
+	return backend.Lease{Key: key, Owner: owner, TTL: min(ttl, backend.MaxTTLOf(t.b)), Start: time.Now()}
 }
 
 // bubbleTimeDivisor shortens real-time limits in virtual time, where users expect a quick run.

@@ -3,6 +3,7 @@ package suite
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -27,11 +28,41 @@ func (t *trial) retryUnknown(call func() error) error {
 	return err
 }
 
-func (t *trial) tryAcquire(b backend.Backend, want backend.Lease) (got backend.Lease, err error) {
+// retryForResult is retryUnknown for a call that has a result.
+func retryForResult[T any](t *trial, call func() (T, error)) (result T, err error) {
 	err = t.retryUnknown(func() error {
-		got, err = b.Acquire(t.ctx, want)
+		result, err = call()
 		return err
 	})
+	return result, err
+}
+
+// wantNil ends the case if the call that is described by what has failed.
+func (t *trial) wantNil(what string, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatalf("%s: %v, want nil", what, err)
+	}
+}
+
+// wantGranted is wantNil for a call that grants a key.
+func (t *trial) wantGranted(what string, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatalf("%s: %v, want a grant", what, err)
+	}
+}
+
+// wantError ends the case unless err wraps want, which is in sentinelNames.
+func (t *trial) wantError(what string, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Fatalf("%s: %v, want %s", what, err, strings.TrimPrefix(sentinelNames[want], "backend."))
+	}
+}
+
+func (t *trial) tryAcquire(b backend.Backend, want backend.Lease) (backend.Lease, error) {
+	got, err := retryForResult(t, func() (backend.Lease, error) { return b.Acquire(t.ctx, want) })
 	if !errors.Is(err, backend.ErrHeld) {
 		t.releaseAtEnd(want)
 	}
@@ -53,29 +84,28 @@ func (t *trial) mustAcquire(b backend.Backend, want backend.Lease) backend.Lease
 		t.replacedOwners.Store(first, want.Owner)
 		got, err = t.tryAcquire(b, want)
 	}
-	if err != nil {
-		t.Fatalf("Acquire of a key that nobody else holds: %v, want a grant", err)
-	}
+	t.wantGranted("Acquire of a key that nobody else holds", err)
 	return got
 }
 
 // wantErrHeld checks that b is refused the trial's key, which another owner holds.
 func (t *trial) wantErrHeld(b backend.Backend) {
 	t.Helper()
-	switch got, err := t.tryAcquire(b, t.newLease(longTTL)); {
-	case err == nil:
+	got, err := t.tryAcquire(b, t.newLease(longTTL))
+	if err == nil {
 		t.Fatalf("Acquire of a key that another holds: granted with token %d, want ErrHeld", got.Token)
-	case !errors.Is(err, backend.ErrHeld):
-		t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
 	}
+	t.wantError("Acquire of a key that another holds", err, backend.ErrHeld)
+}
+
+func (t *trial) tryRenew(b backend.Backend, held backend.Lease) error {
+	return t.retryUnknown(func() error { return b.Renew(t.ctx, held) })
 }
 
 func (t *trial) mustRenew(b backend.Backend, held backend.Lease) {
 	t.Helper()
 	held.Start = time.Now()
-	if err := t.retryUnknown(func() error { return b.Renew(t.ctx, held) }); err != nil {
-		t.Fatalf("Renew by the holder: %v, want nil", err)
-	}
+	t.wantNil("Renew by the holder", t.tryRenew(b, held))
 }
 
 // tryRelease calls Release, and retries if the outcome is unknown. After a retry, here or in the
@@ -108,9 +138,7 @@ func (t *trial) retryReleaseIfUnknown(b backend.Backend, held backend.Lease, err
 
 func (t *trial) mustRelease(b backend.Backend, held backend.Lease) {
 	t.Helper()
-	if err := t.tryRelease(b, held); err != nil {
-		t.Fatalf("Release by the holder: %v, want nil", err)
-	}
+	t.wantNil("Release by the holder", t.tryRelease(b, held))
 }
 
 // wantErrLost checks that call returns ErrLost. No stall excuses any other answer.
@@ -202,9 +230,7 @@ func (t *trial) cycleWhenFree() (backend.Token, error) {
 func (t *trial) mustAcquireWhenFree(b backend.Backend) backend.Lease {
 	t.Helper()
 	got, err := t.acquireWhenFree(b, t.key)
-	if err != nil {
-		t.Fatalf("Acquire of a key that nobody else holds: %v, want a grant", err)
-	}
+	t.wantGranted("Acquire of a key that nobody else holds", err)
 	return got
 }
 
@@ -212,8 +238,7 @@ func (t *trial) mustAcquireWhenFree(b backend.Backend) backend.Lease {
 // quorum is healthy, a refused attempt or an unfinished Release may block the key briefly.
 func (t *trial) acquireWhenFree(b backend.Backend, key string) (backend.Lease, error) {
 	for deadline := time.Now().Add(promptCallLimit); ; time.Sleep(5 * time.Millisecond) {
-		want := t.newLease(longTTL)
-		want.Key = key
+		want := t.newLeaseOf(key, longTTL)
 		got, err := t.tryAcquire(b, want)
 		if !errors.Is(err, backend.ErrHeld) || time.Now().After(deadline) {
 			return got, err
@@ -273,21 +298,16 @@ func verbsOf(b backend.Backend) map[string]func(context.Context, backend.Lease) 
 }
 
 // tryTransfer calls Transfer through the peer, as another process would.
-func tryTransfer(t *trial, from, to backend.Lease) (got backend.Lease, err error) {
+func tryTransfer(t *trial, from, to backend.Lease) (backend.Lease, error) {
 	t.releaseAtEnd(to)
 	t.history.EndHolds("a Transfer is asked for by", from.Key, from.Owner)
-	err = t.retryUnknown(func() (err error) {
-		got, err = backend.Resolve(unrecorded(t.peer)).Transfer(t.ctx, from, to)
-		return err
-	})
-	return got, err
+	return retryForResult(t, func() (backend.Lease, error) { return stackOf(t.peer).Transfer(t.ctx, from, to) })
 }
 
 // tryKey tries to acquire t.key+suffix, and reports whether it did. Any error other than ErrHeld
 // skips the case.
 func tryKey(t *trial, b backend.Backend, suffix string, ttl time.Duration) (got backend.Lease, granted bool) {
-	want := t.newLease(ttl)
-	want.Key += suffix
+	want := t.newLeaseOf(t.key+suffix, ttl)
 	got, err := t.tryAcquire(b, want)
 	if err != nil && !errors.Is(err, backend.ErrHeld) {
 		t.notChecked("an Acquire failed, so it is not known whether a key was free")

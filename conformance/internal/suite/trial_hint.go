@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/distmutex/distmutex/backend"
@@ -85,32 +84,27 @@ func hintFor(id string, args []any) string {
 	return hintByCase[id]
 }
 
-// sentinel is an error that callers look for with errors.Is.
-type sentinel struct {
-	name string
-	err  error
-}
-
-var sentinels = []sentinel{
-	{"backend.ErrHeld", backend.ErrHeld},
-	{"backend.ErrLost", backend.ErrLost},
-	{"backend.ErrUnavailable", backend.ErrUnavailable},
-	{"cas.ErrConflict", cas.ErrConflict},
-	{"context.Canceled", context.Canceled},
-	{"context.DeadlineExceeded", context.DeadlineExceeded},
+// sentinelNames names the errors that callers look for with errors.Is.
+var sentinelNames = map[error]string{
+	backend.ErrHeld:          "backend.ErrHeld",
+	backend.ErrLost:          "backend.ErrLost",
+	backend.ErrUnavailable:   "backend.ErrUnavailable",
+	cas.ErrConflict:          "cas.ErrConflict",
+	context.Canceled:         "context.Canceled",
+	context.DeadlineExceeded: "context.DeadlineExceeded",
 }
 
 // sentinelOnlyInText returns the name of a sentinel whose text is in err although err does not wrap
 // it, or "". If err wraps any sentinel, the result is "": err may then be hiding another sentinel
 // on purpose, as backend.WrapError hides a client library's time-out.
-func sentinelOnlyInText(err error) string {
-	if slices.ContainsFunc(sentinels, func(s sentinel) bool { return errors.Is(err, s.err) }) {
-		return ""
-	}
-	for _, s := range sentinels {
-		if strings.Contains(fmt.Sprint(err), s.err.Error()) {
-			return s.name
+func sentinelOnlyInText(err error) (found string) {
+	for sentinel, name := range sentinelNames {
+		if errors.Is(err, sentinel) {
+			return ""
+		}
+		if strings.Contains(fmt.Sprint(err), sentinel.Error()) && (found == "" || name < found) {
+			found = name
 		}
 	}
-	return ""
+	return found
 }

@@ -64,31 +64,39 @@ func (r *record) judgeEntry(e cas.Entry) *model.Fault {
 	return nil
 }
 
-// clockReading is the store's time as one Get reported it, together with the local times at which
-// that Get began and returned.
-type clockReading struct {
-	earliest, latest time.Time
-	asked, answered  time.Time
+// ClockReading is the store's clock in the result of a Get, with the local times before and after
+// that call.
+type ClockReading struct {
+	cas.Entry
+	Asked, Answered time.Time
 }
 
-// clockReadings is the model of the store's clock: all readings so far.
-type clockReadings []clockReading
+// Width returns how far apart the bounds of the reading are.
+func (r ClockReading) Width() time.Duration { return r.Latest.Sub(r.Earliest) }
 
-// judge checks that the store's clock has kept pace with the local clock, and adds the reading.
-func (c *clockReadings) judge(now clockReading) *model.Fault {
-	if now.earliest.IsZero() != now.latest.IsZero() || now.latest.Before(now.earliest) {
-		return model.Faultf(model.Validity, "Earliest is %v and Latest %v, want both and in that order, or neither", now.earliest, now.latest)
+// Since returns lower and upper bounds on how far the store's clock has advanced since earlier.
+func (r ClockReading) Since(earlier ClockReading) (least, most time.Duration) {
+	return r.Earliest.Sub(earlier.Latest), r.Latest.Sub(earlier.Earliest)
+}
+
+// ClockReadings is the model of the store's clock: all readings so far.
+type ClockReadings []ClockReading
+
+// Judge checks that the store's clock has kept pace with the local clock, and adds the reading.
+func (c *ClockReadings) Judge(now ClockReading) *model.Fault {
+	if now.Earliest.IsZero() != now.Latest.IsZero() || now.Width() < 0 {
+		return model.Faultf(model.Validity, "Get: Earliest is %v and Latest %v, want both and in that order, or neither", now.Earliest, now.Latest)
 	}
 	for _, before := range *c {
-		if before.earliest.IsZero() != now.earliest.IsZero() {
-			return model.Faultf(model.Validity, "one Get returns a clock and another none")
+		if before.Earliest.IsZero() != now.Earliest.IsZero() {
+			return model.Faultf(model.Validity, "one Get returned a clock and another none, want it with and without a record")
 		}
-		least, most := now.earliest.Sub(before.latest), now.latest.Sub(before.earliest)
-		shortest, longest := now.asked.Sub(before.answered), now.answered.Sub(before.asked)
+		least, most := now.Since(before)
+		shortest, longest := now.Asked.Sub(before.Answered), now.Answered.Sub(before.Asked)
 		fits := most >= shortest-backend.Drift(shortest) && least <= longest+backend.Drift(longest)
-		if !fits && !now.earliest.IsZero() {
-			return model.Timingf(model.Validity, "by Earliest and Latest, the store's clock has advanced by %v to %v since an earlier Get, but %v to %v have passed",
-				least, most, shortest, longest)
+		if !fits && !now.Earliest.IsZero() {
+			return model.Timingf(model.Validity, "by the bounds of two Gets, the store's clock advanced by %v to %v, but %v to %v passed between them; "+
+				"for a clock that is truncated, Latest is one tick after Earliest", least, most, shortest, longest)
 		}
 	}
 	*c = append(*c, now)

@@ -27,7 +27,7 @@ type player struct {
 	log     *model.Log
 	prefix  string // both keys begin with it
 	records [2]*record
-	clock   clockReadings
+	clock   ClockReadings
 	stopped bool // set after a fault, or a call with an unknown outcome
 }
 

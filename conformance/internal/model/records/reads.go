@@ -14,7 +14,7 @@ import (
 func (p *player) read(q request, r *record) (e cas.Entry, ok bool, _ *model.Fault) {
 	asked := time.Now()
 	e, err := q.store.Get(q.ctx, r.key)
-	now := clockReading{e.Earliest, e.Latest, asked, time.Now()}
+	now := ClockReading{e, asked, time.Now()}
 	if ok, f := p.logAnswer(q, asked, "Get of "+r.name, describeEntry(e), err); !ok {
 		return e, false, f
 	}
@@ -22,7 +22,7 @@ func (p *player) read(q request, r *record) (e cas.Entry, ok bool, _ *model.Faul
 		return e, false, model.Faultf(model.Errors, "a read has no conflicts")
 	}
 	p.keepEntry(e)
-	f := p.clock.judge(now)
+	f := p.clock.Judge(now)
 	return e, f == nil, f
 }
 

@@ -92,11 +92,11 @@ func mayCreate(s cas.Store, r *record) bool {
 // swapEntry calls SwapEntry and checks the result, if an earlier Get has read the store's clock.
 func (p *player) swapEntry(q request, r *record, old cas.Entry, s Step) *model.Fault {
 	swapper, ok := q.store.(cas.EntrySwapper)
-	if !ok || len(p.clock) == 0 || p.clock[0].earliest.IsZero() {
+	if !ok || len(p.clock) == 0 || p.clock[0].Earliest.IsZero() {
 		return nil
 	}
-	old.Earliest = p.clock[0].earliest.Add(-time.Second)
-	old.Latest = p.clock[0].latest.Add(time.Hour)
+	old.Earliest = p.clock[0].Earliest.Add(-time.Second)
+	old.Latest = p.clock[0].Latest.Add(time.Hour)
 	matches := old.Version == r.version && string(old.Data) == r.data
 	if old.Version == "" {
 		old.Data = nil
