@@ -81,17 +81,15 @@ func acquireRepeat(t *trial) {
 }
 
 func acquireRepeatRenews(t *trial) {
-	t.terms.withShortLease(func(first backend.Lease, term time.Duration) string {
+	t.terms.withShortLease(func(first backend.Lease, term time.Duration) {
 		granted := time.Now()
 		sleepUntil(first.Start.Add(term * 6 / 10))
 		began := time.Now()
 		_, err := t.tryAcquire(t.b, first)
-		if !time.Now().Before(first.Until()) {
-			return machineStalled
-		}
+		t.terms.requireBefore(first.Until())
 		t.wantGranted(fmt.Sprintf("Acquire repeated %v before the end of validity", time.Until(first.Until())), err)
 		sleepUntil(latestTermEnd(granted, term))
-		return t.terms.wantRefusedBefore(began.Add(term - backend.Drift(term)))
+		t.terms.wantRefusedBefore(began.Add(term - backend.Drift(term)))
 	})
 }
 

@@ -72,27 +72,22 @@ func batchTokens(t *trial) {
 }
 
 func batchTerm(t *trial) {
-	t.terms.runTimed(func(term time.Duration) string {
+	t.terms.runTimed(func(term time.Duration) {
 		wants := t.batches.newLeases(3)
 		wants[1].TTL = term
 		results := t.batches.results(wants...)
 		answered := time.Now()
-		if answered.Sub(wants[1].Start) > term/2 {
-			return machineStalled
-		}
-		brief, verdict := t.batches.wantGrant(wants[1], results[1]), scenarioConclusive
+		t.terms.requireHalfLeft(wants[1])
+		brief := t.batches.wantGrant(wants[1], results[1])
 		t.batches.withKeyOf(brief, func() {
-			if verdict = t.terms.wantLockedUntil(brief.Until(), term); verdict == scenarioConclusive {
-				sleepUntil(latestTermEnd(answered, term).Add(t.allowedLate + t.slack))
-				t.wantKeyFree()
-			}
+			t.terms.wantLockedUntil(brief.Until(), term)
+			sleepUntil(latestTermEnd(answered, term).Add(t.allowedLate + t.slack))
+			t.wantKeyFree()
 		})
 		for _, i := range []int{0, 2} {
-			if held := t.batches.wantGrant(wants[i], results[i]); verdict == scenarioConclusive {
-				t.batches.withKeyOf(held, func() { verdict = t.terms.wantRefusedBefore(held.Until()) })
-			}
+			held := t.batches.wantGrant(wants[i], results[i])
+			t.batches.withKeyOf(held, func() { t.terms.wantRefusedBefore(held.Until()) })
 		}
-		return verdict
 	})
 }
 

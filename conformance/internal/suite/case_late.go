@@ -64,7 +64,7 @@ func lateRelease(t *trial) { deliverAfterExpiry(t, "Release", t.b.Release) }
 
 // deliverAfterExpiry holds a holder's call back until another owner has the key.
 func deliverAfterExpiry(t *trial, verb string, call func(context.Context, backend.Lease) error) {
-	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		deliver := t.faults.holdBack(t.b)
 		defer deliver()
 		ctx, cancel := context.WithTimeout(t.ctx, term/10)
@@ -72,18 +72,13 @@ func deliverAfterExpiry(t *trial, verb string, call func(context.Context, backen
 		late := held
 		late.Start = time.Now()
 		err := t.faults.wantReturn(verb, func() error { return call(ctx, late) }, deliver)
-		if !time.Now().Before(held.Until()) {
-			return machineStalled
-		}
+		t.terms.requireBefore(held.Until())
 		t.faults.wantTimedOut(verb+" that nobody answers", t.b, err)
 		if !t.terms.showLeaseTo(t.peer) {
-			return machineStalled
+			t.terms.inconclusive(machineStalled)
 		}
 		sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate + t.slack))
-		next, ok := t.terms.acquireLapsed(t.peer)
-		if !ok {
-			return machineStalled
-		}
+		next := t.terms.acquireLapsed(t.peer)
 		deliver()
 		time.Sleep(briefWait)
 		t.faults.awaitRecovery()
@@ -92,12 +87,11 @@ func deliverAfterExpiry(t *trial, verb string, call func(context.Context, backen
 		t.mustRelease(t.peer, next)
 		t.wantErrLost("Renew after another held", func() error { return t.b.Renew(t.ctx, held) })
 		t.wantKeyFree()
-		return scenarioConclusive
 	})
 }
 
 func lateGrant(t *trial) {
-	t.terms.runTimed(func(term time.Duration) string {
+	t.terms.runTimed(func(term time.Duration) {
 		want := t.newLease(term)
 		t.releaseAtEnd(want)
 		deliver := t.faults.holdBack(t.b)
@@ -127,17 +121,11 @@ func lateGrant(t *trial) {
 			t.Fatalf("Acquire of a free key that took %v: %v", term/2, err)
 		case err != nil:
 			t.undo(t.b, want)
-			return clientGaveUp
+			t.terms.inconclusive(clientGaveUp)
 		}
-		refusals := 0
-		for t.terms.wantRefusedBefore(got.Until()) == scenarioConclusive {
-			refusals++
-			time.Sleep(term / 20)
+		if t.terms.countRefusals(got.Until(), term) == 0 {
+			t.terms.inconclusive(machineStalled)
 		}
-		if refusals == 0 {
-			return machineStalled
-		}
-		return scenarioConclusive
 	})
 }
 

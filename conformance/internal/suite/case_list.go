@@ -57,27 +57,23 @@ func listMany(t *trial) {
 func listEnded(t *trial) {
 	t.mustRelease(t.b, t.operator.acquireDescribed("")[0])
 	t.operator.wantNoneListed("after the Release")
-	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		err := t.operator.describe(held)
-		if !time.Now().Before(held.Until()) {
-			return machineStalled
-		}
+		t.terms.requireBefore(held.Until())
 		t.wantNil("Describe by the holder", err)
 		t.terms.sleepPastExpiry(term)
 		t.operator.wantNoneListed("after the end of the term")
-		return scenarioConclusive
 	})
 }
 
 func listParked(t *trial) {
-	t.parks.afterTerm(longPark, func(held backend.Lease, _ time.Duration) string {
+	t.parks.afterTerm(longPark, func(held backend.Lease, _ time.Duration) {
 		t.terms.skipAhead(backend.DescribedFor + time.Minute)
 		if seen := t.operator.list(t.key)[t.key]; !isParked(seen, held) {
 			t.Errorf("List of a parked key: %+v by %+v, want it parked for about %v with token %d by %+v", seen, seen.Holder, longPark, held.Token, parkingHolder)
 		}
 		t.mustRelease(t.b, held)
 		t.operator.wantNoneListed("after the Release")
-		return scenarioConclusive
 	})
 }
 

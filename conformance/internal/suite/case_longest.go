@@ -24,10 +24,7 @@ func longestTerm(t *trial) {
 func longestPark(t *trial) {
 	c := fastClock(t)
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
-	until, ok := t.parks.mustPark(held, held.Until(), backend.MaxPark)
-	if !ok {
-		t.notChecked(machineStalled)
-	}
+	until := t.parks.mustPark(held, held.Until(), backend.MaxPark)
 	t.seen.Park = wantPromisesKept(t, c, []promisedExpiry{{"Park", t.key, backend.MaxPark, until}})
 }
 

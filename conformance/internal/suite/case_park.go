@@ -24,19 +24,16 @@ var parkChecks = []check{
 }
 
 func parkLasts(t *trial) {
-	t.terms.runTimed(func(term time.Duration) string {
-		held, until, ok := t.parks.acquireAndPark(term, 3*term+t.allowedLate.Truncate(time.Millisecond))
-		if !ok || t.terms.wantLockedUntil(until, term) != scenarioConclusive {
-			return machineStalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
+		until := t.parks.mustPark(held, held.Until(), 3*term+t.allowedLate.Truncate(time.Millisecond))
+		t.terms.wantLockedUntil(until, term)
 		t.wantLaterToken(t.terms.wantExpiry(term).Token, held.Token)
 		t.wantErrLost("Renew after the park", func() error { return t.b.Renew(t.ctx, held) })
-		return scenarioConclusive
 	})
 }
 
 func parkLongest(t *trial) {
-	t.parks.afterTerm(backend.MaxPark, func(held backend.Lease, _ time.Duration) string {
+	t.parks.afterTerm(backend.MaxPark, func(held backend.Lease, _ time.Duration) {
 		if offersInspect(t) {
 			if seen := t.operator.inspect(); seen.Left < backend.MaxPark-time.Hour {
 				t.Errorf("Inspect after a Park for %v: %v are left", backend.MaxPark, seen.Left)
@@ -46,64 +43,45 @@ func parkLongest(t *trial) {
 			t.wantErrHeld(t.peer)
 		}
 		t.mustRelease(t.b, held)
-		return scenarioConclusive
 	})
 }
 
 func parkNeverShortens(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
-	if _, ok := t.parks.mustPark(held, held.Until(), backend.MinTTL); ok {
-		t.terms.sleepPastExpiry(5 * backend.MinTTL)
-		t.wantErrHeld(t.peer)
-		t.mustRelease(t.b, held)
-	}
-	t.terms.runTimed(func(term time.Duration) string {
-		held, until, ok := t.parks.acquireAndPark(term, longPark)
-		if !ok {
-			return machineStalled
-		}
+	t.parks.mustPark(held, held.Until(), backend.MinTTL)
+	t.terms.sleepPastExpiry(5 * backend.MinTTL)
+	t.wantErrHeld(t.peer)
+	t.mustRelease(t.b, held)
+
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
+		until := t.parks.mustPark(held, held.Until(), longPark)
 		t.parks.mustPark(held, until, backend.MinTTL)
 		t.parks.wantLockedAfter(term)
 		t.mustRelease(t.b, held)
-		return scenarioConclusive
 	})
 }
 
 func parkRepeat(t *trial) {
-	t.terms.runTimed(func(term time.Duration) string {
-		held, until, ok := t.parks.acquireAndPark(term, 3*term)
-		if !ok {
-			return machineStalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
+		until := t.parks.mustPark(held, held.Until(), 3*term)
 		sleepUntil(until.Add(-3 * term / 2))
-		if until, ok = t.parks.mustPark(held, until, 3*term); !ok {
-			return machineStalled
-		}
-		return t.terms.wantLockedUntil(until, term)
+		until = t.parks.mustPark(held, until, 3*term)
+		t.terms.wantLockedUntil(until, term)
 	})
 }
 
 var termRestarts = []termRestart{
-	{"Renew", func(t *trial, held backend.Lease) (backend.Lease, error) {
-		held.Start = time.Now()
-		return held, t.tryRenew(t.b, held)
-	}},
-	{"Acquire", func(t *trial, held backend.Lease) (backend.Lease, error) {
-		held.Start = time.Now()
-		return t.tryAcquire(t.b, held)
-	}},
+	{"Renew", func(t *trial, held backend.Lease) (backend.Lease, error) { return held, t.tryRenew(t.b, held) }},
+	{"Acquire", func(t *trial, held backend.Lease) (backend.Lease, error) { return t.tryAcquire(t.b, held) }},
 }
 
 func parkRenew(t *trial) {
-	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
+	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) {
 		for _, r := range termRestarts {
-			if _, ok := t.parks.mustRestartTerm(r, held); !ok {
-				return machineStalled
-			}
+			t.parks.mustRestartTerm(r, held)
 			t.parks.wantLockedAfter(term)
 		}
 		t.mustRelease(t.b, held)
-		return scenarioConclusive
 	})
 }
 
@@ -118,78 +96,62 @@ func parkForeign(t *trial) {
 	refuses("after Release", t.b, released)
 	t.wantKeyFree()
 
-	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		other := t.newLease(longTTL)
 		other.Token = held.Token
 		refuses("by another than the holder", t.peer, other)
 		t.terms.wantExpiry(term)
 		refuses("after the end of the term", t.b, held)
 		t.wantKeyFree()
-		return scenarioConclusive
 	})
 }
 
 func parkRelease(t *trial) {
-	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
+	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) {
 		t.wantReleaseFrees(t.b, held)
-		if _, ok := t.terms.acquireShort(t.b, t.newLease(term)); !ok {
-			return machineStalled
-		}
+		t.terms.acquireShort(t.newLease(term))
 		t.terms.wantExpiry(term)
-		return scenarioConclusive
 	})
 }
 
 func parkTransfer(t *trial) {
-	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
+	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) {
 		to := t.newLease(term)
 		next, err := tryTransfer(t, held, to)
-		switch {
-		case time.Since(to.Start) > term/2:
-			return machineStalled
-		case err != nil:
-			t.Fatalf("Transfer of a parked key: %v, want a grant", err)
-		}
+		t.terms.requireHalfLeft(to)
+		t.wantGranted("Transfer of a parked key", err)
 		t.wantLaterToken(next.Token, held.Token)
 		t.wantError("Park by the previous holder", errorOf(t.parks.tryPark(t.b, held, longPark)), backend.ErrLost)
-		missed := t.terms.wantRefusedBefore(next.Until())
+		t.terms.wantRefusedBefore(next.Until())
 		t.terms.wantExpiry(term)
-		return missed
 	})
 }
 
 func parkRevoke(t *trial) {
-	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
+	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) {
 		if left, err := t.operator.revoke(held.Token); err != nil || left > term+t.allowedLate+promptCallLimit {
 			t.Fatalf("Revoke of a parked key whose holder's term is over: %v left, %v; want nothing left, and nil", left, err)
 		}
 		t.wantError("Park after a Revoke", errorOf(t.parks.tryPark(t.b, held, longPark)), backend.ErrLost)
 		t.terms.wantExpiry(term)
-		return scenarioConclusive
 	})
 }
 
 func parkRevokeTerm(t *trial) {
-	t.terms.runTimed(func(term time.Duration) string {
-		held, _, ok := t.parks.acquireAndPark(term, longPark)
-		if !ok {
-			return machineStalled
-		}
-		return t.operator.revokeWithinTerm(held, term)
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
+		t.parks.mustPark(held, held.Until(), longPark)
+		t.operator.revokeWithinTerm(held, term)
 	})
 	for _, r := range termRestarts {
-		t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
-			held, ok := t.parks.mustRestartTerm(r, held)
-			if !ok {
-				return machineStalled
-			}
-			return t.operator.revokeWithinTerm(held, term)
+		t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) {
+			held = t.parks.mustRestartTerm(r, held)
+			t.operator.revokeWithinTerm(held, term)
 		})
 	}
 }
 
 func parkInspect(t *trial) {
-	t.parks.afterTerm(longPark, func(held backend.Lease, _ time.Duration) string {
+	t.parks.afterTerm(longPark, func(held backend.Lease, _ time.Duration) {
 		reports := func(when string) {
 			t.Helper()
 			if seen := t.operator.inspect(); !isParked(seen, held) {
@@ -206,7 +168,6 @@ func parkInspect(t *trial) {
 			t.Errorf("Inspect of the next holder: %+v, want neither the park nor its holder", seen)
 		}
 		t.mustRelease(t.peer, next)
-		return scenarioConclusive
 	})
 }
 
@@ -220,28 +181,23 @@ func parkWaiter(t *trial) {
 	if !(needRevoker | needTokens | needExpiry).met(t) {
 		return
 	}
-	t.terms.runTimed(func(term time.Duration) string {
-		held, _, ok := t.parks.acquireAndPark(term, longPark)
-		if !ok {
-			return machineStalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
+		t.parks.mustPark(held, held.Until(), longPark)
 		w := t.waiters.enqueue(t.b, longTTL, 0)
 		t.wantNil("Revoke of a parked key", errorOf(t.operator.revoke(held.Token)))
 		t.mustRelease(t.b, t.waiters.wantServed(w, term+t.allowedLate+wakeUpTimeout))
-		return scenarioConclusive
 	})
 }
 
 func parkInput(t *trial) {
 	p, _ := backend.As[backend.Parker](unrecorded(t.b)) // bypass backend.Stack's own input checks
-	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		for _, d := range []time.Duration{0, -time.Hour, time.Hour + time.Microsecond, backend.MaxPark + time.Millisecond} {
 			if err := p.Park(t.ctx, held, d, parkingHolder); !errors.As(err, new(*backend.InvalidError)) {
 				t.Errorf("Park for %v: %v, want an *InvalidError", d, err)
 			}
 		}
 		t.terms.wantExpiry(term)
-		return scenarioConclusive
 	})
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	for want, ctx := range endedContexts(t) {

@@ -50,12 +50,9 @@ func raiseNextAbove(t *trial) {
 }
 
 func raiseFirst(t *trial) {
-	t.terms.withLapsedLease(func(held backend.Lease) string {
+	t.terms.withLapsedLease(func(held backend.Lease) {
 		wantTokenRange(t, held, 0)
-		other, ok := t.terms.acquireLapsed(t.peer)
-		if !ok {
-			return keyFreedLate
-		}
+		other := t.terms.acquireLapsed(t.peer)
 		wantTokenRange(t, other, held.Token)
 		raised := other
 		raised.Token += 100
@@ -68,7 +65,6 @@ func raiseFirst(t *trial) {
 			wantTokenRange(t, again, raised.Token)
 		}
 		t.undo(t.b, held)
-		return scenarioConclusive
 	})
 }
 

@@ -71,46 +71,35 @@ func hidesLosses(t *trial, token backend.Token) bool {
 }
 
 func releaseAfterExpiry(t *trial) {
-	t.terms.withLapsedLease(func(held backend.Lease) string {
-		missed := scenarioConclusive
+	t.terms.withLapsedLease(func(held backend.Lease) {
 		if !t.unfenced { // without tokens, Release may return nil instead of ErrLost
-			missed = t.terms.wantExpired("Release", func() error { return t.b.Release(t.ctx, held) })
+			t.terms.wantExpired("Release", func() error { return t.b.Release(t.ctx, held) })
 		}
 		t.wantKeyFree()
-		return missed
 	})
 }
 
 func releaseAfterRenewal(t *trial) {
-	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		sleepUntil(held.Start.Add(term / 2))
 		first := held
-		if !t.terms.renewInTime(&held) {
-			return machineStalled
-		}
+		t.terms.renewInTime(&held)
 		sleepUntil(first.Start.Add(term * 12 / 10)) // after the first term, within the second
 		for range 2 {
 			err := t.tryRelease(t.b, held)
-			if !time.Now().Before(held.Until()) {
-				return machineStalled
-			}
+			t.terms.requireBefore(held.Until())
 			t.wantNil(fmt.Sprintf("Release %v before the end of validity", time.Until(held.Until())), err)
 		}
-		return scenarioConclusive
 	})
 }
 
 func releaseTaken(t *trial) {
-	t.terms.withLapsedLease(func(held backend.Lease) string {
-		next, ok := t.terms.acquireLapsed(t.peer)
-		if !ok {
-			return keyFreedLate
-		}
+	t.terms.withLapsedLease(func(held backend.Lease) {
+		next := t.terms.acquireLapsed(t.peer)
 		t.wantReleaseLost("while another holds", t.b, held)
 		t.wantErrHeld(t.b)
 		t.mustRenew(t.peer, next)
 		t.mustRelease(t.peer, next)
-		return scenarioConclusive
 	})
 }
 

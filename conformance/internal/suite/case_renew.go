@@ -21,49 +21,42 @@ var renewChecks = []check{
 }
 
 func renewExtends(t *trial) {
-	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		for range 4 {
 			sleepUntil(held.Start.Add(term / 2))
-			if !t.terms.renewInTime(&held) {
-				return machineStalled
-			}
+			t.terms.renewInTime(&held)
 		}
 		sleepUntil(held.Start.Add(term * 8 / 10))
-		return t.terms.wantRefusedBefore(held.Until())
+		t.terms.wantRefusedBefore(held.Until())
 	})
 }
 
 func renewLonger(t *trial) {
-	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		longer := held
 		longer.TTL, longer.Start = t.longTTL, time.Now()
 		err := t.tryRenew(t.b, longer)
-		if !time.Now().Before(held.Until()) {
-			return machineStalled
-		}
+		t.terms.requireBefore(held.Until())
 		if errors.Is(err, backend.ErrLost) {
 			t.provenFatalf("Renew %v before the end of validity: %v", time.Until(held.Until()), err)
 		}
 		if err != nil {
-			return t.terms.wantRefusedBefore(held.Until())
+			t.terms.wantRefusedBefore(held.Until())
+			return
 		}
 		sleepUntil(latestTermEnd(time.Now(), term))
 		t.wantErrHeld(t.peer)
 		t.mustRelease(t.b, longer)
-		return scenarioConclusive
 	})
 }
 
 func renewEnds(t *trial) {
-	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		// Renew many times, so that a backend that adds up the TTLs expires far too late.
 		for range 5 + (promptCallLimit+t.allowedLate)/term {
-			if !t.terms.renewInTime(&held) {
-				return machineStalled
-			}
+			t.terms.renewInTime(&held)
 		}
 		t.terms.wantExpiry(term)
-		return scenarioConclusive
 	})
 }
 
@@ -118,28 +111,21 @@ func renewAfterRelease(t *trial) {
 }
 
 func renewAfterExpiry(t *trial) {
-	t.terms.withLapsedLease(func(held backend.Lease) string {
+	t.terms.withLapsedLease(func(held backend.Lease) {
 		held.TTL = t.longTTL
-		missed := t.terms.wantExpired("Renew", func() error { return t.b.Renew(t.ctx, held) })
-		if missed == scenarioConclusive {
-			t.wantKeyFree()
-		}
-		return missed
+		t.terms.wantExpired("Renew", func() error { return t.b.Renew(t.ctx, held) })
+		t.wantKeyFree()
 	})
 }
 
 func renewAfterAnother(t *trial) {
-	t.terms.withLapsedLease(func(held backend.Lease) string {
+	t.terms.withLapsedLease(func(held backend.Lease) {
 		held.TTL = t.longTTL
-		next, ok := t.terms.acquireLapsed(t.peer)
-		if !ok {
-			return keyFreedLate
-		}
+		next := t.terms.acquireLapsed(t.peer)
 		t.wantErrLost("Renew while another holds", func() error { return t.b.Renew(t.ctx, held) })
 		t.mustRenew(t.peer, next)
 		t.mustRelease(t.peer, next)
 		t.wantErrLost("Renew after another held", func() error { return t.b.Renew(t.ctx, held) })
 		t.wantKeyFree()
-		return scenarioConclusive
 	})
 }

@@ -26,16 +26,13 @@ func revokeHolder(t *trial) {
 }
 
 func revokeTerm(t *trial) {
-	t.terms.runTimed(func(term time.Duration) string {
+	t.terms.runTimed(func(term time.Duration) {
 		want := t.newLease(term)
-		held, ok := t.terms.acquireShort(t.b, want)
-		if !ok || t.operator.revokeWithinTerm(held, term) != scenarioConclusive {
-			return machineStalled
-		}
+		held := t.terms.acquireShort(want)
+		t.operator.revokeWithinTerm(held, term)
 		if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
 			t.timingFatalf("Acquire by the holder after the end of the revoked term: %v, want ErrHeld", err)
 		}
-		return scenarioConclusive
 	})
 }
 

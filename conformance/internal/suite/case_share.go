@@ -82,55 +82,35 @@ func shareTokens(t *trial) {
 }
 
 func shareDeadReader(t *trial) {
-	t.terms.runTimed(func(term time.Duration) string {
-		dead, ok := t.readers.acquireShortShared(t.b, term)
-		if !ok {
-			return machineStalled
-		}
+	t.terms.runTimed(func(term time.Duration) {
+		dead := t.readers.mustRead(t.b, term)
 		live := t.readers.mustRead(t.peer, longTTL)
 		t.terms.showLeaseToClients()
 		for end := latestTermEnd(time.Now(), term).Add(t.allowedLate + t.slack); time.Now().Before(end); time.Sleep(term / 4) {
 			t.mustRenew(t.peer, live)
 		}
-		if missed := t.terms.wantExpired("Renew by a reader", func() error { return t.b.Renew(t.ctx, dead) }); missed != scenarioConclusive {
-			return missed
-		}
+		t.terms.wantExpired("Renew by a reader", func() error { return t.b.Renew(t.ctx, dead) })
 		t.wantReleaseFrees(t.peer, live)
 
 		// After the long-lived reader releases, the key must expire with the short lease.
 		live = t.readers.mustRead(t.peer, longTTL)
-		if _, ok := t.readers.acquireShortShared(t.b, term); !ok {
-			return machineStalled
-		}
+		t.readers.mustRead(t.b, term)
 		t.mustRelease(t.peer, live)
 		t.terms.wantExpiry(term)
-		return scenarioConclusive
 	})
 }
 
 func shareLiveReader(t *trial) {
-	t.terms.runTimed(func(term time.Duration) string {
-		anotherReads := func() bool {
-			_, ok := t.readers.acquireShortShared(t.peer, max(term/2, backend.MinTTL).Truncate(time.Millisecond))
-			return ok
-		}
-		live, ok := t.readers.acquireShortShared(t.b, term)
-		if !ok {
-			return machineStalled
-		}
+	t.terms.runTimed(func(term time.Duration) {
+		halfTerm := max(term/2, backend.MinTTL).Truncate(time.Millisecond)
+		live := t.readers.mustRead(t.b, term)
 		for range 6 {
-			if !anotherReads() {
-				return machineStalled
-			}
+			t.readers.mustRead(t.peer, halfTerm)
 			sleepUntil(live.Start.Add(term / 3))
-			if !t.terms.renewInTime(&live) {
-				return machineStalled
-			}
+			t.terms.renewInTime(&live)
 		}
-		if !anotherReads() {
-			return machineStalled
-		}
-		return t.terms.wantLockedUntil(live.Until(), term)
+		t.readers.mustRead(t.peer, halfTerm)
+		t.terms.wantLockedUntil(live.Until(), term)
 	})
 }
 

@@ -15,32 +15,26 @@ var slowChecks = []check{
 }
 
 func slowRepeat(t *trial) {
-	t.terms.runTimed(func(term time.Duration) string {
-		held, ok := t.terms.acquireShort(t.b, t.newLease(4*term))
-		if !ok {
-			return machineStalled
-		}
+	t.terms.runTimed(func(term time.Duration) {
+		held := t.terms.acquireShort(t.newLease(4 * term))
 		again := held
 		again.TTL = (held.TTL / 8).Truncate(time.Millisecond)
 		withSlowReplies(t, held.TTL/8, func() {
 			again.Start = time.Now()
 			_, _ = t.b.Acquire(t.ctx, again) // may fail: the reply can arrive after this short TTL
 		})
-		return t.terms.wantLockedUntil(held.Until(), term)
+		t.terms.wantLockedUntil(held.Until(), term)
 	})
 }
 
 func slowPark(t *trial) {
-	t.terms.runTimed(func(term time.Duration) string {
-		held, until, ok := t.parks.acquireAndPark(term, 4*term)
-		if !ok {
-			return machineStalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
+		until := t.parks.mustPark(held, held.Until(), 4*term)
 		withSlowReplies(t, term/2, func() {
 			held.Start = time.Now()
 			_ = t.b.Renew(t.ctx, held)
 		})
-		return t.terms.wantLockedUntil(until, term)
+		t.terms.wantLockedUntil(until, term)
 	})
 }
 

@@ -21,21 +21,17 @@ func termLasts(t *trial) {
 		begin   time.Duration
 		percent time.Duration
 	}{{lateInSecond, 100}, {lateInSecond - time.Second/2, 145}} {
-		t.terms.runTimed(func(term time.Duration) string {
+		t.terms.runTimed(func(term time.Duration) {
 			sleepUntilFraction(c.begin)
-			held, ok := t.terms.acquireShort(t.b, t.newLease((term * c.percent / 100).Truncate(time.Millisecond)))
-			if !ok {
-				return machineStalled
-			}
-			return t.terms.wantLockedUntil(held.Until(), term)
+			held := t.terms.acquireShort(t.newLease((term * c.percent / 100).Truncate(time.Millisecond)))
+			t.terms.wantLockedUntil(held.Until(), term)
 		})
 	}
 }
 
 func termEnds(t *trial) {
-	t.terms.withShortLease(func(_ backend.Lease, term time.Duration) string {
+	t.terms.withShortLease(func(_ backend.Lease, term time.Duration) {
 		t.terms.wantExpiry(term)
-		return scenarioConclusive
 	})
 }
 
@@ -51,14 +47,10 @@ func termShortest(t *trial) {
 }
 
 func termAgain(t *trial) {
-	t.terms.withLapsedLease(func(backend.Lease) string {
-		next, ok := t.terms.acquireLapsed(t.b)
-		if !ok {
-			return keyFreedLate
-		}
+	t.terms.withLapsedLease(func(backend.Lease) {
+		next := t.terms.acquireLapsed(t.b)
 		t.wantStillHeld(next)
 		t.mustRelease(t.b, next)
-		return scenarioConclusive
 	})
 }
 

@@ -24,23 +24,16 @@ func tokensOverRelease(t *trial) {
 }
 
 func tokensOverExpiry(t *trial) {
-	t.terms.runTimed(func(term time.Duration) string {
+	t.terms.runTimed(func(term time.Duration) {
 		var last backend.Token
 		for range 2 {
-			held, ok := t.terms.acquireAndLapse(term)
-			if !ok {
-				return machineStalled
-			}
+			held := t.terms.acquireAndLapse(term)
 			t.wantLaterToken(held.Token, last)
-			next, ok := t.terms.acquireLapsed(t.peer)
-			if !ok {
-				return keyFreedLate
-			}
+			next := t.terms.acquireLapsed(t.peer)
 			t.wantLaterToken(next.Token, held.Token)
 			last = next.Token
 			t.mustRelease(t.peer, next)
 		}
-		return scenarioConclusive
 	})
 }
 

@@ -57,10 +57,9 @@ func waitRelease(t *trial) {
 }
 
 func waitExpiry(t *trial) {
-	t.terms.withShortLease(func(_ backend.Lease, term time.Duration) string {
+	t.terms.withShortLease(func(_ backend.Lease, term time.Duration) {
 		w := t.waiters.enqueue(t.peer, longTTL, 0)
 		t.mustRelease(t.peer, t.waiters.wantServed(w, term+t.allowedLate+wakeUpTimeout))
-		return scenarioConclusive
 	})
 }
 
@@ -87,18 +86,17 @@ func waitFloor(t *trial) {
 }
 
 func waitTerm(t *trial) {
-	t.terms.runTimed(func(term time.Duration) string {
+	t.terms.runTimed(func(term time.Duration) {
 		held := t.mustAcquire(t.b, t.newLease(longTTL))
 		w := t.waiters.enqueue(t.b, term, 0)
 		t.mustRelease(t.b, held)
 		got := t.waiters.wantServed(w, wakeUpTimeout)
 		if time.Until(got.Until()) < term/2 {
-			return machineStalled
+			t.terms.inconclusive(machineStalled)
 		}
-		missed := t.terms.wantLockedUntil(got.Until(), term)
+		t.terms.wantLockedUntil(got.Until(), term)
 		time.Sleep(t.allowedLate)
 		t.wantKeyFree()
-		return missed
 	})
 }
 

@@ -126,17 +126,14 @@ func holderOf(held backend.Lease) backend.Holder {
 }
 
 // revokeWithinTerm checks that the key of a revoked lease stays locked until its term ends.
-func (t operatorSteps) revokeWithinTerm(held backend.Lease, term time.Duration) string {
+func (t operatorSteps) revokeWithinTerm(held backend.Lease, term time.Duration) {
 	left, err := t.revoke(held.Token)
-	switch relies := time.Until(held.Until()); {
-	case relies <= 0:
-		return machineStalled
-	case err != nil:
-		t.Fatalf("Revoke of a hold that lasts: %v, want nil", err)
-	case left < relies:
+	relies := time.Until(held.Until())
+	t.terms.requireBefore(held.Until())
+	t.wantNil("Revoke of a hold that lasts", err)
+	if left < relies {
 		t.Errorf("Revoke says that the term ends in %v, but the holder may rely on it for %v", left, relies)
 	}
-	missed := t.terms.wantLockedUntil(held.Until(), term)
+	t.terms.wantLockedUntil(held.Until(), term)
 	t.terms.wantExpiry(term)
-	return missed
 }

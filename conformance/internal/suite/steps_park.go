@@ -24,36 +24,22 @@ func (t parkSteps) tryPark(b backend.Backend, held backend.Lease, d time.Duratio
 	return held.Start.Add(d - backend.Drift(d)), err
 }
 
-// mustPark parks held for d. It returns false if Park returned after valid, held's end of validity.
-func (t parkSteps) mustPark(held backend.Lease, valid time.Time, d time.Duration) (until time.Time, ok bool) {
+// mustPark parks held for d. An answer after valid, the end of held's validity, is inconclusive.
+func (t parkSteps) mustPark(held backend.Lease, valid time.Time, d time.Duration) (until time.Time) {
 	t.Helper()
 	until, err := t.tryPark(t.b, held, d)
-	if !time.Now().Before(valid) {
-		return until, false
-	}
+	t.terms.requireBefore(valid)
 	t.wantNil(fmt.Sprintf("Park for %v by the holder", d), err)
-	return until, true
-}
-
-// acquireAndPark takes the key for a term and parks it for d. It returns false if the machine
-// stalled.
-func (t parkSteps) acquireAndPark(term, d time.Duration) (held backend.Lease, until time.Time, ok bool) {
-	t.Helper()
-	if held, ok = t.terms.acquireShort(t.b, t.newLease(term)); ok {
-		until, ok = t.mustPark(held, held.Until(), d)
-	}
-	return held, until, ok
+	return until
 }
 
 // afterTerm runs a scenario with a key that is parked for d, and whose holder's term is over.
-func (t parkSteps) afterTerm(d time.Duration, scenario func(held backend.Lease, term time.Duration) string) {
+func (t parkSteps) afterTerm(d time.Duration, scenario func(held backend.Lease, term time.Duration)) {
 	t.Helper()
-	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
-		if _, ok := t.mustPark(held, held.Until(), d); !ok {
-			return machineStalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
+		t.mustPark(held, held.Until(), d)
 		t.wantLockedAfter(term)
-		return scenario(held, term)
+		scenario(held, term)
 	})
 }
 
@@ -65,22 +51,20 @@ func (t parkSteps) wantLockedAfter(term time.Duration) {
 	t.terms.wantRefusedBefore(until)
 }
 
-// mustRestartTerm starts the term of a parked lease anew. It returns false if the machine stalled.
-func (t parkSteps) mustRestartTerm(r termRestart, held backend.Lease) (backend.Lease, bool) {
+// mustRestartTerm starts the term of a parked lease anew.
+func (t parkSteps) mustRestartTerm(r termRestart, held backend.Lease) backend.Lease {
 	t.Helper()
-	began := time.Now()
+	held.Start = time.Now()
 	got, err := r.call(t.trial, held)
+	t.terms.requireHalfLeft(held)
+	t.wantNil(r.verb+" by the owner of a parked key", err)
 	switch {
-	case time.Since(began) > held.TTL/2:
-		return got, false
-	case err != nil:
-		t.Fatalf("%s by the owner of a parked key: %v, want nil", r.verb, err)
 	case got.Token > held.Token: // a layer may forget the token some time after the holder's term
 		t.timingFatalf("%s by the owner of a parked key: token %d, want %d as before", r.verb, got.Token, held.Token)
 	case got.Token < held.Token:
 		t.Fatalf("%s by the owner of a parked key: the token went back from %d to %d", r.verb, held.Token, got.Token)
 	}
-	return got, true
+	return got
 }
 
 // termRestart is a call, Renew or Acquire, that restarts the holder's TTL and returns the lease.

@@ -21,14 +21,6 @@ func (t readerSteps) newAttempt(ttl time.Duration) backend.Lease {
 // backend may refuse readers for a moment to give writers a chance.
 func (t readerSteps) mustRead(b backend.Backend, ttl time.Duration) backend.Lease {
 	t.Helper()
-	got, _ := t.acquireShortShared(b, ttl)
-	return got
-}
-
-// acquireShortShared acquires a shared lease with a short TTL. It returns false if the call failed
-// after half of the TTL, since a backend may reject a lease that has nearly expired.
-func (t readerSteps) acquireShortShared(b backend.Backend, ttl time.Duration) (backend.Lease, bool) {
-	t.Helper()
 	for deadline := time.Now().Add(wakeUpTimeout); ; time.Sleep(20 * time.Millisecond) {
 		want := t.newAttempt(ttl)
 		switch got, err := t.tryAcquire(b, want); {
@@ -36,9 +28,9 @@ func (t readerSteps) acquireShortShared(b backend.Backend, ttl time.Duration) (b
 			t.Fatalf("a reader's grant has Reader %v and Shared %v, want both", got.Reader, got.Shared)
 		case err == nil:
 			t.wantMatchingGrant(want, got)
-			return got, true
+			return got
 		case ttl < t.longTTL && t.isOutcomeUnknown(err) && time.Since(want.Start) > ttl/2:
-			return got, false
+			t.terms.inconclusive(machineStalled) // a backend may refuse a lease that is nearly over
 		case !errors.Is(err, backend.ErrHeld) || want.Start.After(deadline):
 			t.Fatalf("Acquire by a reader of a key that no writer holds or wants: %v, want a grant", err)
 		}

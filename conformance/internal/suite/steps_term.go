@@ -2,6 +2,8 @@ package suite
 
 import (
 	"errors"
+	"runtime"
+	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -11,21 +13,19 @@ import (
 // termSteps are the test helpers that check that leases last for their TTL and then expire.
 type termSteps struct{ *trial }
 
-// A timed scenario returns scenarioConclusive, or the reason why it was inconclusive.
+// These are the usual reasons why a timed scenario is inconclusive.
 const (
-	scenarioConclusive = ""
-	machineStalled     = "the machine stalled"
-	keyFreedLate       = "the key is still held after the end of the term"
-	clientGaveUp       = "the client gives up a call that takes half of the term"
+	machineStalled = "the machine stalled"
+	keyFreedLate   = "the key is still held after the end of the term"
+	clientGaveUp   = "the client gives up a call that takes half of the term"
 )
 
 // lateExpiryAdvice is the hint for a server that frees keys late, which the contract allows.
 const lateExpiryAdvice = "it is safe to free a key late: then Harness.Late has to say by how much"
 
-// runTimed runs a scenario in which a lease expires. A scenario that was inconclusive because of
-// timing returns the reason. runTimed then retries with twice the TTL, and tolerates an expiry that
-// is late by up to the previous TTL.
-func (t termSteps) runTimed(scenario func(term time.Duration) string) {
+// runTimed runs a scenario in which a lease expires. If the scenario is inconclusive, runTimed
+// repeats it with twice the TTL, and tolerates an expiry that is late by up to the previous TTL.
+func (t termSteps) runTimed(scenario func(term time.Duration)) {
 	t.Helper()
 	if t.virtual {
 		sleepUntilFraction(lateInSecond) // synctest starts on a whole second, hiding rounding bugs
@@ -35,7 +35,7 @@ func (t termSteps) runTimed(scenario func(term time.Duration) string) {
 	var missed string
 	for term := t.shortTTL; term == t.shortTTL || term < t.longTTL; term *= 2 {
 		t.key = key + term.String()
-		if missed = scenario(term); missed == scenarioConclusive {
+		if missed = t.tryScenario(scenario, term); missed == "" {
 			return
 		}
 		judgeHistory(t.trial)
@@ -51,73 +51,98 @@ func (t termSteps) runTimed(scenario func(term time.Duration) string) {
 	t.timingFatalf("%s, with every term up to %v (%s)", missed, t.slack, lateExpiryAdvice)
 }
 
-// withShortLease runs scenario through runTimed, passing it a short lease acquired through t.b.
-func (t termSteps) withShortLease(scenario func(held backend.Lease, term time.Duration) string) {
-	t.Helper()
-	t.runTimed(func(term time.Duration) string {
-		if held, ok := t.acquireShort(t.b, t.newLease(term)); ok {
-			return scenario(held, term)
-		}
-		return machineStalled
+// tryScenario returns why the scenario was inconclusive, or "". If the scenario ends the case in
+// another way, tryScenario ends the calling goroutine.
+func (t termSteps) tryScenario(scenario func(term time.Duration), term time.Duration) (missed string) {
+	finished := false
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		scenario(term)
+		finished = true
 	})
+	wg.Wait()
+	missed, t.inconclusiveReason = t.inconclusiveReason, ""
+	if !finished && missed == "" {
+		runtime.Goexit()
+	}
+	return missed
+}
+
+// inconclusive ends a scenario that runTimed should repeat. Outside of one, it skips the case.
+func (t termSteps) inconclusive(why string) {
+	t.inconclusiveReason = why
+	runtime.Goexit()
+}
+
+// requireBefore makes the scenario inconclusive if end has come.
+func (t termSteps) requireBefore(end time.Time) {
+	if !time.Now().Before(end) {
+		t.inconclusive(machineStalled)
+	}
+}
+
+// requireHalfLeft makes the scenario inconclusive if more than half of the term of l is over. That
+// leaves too little time for a check, and a backend may refuse such a lease.
+func (t termSteps) requireHalfLeft(l backend.Lease) {
+	if time.Since(l.Start) > l.TTL/2 {
+		t.inconclusive(machineStalled)
+	}
+}
+
+// withShortLease runs scenario through runTimed, passing it a short lease acquired through t.b.
+func (t termSteps) withShortLease(scenario func(held backend.Lease, term time.Duration)) {
+	t.Helper()
+	t.runTimed(func(term time.Duration) { scenario(t.acquireShort(t.newLease(term)), term) })
 }
 
 // withLapsedLease runs a timed scenario that begins with a lease whose term is over.
-func (t termSteps) withLapsedLease(scenario func(lapsed backend.Lease) string) {
+func (t termSteps) withLapsedLease(scenario func(lapsed backend.Lease)) {
 	t.Helper()
-	t.runTimed(func(term time.Duration) string {
-		if held, ok := t.acquireAndLapse(term); ok {
-			return scenario(held)
-		}
-		return machineStalled
-	})
+	t.runTimed(func(term time.Duration) { scenario(t.acquireAndLapse(term)) })
 }
 
-// renewInTime renews held, and reports whether the answer came within its previous validity.
-func (t termSteps) renewInTime(held *backend.Lease) bool {
+// renewInTime renews held. An answer after its previous validity is inconclusive.
+func (t termSteps) renewInTime(held *backend.Lease) {
 	t.Helper()
 	until := held.Until()
 	held.Start = time.Now()
 	err := t.tryRenew(t.b, *held)
-	left := time.Until(until)
-	if left > 0 && err != nil {
-		t.Fatalf("Renew %v before the end of validity: %v, want nil", left, err)
+	t.requireBefore(until)
+	if err != nil {
+		t.fail(proofIfAnswered(err), "Renew %v before the end of validity: %v, want nil", time.Until(until), err)
+		runtime.Goexit()
 	}
-	return left > 0
 }
 
-// wantExpired expects ErrLost from a call on an expired lease. If the call succeeds, it returns a
-// reason to retry the scenario, since a server may occasionally expire a lease late.
-func (t termSteps) wantExpired(what string, call func() error) string {
+// wantExpired expects ErrLost from a call on an expired lease. A success is inconclusive, since a
+// server may occasionally expire a lease late.
+func (t termSteps) wantExpired(what string, call func() error) {
 	t.Helper()
 	err := t.retryUnknown(call)
 	if err == nil {
-		return what + " after the end of the term: nil, want ErrLost"
+		t.inconclusive(what + " after the end of the term: nil, want ErrLost")
 	}
 	t.wantError(what+" after the end of the term", err, backend.ErrLost)
-	return scenarioConclusive
 }
 
-// acquireShort acquires a lease that is meant to expire during the case. It returns false if the
-// call used up more than half of the TTL, which leaves too little time for a check.
-func (t termSteps) acquireShort(b backend.Backend, want backend.Lease) (backend.Lease, bool) {
+// acquireShort acquires a lease that is meant to expire during the scenario.
+func (t termSteps) acquireShort(want backend.Lease) backend.Lease {
 	t.Helper()
-	got, err := t.tryAcquire(b, want)
-	if time.Since(want.Start) > want.TTL/2 {
-		return got, false
-	}
+	got, err := t.tryAcquire(t.b, want)
+	t.requireHalfLeft(want)
 	t.wantGranted("Acquire of a key that nobody else holds", err)
-	return got, true
+	return got
 }
 
 // acquireAndLapse acquires the key, and sleeps until the lease has expired.
-func (t termSteps) acquireAndLapse(term time.Duration) (backend.Lease, bool) {
+func (t termSteps) acquireAndLapse(term time.Duration) backend.Lease {
 	t.Helper()
-	held, ok := t.acquireShort(t.b, t.newLease(term))
-	if ok = ok && t.showLeaseToClients(); ok {
-		sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate + t.slack))
+	held := t.acquireShort(t.newLease(term))
+	if !t.showLeaseToClients() {
+		t.inconclusive(machineStalled)
 	}
-	return held, ok
+	sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate + t.slack))
+	return held
 }
 
 // sleepPastExpiry sleeps until a current lease with the given TTL has expired for both clients.
@@ -149,18 +174,21 @@ func (t termSteps) takeoverLimit() time.Duration {
 	return promptCallLimit + max(t.shortTTL, 2*t.slack) + t.allowedLate
 }
 
-// wantLockedUntil checks, twenty times per term, that the peer is refused until end.
-func (t termSteps) wantLockedUntil(end time.Time, term time.Duration) string {
+// wantLockedUntil checks that the peer is refused until end. Too few refusals are inconclusive.
+func (t termSteps) wantLockedUntil(end time.Time, term time.Duration) {
 	t.Helper()
-	refusals := 0
-	for t.wantRefusedBefore(end) == scenarioConclusive {
-		refusals++
+	if t.countRefusals(end, term) < 3 {
+		t.inconclusive(machineStalled)
+	}
+}
+
+// countRefusals checks, twenty times per term, that the peer is refused until end.
+func (t termSteps) countRefusals(end time.Time, term time.Duration) (n int) {
+	t.Helper()
+	for ; t.isRefusedBefore(end); n++ {
 		time.Sleep(term / 20)
 	}
-	if refusals < 3 {
-		return machineStalled
-	}
-	return scenarioConclusive
+	return n
 }
 
 // lateInSecond is an offset within a second at which truncating to seconds loses nearly a second.
@@ -181,14 +209,15 @@ func (t termSteps) skipAhead(d time.Duration) bool {
 	return t.virtual
 }
 
-// acquireLapsed acquires a key whose last lease should have expired. It returns false on ErrHeld.
-func (t termSteps) acquireLapsed(b backend.Backend) (backend.Lease, bool) {
+// acquireLapsed acquires a key whose last lease should have expired. ErrHeld is inconclusive.
+func (t termSteps) acquireLapsed(b backend.Backend) backend.Lease {
 	t.Helper()
 	got, err := t.tryAcquire(b, t.newLease(longTTL))
-	if err != nil && !errors.Is(err, backend.ErrHeld) {
-		t.Fatalf("Acquire after the end of the term: %v, want a grant", err)
+	if errors.Is(err, backend.ErrHeld) {
+		t.inconclusive(keyFreedLate)
 	}
-	return got, err == nil
+	t.wantGranted("Acquire after the end of the term", err)
+	return got
 }
 
 // latestTermEnd returns when a term has certainly ended, given the time of its grant's answer. The
@@ -200,21 +229,27 @@ func latestTermEnd(answered time.Time, term time.Duration) time.Time {
 func sleepUntil(at time.Time) { time.Sleep(time.Until(at)) }
 
 // wantRefusedBefore checks once that the peer is refused. An answer after end is inconclusive.
-func (t termSteps) wantRefusedBefore(end time.Time) string {
+func (t termSteps) wantRefusedBefore(end time.Time) {
+	t.Helper()
+	if !t.isRefusedBefore(end) {
+		t.inconclusive(machineStalled)
+	}
+}
+
+// isRefusedBefore checks that the peer is refused, or returns false if the answer came after end.
+func (t termSteps) isRefusedBefore(end time.Time) bool {
 	t.Helper()
 	got, err := t.tryAcquire(t.peer, t.newLease(longTTL))
+	left := time.Until(end)
 	switch {
-	case !time.Now().Before(end):
-		if err == nil {
-			t.mustRelease(t.peer, got)
-		}
-		return machineStalled
+	case err == nil && left > 0:
+		t.provenFatalf("another was granted the key (token %d) %v before the end of the holder's term", got.Token, left)
 	case err == nil:
-		t.provenFatalf("another was granted the key (token %d) %v before the end of the holder's term", got.Token, time.Until(end))
-	case !errors.Is(err, backend.ErrHeld):
-		t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
+		t.mustRelease(t.peer, got)
+	case left > 0:
+		t.wantError("Acquire of a key that another holds", err, backend.ErrHeld)
 	}
-	return scenarioConclusive
+	return left > 0
 }
 
 // wantExpiry checks that the current lease expires if nobody renews it, however often the peer asks

@@ -39,8 +39,9 @@ type referee struct {
 	leaseEnd      atomic.Pointer[time.Time] // the end of the lease passed to relyOn, if any
 	tooSlowReason string                    // why the first failure came too late to prove anything
 
-	violation        *history.Violation // what the history shows to be wrong
-	uncheckedFinding report.Finding     // the reason why the case could not be judged
+	violation          *history.Violation // what the history shows to be wrong
+	uncheckedFinding   report.Finding     // the reason why the case could not be judged
+	inconclusiveReason string             // why the current timed scenario could not be judged
 }
 
 func (r *referee) Logf(format string, args ...any) {
@@ -143,6 +144,8 @@ func (r *referee) finalFinding() report.Finding {
 		return report.Unchecked(machineStalled)
 	case r.excuse == stall.TimeIsUp:
 		return report.Aborted(report.OutOfTime)
+	case r.inconclusiveReason != "":
+		return report.Unchecked(r.inconclusiveReason)
 	}
 	return cmp.Or(r.uncheckedFinding, report.Finding{Result: report.Held})
 }
