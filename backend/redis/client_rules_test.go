@@ -311,6 +311,33 @@ func TestUnsentWaitTakesNoLock(t *testing.T) {
 	})
 }
 
+// The client writes a withdrawn request with an empty owner. The Wait of the test above ends before
+// it gets that far, so this test runs the scripts of the queues itself.
+func TestWithdrawnRequestJoinsNoQueue(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		const hour = 3_600_000
+		ctx, direct := t.Context(), s.Look()
+		join, enqueue := redis.QueueScripts()
+		for name, c := range map[string]struct {
+			script         string
+			argsAfterOwner []any
+		}{
+			"join":    {script: join, argsAfterOwner: []any{hour, 0, hour, "id inbox 1000 0 next", 0, hour, hour}},
+			"enqueue": {script: enqueue, argsAfterOwner: []any{"1 inbox", hour, hour, hour}},
+		} {
+			for _, owner := range []string{"", "waiter"} {
+				lock := rand.Text()
+				keys := []string{lock, lock + "2", lock + "3", lock + "4", lock + "5"}
+				direct.Set(ctx, lock, "holder", time.Hour)
+				err := direct.Eval(ctx, c.script, keys, append([]any{owner}, c.argsAfterOwner...)...).Err()
+				if queued := direct.Exists(ctx, keys[1:]...).Val() > 0; err != nil || queued != (owner != "") {
+					t.Errorf("%s with the owner %q: queued is %v, and the error %v", name, owner, queued, err)
+				}
+			}
+		}
+	})
+}
+
 func TestUnsentTransferLeavesTheHolder(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		r := clientKinds[0].newTrial(t, serverSet{primaries: []*redistest.Server{s}}, quietLongTTLOptions())

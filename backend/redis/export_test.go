@@ -121,6 +121,9 @@ func Scripts() (texts []string) {
 	return texts
 }
 
+// QueueScripts returns the texts of the scripts that join the hand-off queue and the ticket queue.
+func QueueScripts() (join, enqueue string) { return joinScript.text, enqueueScript.text }
+
 // ScriptsForMany are the texts of the scripts for many locks.
 func ScriptsForMany() []string {
 	return []string{acquireManyScript.text, renewManyScript.text, releaseManyScript.text}
