@@ -51,3 +51,16 @@ func (h *History) RefusedWithoutRival() bool {
 		return errors.Is(c.err, backend.ErrHeld) && !slices.ContainsFunc(h.calls, isRival)
 	})
 }
+
+// RivalAskedSince reports whether another owner was asking for the key of l after the given time.
+func (h *History) RivalAskedSince(l backend.Lease, since time.Time) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.ContainsFunc(h.calls, func(c *Call) bool {
+		return c.isRivalOf(l) && (c.ended == 0 || h.timeOf(c.ended).After(since))
+	})
+}
+
+func (c *Call) isRivalOf(l backend.Lease) bool {
+	return c.isAcquireOrWait() && c.asked.Key == l.Key && c.asked.Owner != l.Owner
+}

@@ -139,6 +139,23 @@ func TestStallExcusesALossOnlyAfterTheTerm(t *testing.T) {
 	}
 }
 
+// A client library may repeat a request whose reply a stall has delayed.
+func TestStallExcusesTheAnswerToARepeatedRequest(t *testing.T) {
+	repeats := hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Op == backend.OpRelease || c.Op == backend.OpRevoke {
+			_, _ = c.Next(ctx)
+			time.Sleep(time.Second)
+		}
+		return c.Next(ctx)
+	})
+	h := suite.Harness{New: func(t testing.TB) backend.Backend { return repeats(newMemory(t)) }}
+	for _, id := range []string{"park/revoke", "park/waiter", "park/release", "wait/release", "exclusion/contention"} {
+		if r := recordCase(t, withLongStalls(h), id); r.failed {
+			t.Errorf("%s fails\n%s", id, r)
+		}
+	}
+}
+
 func TestStallExcusesNoTokenBelowItsFloor(t *testing.T) {
 	h := faultyHarness(func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

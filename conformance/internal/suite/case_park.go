@@ -129,8 +129,8 @@ func parkTransfer(t *trial) {
 
 func parkRevoke(t *trial) {
 	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) {
-		if left, err := t.operator.revoke(held.Token); err != nil || left > term+t.allowedLate+promptCallLimit {
-			t.Fatalf("Revoke of a parked key whose holder's term is over: %v left, %v; want nothing left, and nil", left, err)
+		if left := t.parks.mustRevoke(held); left > term+t.allowedLate+promptCallLimit {
+			t.Fatalf("Revoke of a parked key whose holder's term is over: %v left, want nothing", left)
 		}
 		t.wantError("Park after a Revoke", errorOf(t.parks.tryPark(t.b, held, longPark)), backend.ErrLost)
 		t.terms.wantExpiry(term)
@@ -184,7 +184,7 @@ func parkWaiter(t *trial) {
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		t.parks.mustPark(held, held.Until(), longPark)
 		w := t.waiters.enqueue(t.b, longTTL, 0)
-		t.wantNil("Revoke of a parked key", errorOf(t.operator.revoke(held.Token)))
+		t.parks.mustRevoke(held)
 		t.mustRelease(t.b, t.waiters.wantServed(w, term+t.allowedLate+wakeUpTimeout))
 	})
 }

@@ -72,7 +72,7 @@ func storeDeleteBatch(t *storeTrial) {
 	}
 	deleted, repeated, err := t.deleteBatch(t.mine.(cas.BatchDeleter), versions)
 	if err != nil || deleted != removed && !repeated {
-		t.Fatalf("DeleteBatch of %d keys, of which %d have their versions: %d and %v", size, removed, deleted, err)
+		t.timingFatalf("DeleteBatch of %d keys, of which %d have their versions: %d and %v", size, removed, deleted, err)
 	}
 	for key, e := range want {
 		t.wantEntry("after DeleteBatch", key, e)

@@ -33,6 +33,17 @@ func (t parkSteps) mustPark(held backend.Lease, valid time.Time, d time.Duration
 	return until
 }
 
+// mustRevoke revokes a parked key. That may free it, so a Revoke that a stall has caused to be sent
+// twice gets ErrLost.
+func (t parkSteps) mustRevoke(held backend.Lease) time.Duration {
+	t.Helper()
+	left, err := t.operator.revoke(held.Token)
+	if err != nil {
+		t.timingFatalf("Revoke of a parked key: %v, want nil", err)
+	}
+	return left
+}
+
 // afterTerm runs a scenario with a key that is parked for d, and whose holder's term is over.
 func (t parkSteps) afterTerm(d time.Duration, scenario func(held backend.Lease, term time.Duration)) {
 	t.Helper()

@@ -138,7 +138,13 @@ func (t *trial) retryReleaseIfUnknown(b backend.Backend, held backend.Lease, err
 
 func (t *trial) mustRelease(b backend.Backend, held backend.Lease) {
 	t.Helper()
-	t.wantNil("Release by the holder", t.tryRelease(b, held))
+	began := time.Now()
+	err := t.tryRelease(b, held)
+	if errors.Is(err, backend.ErrLost) && (held.Ended(time.Now()) || t.history.RivalAskedSince(held, began)) {
+		// That is the right answer if a stall has made the client send its request twice.
+		t.timingFatalf("Release by the holder: %v, want nil", err)
+	}
+	t.wantNil("Release by the holder", err)
 }
 
 // wantErrLost checks that call returns ErrLost. No stall excuses any other answer.

@@ -54,8 +54,11 @@ func (s *keyState) judgeTransfer(c *call) *model.Fault {
 func (s *keyState) judgeRevoke(c *call) *model.Fault {
 	h := c.subject
 	switch {
-	case c.err != nil && h.surelyLocksKeyDuring(c) && (!h.parked || h.firstToken == h.maxToken):
+	case c.err != nil && h.surelyLocksKeyDuring(c) && !h.parked:
 		return model.Faultf(model.Ownership, "%s has the key with that token, want nil", h.name)
+	case c.err != nil && h.surelyLocksKeyDuring(c) && h.firstToken == h.maxToken:
+		// A stall can make a client repeat a Revoke that has already freed the key.
+		return model.Timingf(model.Ownership, "%s has parked the key with that token, want nil", h.name)
 	case c.err != nil:
 		return nil
 	case !h.mayLockKeyDuring(c):
