@@ -42,13 +42,26 @@ func (h *History) HasSplit() bool {
 	return slices.ContainsFunc(h.calls, func(c *Call) bool { return errors.Is(c.err, backend.ErrSplit) })
 }
 
-// RefusedWithoutRival reports whether a call got ErrHeld for a key that no other owner has used.
+// RefusedWithoutRival reports whether a writer got ErrHeld although no other owner could block its
+// key: each had acquired and released it before. A Wait or a failed call may still block it.
 func (h *History) RefusedWithoutRival() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	releaseEvent := make(map[string]int) // by owner
+	for _, c := range slices.Backward(h.calls) {
+		if c.verb == "release" && c.err == nil {
+			releaseEvent[c.asked.Owner] = c.ended
+		}
+	}
 	return slices.ContainsFunc(h.calls, func(c *Call) bool {
-		isRival := func(other *Call) bool { return other.asked.Key == c.asked.Key && other.asked.Owner != c.asked.Owner }
-		return errors.Is(c.err, backend.ErrHeld) && !slices.ContainsFunc(h.calls, isRival)
+		mayBlock := func(other *Call) bool {
+			if !other.isRivalOf(c.asked) || other.began > c.ended {
+				return false
+			}
+			released := releaseEvent[other.asked.Owner]
+			return other.verb == "wait" || other.err != nil || released == 0 || released > c.began
+		}
+		return errors.Is(c.err, backend.ErrHeld) && !c.asked.Reader && !slices.ContainsFunc(h.calls, mayBlock)
 	})
 }
 

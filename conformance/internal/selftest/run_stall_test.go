@@ -108,7 +108,7 @@ func TestStallDoesNotExcuseWhatItCannotCause(t *testing.T) {
 		"exclusion/one-holder", "exclusion/simultaneous", "term/lasts", "expiry/calls", "tokens/over-release", "raise/larger",
 		"batch/each-key", "clock/back", "raise/smaller", "renew/foreign", "acquire/grant", "acquire/start", "acquire/repeat",
 		"renew/repeat", "renew/keeps-token", "release/taken", "inspect/holder", "list/held", "list/prefix", "errors/kinds",
-		"errors/text", "input/ttl", "cancel/dead-context", "transfer/once", "history/orders", "lost/acquire",
+		"errors/text", "input/ttl", "cancel/dead-context", "transfer/once", "history/orders", "lost/acquire", "release/frees",
 	} {
 		for _, p := range slices.DeleteFunc(allPlantedFaults(), func(p plantedFault) bool { return p.id != id }) {
 			if r := recordCase(t, withLongStalls(p.harness()), id); !r.failed {
@@ -121,6 +121,31 @@ func TestStallDoesNotExcuseWhatItCannotCause(t *testing.T) {
 			if r := recordCase(t, withLongStalls(casHarness(m)), id); !r.failed {
 				t.Errorf("%s has excused a store that %s\n%s", id, m, r)
 			}
+		}
+	}
+}
+
+// A scenario is repeated if a call takes most of its term. The answer of that call still counts.
+func TestSlowCallWithAWrongAnswerIsNotRepeated(t *testing.T) {
+	for id, c := range map[string]struct {
+		op  backend.Op
+		err error
+	}{
+		"term/ends":     {op: backend.OpAcquire, err: backend.ErrHeld},
+		"park/renew":    {op: backend.OpRenew, err: backend.ErrLost},
+		"park/transfer": {op: backend.OpTransfer, err: backend.ErrLost},
+	} {
+		var erred atomic.Bool
+		errsOnce := hookLayer(func(ctx context.Context, call backend.Call) (backend.Reply, error) {
+			if call.Op != c.op || erred.Swap(true) {
+				return call.Next(ctx)
+			}
+			time.Sleep(120 * time.Millisecond)
+			return backend.Reply{}, c.err
+		})
+		h := suite.Harness{New: func(t testing.TB) backend.Backend { return errsOnce(newMemory(t)) }}
+		if r := recordCase(t, withLongStalls(h), id); !r.failed {
+			t.Errorf("%s has excused %v\n%s", id, c.err, r)
 		}
 	}
 }

@@ -118,9 +118,9 @@ func parkTransfer(t *trial) {
 	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) {
 		to := t.newLease(term)
 		next, err := tryTransfer(t, held, to)
-		t.terms.requireHalfLeft(to)
-		t.wantGranted("Transfer of a parked key", err)
+		t.terms.wantTermBegun("Transfer of a parked key", to, err)
 		t.wantLaterToken(next.Token, held.Token)
+		t.terms.requireHalfLeft(to)
 		t.wantError("Park by the previous holder", errorOf(t.parks.tryPark(t.b, held, longPark)), backend.ErrLost)
 		t.terms.wantRefusedBefore(next.Until())
 		t.terms.wantExpiry(term)

@@ -139,11 +139,12 @@ func (t *faultSteps) wantReturn(what string, call func() error, end func()) erro
 // must under a fault that lets no answer through.
 func (t *faultSteps) wantTimedOut(what string, b backend.Backend, err error) {
 	t.Helper()
-	if !errors.Is(err, context.DeadlineExceeded) {
+	switch {
+	case !errors.Is(err, context.DeadlineExceeded): // a stall may have delayed the fault
 		t.wantRequestsBlocked(b)
-	}
-	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrLost) {
 		t.fail(stall.Timing, "%s: %v, want context.DeadlineExceeded and no answer", what, err)
+	case errors.Is(err, backend.ErrHeld), errors.Is(err, backend.ErrLost):
+		t.fail(stall.Proof, "%s: %v, want context.DeadlineExceeded and no answer", what, err)
 	}
 }
 

@@ -67,13 +67,13 @@ func (t parkSteps) mustRestartTerm(r termRestart, held backend.Lease) backend.Le
 	t.Helper()
 	held.Start = time.Now()
 	got, err := r.call(t.trial, held)
+	t.terms.wantTermBegun(r.verb+" by the owner of a parked key", held, err)
+	if got.Token < held.Token {
+		t.provenFatalf("%s by the owner of a parked key: the token went back from %d to %d", r.verb, held.Token, got.Token)
+	}
 	t.terms.requireHalfLeft(held)
-	t.wantNil(r.verb+" by the owner of a parked key", err)
-	switch {
-	case got.Token > held.Token: // a layer may forget the token some time after the holder's term
+	if got.Token > held.Token { // a layer may forget the token some time after the holder's term
 		t.timingFatalf("%s by the owner of a parked key: token %d, want %d as before", r.verb, got.Token, held.Token)
-	case got.Token < held.Token:
-		t.Fatalf("%s by the owner of a parked key: the token went back from %d to %d", r.verb, held.Token, got.Token)
 	}
 	return got
 }

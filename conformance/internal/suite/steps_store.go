@@ -45,7 +45,6 @@ func (t *storeTrial) isOutage(err error) bool {
 func (t *storeTrial) retryOutage(send func() error) (repeated bool, err error) {
 	err = send()
 	for n := 0; n < 3 && t.isOutage(err); n++ {
-		t.offSchedule.Store(true)
 		time.Sleep(briefWait << n)
 		repeated, err = true, send()
 	}
@@ -78,10 +77,13 @@ func (t *storeTrial) mustGet(s cas.Store, key string) (e cas.Entry) {
 
 // swap calls Swap with retries. ErrConflict counts as success if Get shows that data was stored.
 func (t *storeTrial) swap(s cas.Store, key, version string, data []byte) (next string, err error) {
-	_, err = t.retryOutage(func() (err error) {
+	repeated, err := t.retryOutage(func() (err error) {
 		next, err = s.Swap(t.ctx, key, version, data)
 		return err
 	})
+	if repeated && version == "" && t.needs&(needDeleter|needBatchDeleter) != 0 {
+		t.offSchedule.Store(true) // the first request may create the record again after a Delete
+	}
 	if errors.Is(err, cas.ErrConflict) {
 		if e, getErr := s.Get(t.ctx, key); getErr == nil && e.Version != "" && bytes.Equal(e.Data, data) {
 			return e.Version, nil
@@ -142,6 +144,9 @@ func (t *storeTrial) wantConflict(what, key, version string, present cas.Entry) 
 		_, err := t.other.Swap(t.ctx, key, version, t.newRecord(""))
 		return err
 	})
+	if err == nil {
+		t.provenFatalf("Swap %s: nil, want cas.ErrConflict", what)
+	}
 	t.wantError("Swap "+what, err, cas.ErrConflict)
 	t.wantEntry("after a Swap that was refused", key, present)
 }

@@ -89,6 +89,19 @@ func (t termSteps) requireHalfLeft(l backend.Lease) {
 	}
 }
 
+// wantTermBegun judges the error of a call that begins the term of l. If the call was slow, only
+// a wrong answer within that term counts.
+func (t termSteps) wantTermBegun(what string, l backend.Lease, err error) {
+	t.Helper()
+	refused := errors.Is(err, backend.ErrHeld) && !errors.Is(err, backend.ErrSplit) && t.history.RefusedWithoutRival()
+	if refused || errors.Is(err, backend.ErrLost) {
+		t.requireBefore(l.Until())
+	} else if err != nil {
+		t.requireHalfLeft(l)
+	}
+	t.wantGranted(what, err)
+}
+
 // withShortLease runs scenario through runTimed, passing it a short lease acquired through t.b.
 func (t termSteps) withShortLease(scenario func(held backend.Lease, term time.Duration)) {
 	t.Helper()
@@ -129,8 +142,8 @@ func (t termSteps) wantExpired(what string, call func() error) {
 func (t termSteps) acquireShort(want backend.Lease) backend.Lease {
 	t.Helper()
 	got, err := t.tryAcquire(t.b, want)
+	t.wantTermBegun("Acquire of a key that nobody else holds", want, err)
 	t.requireHalfLeft(want)
-	t.wantGranted("Acquire of a key that nobody else holds", err)
 	return got
 }
 
