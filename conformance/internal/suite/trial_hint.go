@@ -1,87 +1,74 @@
 package suite
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"path"
+	"regexp"
 	"strings"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// These hints point to the helpers of package backend that implement a part of the contract.
-const (
-	validateHint = "begin Acquire, Renew, Release and Wait with a call of Lease.Validate, and return its error unchanged"
+// hint is advice on a failure whose message matches pattern. A case can also fail in a step that
+// only prepares its check, and the advice would then be wrong.
+type hint struct{ pattern, advice string }
 
-	wrapErrorHint = "return every error through backend.WrapError, which names the key and keeps the kinds of errors apart"
+const wrapErrorAdvice = "return every error through backend.WrapError, which names the key and keeps the kinds of errors apart"
 
-	releaseAnswerHint = "if Release does not find the key held by held.Owner, change nothing and return " +
-		"backend.ReleaseAnswer(held, taken), where taken says that another owner has the key"
-)
+const returnWantAdvice = "Acquire has to return its argument want with only TTL and Token changed, so that Key, Owner and Start stay"
 
-// returnWantHint is the advice for an Acquire that builds its result from scratch.
-const returnWantHint = "Acquire has to return its argument want with only TTL and Token changed, so that Key, Owner and Start stay"
+// hints has the hint of a case, or of all cases of a group.
+var hints = map[string]hint{
+	"acquire/grant": {`^granted key`, returnWantAdvice},
+	"acquire/start": {`^the grant.* Start`, returnWantAdvice + ". The holder counts its term from Start: " +
+		"without a Start the lease is over at once, and with a later Start the holder relies on it for too long"},
+	"acquire/repeat": {`want the grant again$|^repeated: token`, "a caller whose reply was lost sends its Acquire again. " +
+		"If want.Owner holds the key already, grant the key again, with the token that it has"},
+	"acquire/refused-term": {`granted with token`, "if term/default passes, a refusal has ended the lease: a refused Acquire must start no timer and set no expiry"},
+	"exclusion/one-holder": {`want ErrHeld$`, "while another owner holds the key, Acquire has to return an error that wraps backend.ErrHeld"},
+	"renew/foreign":        {`want ErrLost$`, "unless held.Owner holds the key, Renew has to change nothing and return an error that wraps backend.ErrLost"},
+	"renew/repeat": {`^Renew by the holder: .*lease lost`, "a Renew may write the very values that the store has. " +
+		"If the store then says \"0 rows changed\", that is no loss: count the rows that match"},
+	"tokens/over-release": {`^token \d+, want more`, "keep a key's last token when its lease ends, or take all tokens from one counter"},
+	"cancel/dead-context": {`, want context`, "check ctx.Err() before doing anything, and " + wrapErrorAdvice},
+	"release": {`^Release .*(lease lost.*want nil|want ErrLost)`, "if Release does not find the key held by held.Owner, change nothing and return " +
+		"backend.ReleaseAnswer(held, taken), where taken says that another owner has the key"},
 
-// readersTogetherHint is the advice for a queue that admits only one reader at a time.
-const readersTogetherHint = "a reader at the head of the queue has to get the key while other readers hold it, without waiting for their Release"
+	"expiry/calls":     {`Then (a third|Inspect|the rival's)`, "compare the owner and write in one atomic step: a script, one statement or a conditional write"},
+	"expiry/retaken":   {`^a key whose earlier`, "if something removes expired leases, it has to check the expiry again in the step in which it removes one"},
+	"churn/cancels":    {`does not work again.*deadline exceeded`, "a call that is cancelled has to give its connection back to the pool, or close it and make room for another"},
+	"cancel/abandoned": {`is still held`, "write a lease and its expiry in one request"},
+	"cancel/race":      {`^the key should be free.*held by another`, "an Acquire that is still on its way must not lock the key after its owner's Release"},
+	"share/after-writer": {`^a waiter .* did not get it`, "if wait/release passes: a reader at the head of the queue has to get the key " +
+		"while other readers hold it, without waiting for their Release"},
+	"share/writer-leaves": {`^a waiter .* did not get it`, "if share/after-writer fails too, the writer is not to blame"},
 
-// hintByCase gives the usual fix for the failure of a case.
-var hintByCase = map[string]string{
-	"acquire/grant": returnWantHint,
-	"acquire/start": returnWantHint + ". The holder counts its term from Start: " +
-		"without a Start the lease is over at once, and with a later Start the holder relies on it for too long",
-	"acquire/repeat": "a caller whose reply was lost sends its Acquire again. " +
-		"If want.Owner holds the key already, grant the key again, with the token that it has",
-	"exclusion/one-holder": "while another owner holds the key, Acquire has to return an error that wraps backend.ErrHeld",
-	"renew/foreign":        "unless held.Owner holds the key, Renew has to change nothing and return an error that wraps backend.ErrLost",
-	"renew/repeat": "a Renew may write the very values that the store has. Don't take \"0 rows changed\" for a loss: " +
-		"count the rows that match",
-	"tokens/over-release": "keep a key's last token when its lease ends, or take all tokens from one counter",
-	"cancel/dead-context": "check ctx.Err() before doing anything, and " + wrapErrorHint,
+	"keys/collisions": {`These keys collide`, "if the store needs short names, use all of SHA-256, or store the key too and compare it"},
+	"edge/token":      {`last token was MaxToken`, "if a free key's last token is backend.MaxToken, Acquire has to return an error"},
+	"edge/term":       {`want a grant$|just after the holder's`, "if the store has a largest term of its own, implement backend.TTLLimiter"},
 
-	"release/foreign":       releaseAnswerHint,
-	"release/repeat":        releaseAnswerHint,
-	"release/never-granted": releaseAnswerHint,
-	"release/spares-next":   releaseAnswerHint,
-	"release/after-expiry":  releaseAnswerHint,
-	"release/after-renewal": releaseAnswerHint,
-	"release/taken":         releaseAnswerHint,
-
-	"acquire/refused-term": "a refused Acquire must start no timer and set no expiry",
-	"expiry/calls":         "compare the owner and write in one atomic step: a script, one statement or a conditional write",
-	"expiry/retaken":       "whatever removes expired leases has to check the expiry again, in the step in which it removes one",
-	"churn/cancels":        "a call that is cancelled has to give its connection back to the pool, or close it and make room for another",
-
-	"share/after-writer":  readersTogetherHint,
-	"share/writer-leaves": "if share/after-writer fails too, the writer is not to blame: " + readersTogetherHint,
-
-	"cancel/abandoned": "write a lease and its expiry in one request",
-	"cancel/race":      "an Acquire that is still on its way must not lock the key after its owner's Release",
-
-	"keys/collisions": "if the store needs short names, use all of SHA-256, or store the key too and compare it",
-	"edge/token":      "if a free key's last token is backend.MaxToken, Acquire has to return an error",
-	"edge/term":       "if the store has a largest term of its own, implement backend.TTLLimiter",
-
-	"input/key":   validateHint,
-	"input/owner": validateHint,
-	"input/ttl":   validateHint,
-	"input/token": validateHint,
-
-	"errors/kinds":     wrapErrorHint,
-	"errors/text":      wrapErrorHint,
-	"lost/unavailable": wrapErrorHint,
+	"input":            {`want an InvalidError`, "begin Acquire, Renew, Release and Wait with a call of Lease.Validate, and return its error unchanged"},
+	"errors":           {`errors\.Is\(|marked as ErrUnavailable|does not name the key`, wrapErrorAdvice},
+	"lost/unavailable": {`is not ErrUnavailable`, wrapErrorAdvice},
 }
 
-// hintFor returns advice on a failure, or "". args are the arguments of the failure's message.
-func hintFor(id string, args []any) string {
+// hintFor returns advice on a failure, or "". format and args make up the failure's message.
+func hintFor(id, format string, args []any) string {
 	for _, arg := range args {
 		if err, ok := arg.(error); ok && sentinelOnlyInText(err) != "" {
 			return fmt.Sprintf("the error has the text of %s, but errors.Is does not find that error in it. "+
 				"Wrap errors with %%w instead of %%v, or with backend.WrapError", sentinelOnlyInText(err))
 		}
 	}
-	return hintByCase[id]
+	h := cmp.Or(hints[id], hints[path.Dir(id)])
+	if !regexp.MustCompile(h.pattern).MatchString(fmt.Sprintf(format, args...)) {
+		return ""
+	}
+	return h.advice
 }
 
 // sentinelNames names the errors that callers look for with errors.Is.

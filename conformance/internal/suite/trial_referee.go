@@ -82,7 +82,7 @@ func (r *referee) provenFatalf(format string, args ...any) {
 func (r *referee) fail(kind stall.FailureKind, format string, args ...any) {
 	r.Helper()
 	if !r.logIfExcused(kind, format, args...) {
-		r.out.fail(r.heading(r.brokenLaw(), r.h.Seed), hintFor(r.id, args), format, args...)
+		r.out.fail(r.heading(r.brokenLaw(), r.h.Seed), hintFor(r.id, format, args), format, args...)
 	}
 }
 
