@@ -140,7 +140,8 @@ func (t *trial) mustRelease(b backend.Backend, held backend.Lease) {
 	t.Helper()
 	began := time.Now()
 	err := t.tryRelease(b, held)
-	if errors.Is(err, backend.ErrLost) && (held.Ended(time.Now()) || t.history.RivalAskedSince(held, began)) {
+	lostAfterStall := errors.Is(err, backend.ErrLost) && time.Since(began) >= stall.MinorStall
+	if lostAfterStall && (held.Ended(time.Now()) || t.history.RivalAskedSince(held, began)) {
 		// That is the right answer if a stall has made the client send its request twice.
 		t.timingFatalf("Release by the holder: %v, want nil", err)
 	}
