@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/alicebob/miniredis/v2 v2.40.0
-	github.com/distmutex/distmutex v0.0.0-20270101042155-7b9d4938410d
+	github.com/distmutex/distmutex v0.0.0-20270101064607-9100efd8c663
 	github.com/gomodule/redigo v1.8.2
 )
 
