@@ -33,9 +33,9 @@ func Dir(t *testing.T, name string) string {
 	return dir
 }
 
-// durationAndSeed matches the end of a report's line of totals. It describes one run and not the
-// store, so the manual leaves it out.
-var durationAndSeed = regexp.MustCompile(`; [\d.]+ s, seed \d+`)
+// factsOfOneRun matches a report's duration, seed and date. They describe one run and not the
+// store, so the manual leaves them out.
+var factsOfOneRun = regexp.MustCompile(`; [\d.]+ s, seed \d+|, run on [\d-]+`)
 
 // copyIfPassed copies the report from+".txt" to the path to, if from+".json" says that the backend
 // passed the suite.
@@ -52,7 +52,7 @@ func copyIfPassed(from, to string) error {
 	if err != nil {
 		return err
 	}
-	page = durationAndSeed.ReplaceAll(page, nil)
+	page = factsOfOneRun.ReplaceAll(page, nil)
 	// Update the badge's link to the report's new file name.
 	page = bytes.ReplaceAll(page, []byte(filepath.Base(from)+".txt"), []byte(filepath.Base(to)))
 	return os.WriteFile(to, page, 0o644)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 	"testing/synctest"
 
@@ -31,6 +32,9 @@ func TestReportIsStoredUnderItsName(t *testing.T) {
 	}
 	if !bytes.Contains(page, []byte(" cases kept, ")) || bytes.Contains(page, []byte("seed")) {
 		t.Errorf("got %q, want the totals without the run's seed", page)
+	}
+	if regexp.MustCompile(`\d{4}-\d\d-\d\d`).Match(page) {
+		t.Errorf("got %q, want no date", page)
 	}
 }
 
