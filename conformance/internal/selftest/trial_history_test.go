@@ -1,10 +1,13 @@
 package selftest_test
 
 import (
+	"context"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/distmutex/distmutex/backend"
 )
 
 // A failure's history must show the harmful call, even if its owner never held the key.
@@ -27,5 +30,19 @@ func TestKeysThatCollideAreNamed(t *testing.T) {
 	h := faultyHarness(func(f *faultyBackend) { f.rewriteKeys(strings.ToLower) })
 	if r := recordCase(t, h, "keys/apart"); !regexp.MustCompile(`two keys are one lock: "(.*)a" and "(.*)A"`).MatchString(r.String()) {
 		t.Errorf("keys a and A are one, and it says\n%s", r)
+	}
+}
+
+// A failed Release ends the case, which must still report that the key had two holders.
+func TestTwoHoldersAreReportedAfterAFailedRelease(t *testing.T) {
+	h := faultyHarness(func(f *faultyBackend) {
+		f.wait = func(_ context.Context, want backend.Lease) (backend.Lease, error) {
+			want.Token = 1
+			return want, nil
+		}
+		f.release = func(context.Context, backend.Lease) error { return backend.ErrLost }
+	})
+	if r := recordCase(t, h, "line/many"); !strings.Contains(r.String(), "two held the key at once") {
+		t.Errorf("it does not report the two holders\n%s", r)
 	}
 }

@@ -73,6 +73,7 @@ func exclusionSomebody(t *trial) {
 }
 
 func exclusionContention(t *trial) {
+	defer judgeHistory(t) // two holders are reported even after another failure
 	t.runCallers(6, func(_ int, b backend.Backend) {
 		for n := 0; n < 5 && t.ctx.Err() == nil; {
 			// Random pauses mix callers that wait with callers that don't.
@@ -92,10 +93,10 @@ func exclusionContention(t *trial) {
 	if t.ctx.Err() != nil {
 		t.timingFatalf("not every caller had held the key when the time was up")
 	}
-	judgeHistory(t)
 }
 
 func exclusionAbandoned(t *trial) {
+	defer judgeHistory(t) // two holders are reported even after another failure
 	t.runCallers(4, func(_ int, b backend.Backend) {
 		for n := 0; n < 4 && t.ctx.Err() == nil; {
 			time.Sleep(rand.N(3 * time.Millisecond))
@@ -117,7 +118,6 @@ func exclusionAbandoned(t *trial) {
 	if t.ctx.Err() != nil {
 		t.timingFatalf("not every caller had held the key when the time was up")
 	}
-	judgeHistory(t)
 }
 
 func exclusionManyKeys(t *trial) {

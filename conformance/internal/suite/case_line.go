@@ -22,8 +22,8 @@ func queueHandOver(t *trial) { runWaiters(t, 2, 20) }
 
 // runWaiters lets several waiters take turns, and checks their holds.
 func runWaiters(t *trial, waiters, turns int) {
+	defer judgeHistory(t) // two holders are reported even after another failure
 	t.runCallers(waiters, func(_ int, b backend.Backend) { t.waiters.takeTurns(b, t.newLease, turns, time.Millisecond) })
-	judgeHistory(t)
 }
 
 func queueCancelledHead(t *trial) {

@@ -167,6 +167,7 @@ func shareAfterWriter(t *trial) {
 }
 
 func shareMany(t *trial) {
+	defer judgeHistory(t) // two holders are reported even after another failure
 	t.runCallers(6, func(i int, b backend.Backend) {
 		attempt := t.readers.newAttempt
 		if i < 2 {
@@ -174,7 +175,6 @@ func shareMany(t *trial) {
 		}
 		t.waiters.takeTurns(b, attempt, 4, time.Duration(1+i)*time.Millisecond)
 	})
-	judgeHistory(t)
 	t.wantKeyFree()
 }
 

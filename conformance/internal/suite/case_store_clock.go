@@ -20,8 +20,7 @@ func storeClockBounds(t *storeTrial) {
 	for i := range 12 { // read for more than a second, which is the tick of a coarse clock
 		r := t.readClock([]cas.Store{t.mine, t.other}[i%2], []string{t.key, t.key, t.key + "'"}[i%3])
 		if f := all.Judge(r); f != nil {
-			t.fail(f.Kind, "%s", f.Text)
-			return
+			t.failNow(f.Kind, "%s", f.Text)
 		}
 		if !r.Earliest.IsZero() {
 			time.Sleep(110 * time.Millisecond)

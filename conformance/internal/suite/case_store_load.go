@@ -176,7 +176,7 @@ func (r *busyRecord) swapStale(s cas.Store) {
 	}
 	_, err := s.Swap(t.ctx, r.key, stale, t.newRecord(""))
 	if !errors.Is(err, cas.ErrConflict) && !r.load.stopIfOverloaded(err) {
-		t.Fatalf("Swap of %s with the version of write %d, which a later write has replaced: %v, want cas.ErrConflict", t.keyLabel(r.key), old+1, err)
+		t.failNow(proofIfAnswered(err), "Swap of %s with the version of write %d, which a later write has replaced: %v, want cas.ErrConflict", t.keyLabel(r.key), old+1, err)
 	}
 }
 

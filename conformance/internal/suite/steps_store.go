@@ -144,10 +144,9 @@ func (t *storeTrial) wantConflict(what, key, version string, present cas.Entry) 
 		_, err := t.other.Swap(t.ctx, key, version, t.newRecord(""))
 		return err
 	})
-	if err == nil {
-		t.provenFatalf("Swap %s: nil, want cas.ErrConflict", what)
+	if !errors.Is(err, cas.ErrConflict) {
+		t.failNow(proofIfAnswered(err), "Swap %s: %v, want cas.ErrConflict", what, err)
 	}
-	t.wantError("Swap "+what, err, cas.ErrConflict)
 	t.wantEntry("after a Swap that was refused", key, present)
 }
 

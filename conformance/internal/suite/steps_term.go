@@ -122,8 +122,7 @@ func (t termSteps) renewInTime(held *backend.Lease) {
 	err := t.tryRenew(t.b, *held)
 	t.requireBefore(until)
 	if err != nil {
-		t.fail(proofIfAnswered(err), "Renew %v before the end of validity: %v, want nil", time.Until(until), err)
-		runtime.Goexit()
+		t.failNow(proofIfAnswered(err), "Renew %v before the end of validity: %v, want nil", time.Until(until), err)
 	}
 }
 

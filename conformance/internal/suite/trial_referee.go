@@ -60,21 +60,24 @@ func (r *referee) Errorf(format string, args ...any) {
 
 func (r *referee) Fatalf(format string, args ...any) {
 	r.Helper()
-	r.fail(stall.WrongAnswer, format, args...)
-	runtime.Goexit()
+	r.failNow(stall.WrongAnswer, format, args...)
 }
 
 // timingFatalf ends the case for a result that any stall can cause, such as a missed time limit.
 func (r *referee) timingFatalf(format string, args ...any) {
 	r.Helper()
-	r.fail(stall.Timing, format, args...)
-	runtime.Goexit()
+	r.failNow(stall.Timing, format, args...)
 }
 
 // provenFatalf ends the case for a result that no stall can cause, such as two valid holders.
 func (r *referee) provenFatalf(format string, args ...any) {
 	r.Helper()
-	r.fail(stall.Proof, format, args...)
+	r.failNow(stall.Proof, format, args...)
+}
+
+func (r *referee) failNow(kind stall.FailureKind, format string, args ...any) {
+	r.Helper()
+	r.fail(kind, format, args...)
 	runtime.Goexit()
 }
 
