@@ -93,7 +93,7 @@ func stallingHarness() suite.Harness {
 			return c.Next(ctx)
 		})
 	}
-	return suite.WithStalls(suite.Harness{New: open}, func() time.Duration { return time.Minute })
+	return withLongStalls(suite.Harness{New: open})
 }
 
 func withAroundHook(b backend.Backend, f func(context.Context, backend.Call) (backend.Reply, error)) backend.Backend {

@@ -110,13 +110,20 @@ func TestStallDoesNotExcuseWhatItCannotCause(t *testing.T) {
 		"renew/repeat", "renew/keeps-token", "release/taken", "inspect/holder", "list/held", "list/prefix", "errors/kinds",
 		"errors/text", "input/ttl", "cancel/dead-context", "transfer/once", "history/orders", "lost/acquire", "release/frees",
 	} {
-		for _, p := range slices.DeleteFunc(allPlantedFaults(), func(p plantedFault) bool { return p.id != id }) {
+		planted := slices.DeleteFunc(allPlantedFaults(), func(p plantedFault) bool { return p.id != id })
+		if len(planted) == 0 {
+			t.Errorf("no fault is planted for %s", id)
+		}
+		for _, p := range planted {
 			if r := recordCase(t, withLongStalls(p.harness()), id); !r.failed {
 				t.Errorf("%s has excused %s\n%s", id, p.fault, r)
 			}
 		}
 	}
 	for _, id := range []string{"store/newest", "store/replace", "store/records", "store/delete-atomic", "store/scan-prefix"} {
+		if len(storeMistakes[id]) == 0 {
+			t.Errorf("no mistake is planted for %s", id)
+		}
 		for _, m := range storeMistakes[id] {
 			if r := recordCase(t, withLongStalls(casHarness(m)), id); !r.failed {
 				t.Errorf("%s has excused a store that %s\n%s", id, m, r)

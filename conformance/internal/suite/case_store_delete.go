@@ -1,7 +1,6 @@
 package suite
 
 import (
-	"fmt"
 	"strconv"
 
 	"github.com/distmutex/distmutex/backend/cas"
@@ -12,7 +11,7 @@ func storeDelete(t *storeTrial) {
 		key := t.key + r.name
 		old, neighbour := t.mustCreate(key), t.mustCreate(key+"'")
 		for _, when := range []string{"with the present version", "of a record that is gone"} {
-			t.wantNil(fmt.Sprintf("%s %s", r.name, when), errorOf(r.remove(key, old.Version)))
+			t.wantNil(r.name+" "+when, errorOf(r.remove(key, old.Version)))
 			t.wantEntry("after "+r.name+" "+when, key, cas.Entry{})
 		}
 		t.wantEntry("after "+r.name+" of another key", key+"'", neighbour)

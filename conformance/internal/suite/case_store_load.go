@@ -189,7 +189,9 @@ func (r *busyRecord) get(s cas.Store) bool {
 	if r.load.stopIfOverloaded(err) {
 		return false
 	}
-	t.wantNil("Get of "+t.keyLabel(r.key)+", which others keep replacing", err)
+	if err != nil {
+		t.Fatalf("Get of %s, which others keep replacing: %v, want no error", t.keyLabel(r.key), err)
+	}
 	n := r.judge("Get", e, least)
 	r.mu.Lock()
 	defer r.mu.Unlock()

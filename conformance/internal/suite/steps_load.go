@@ -242,8 +242,7 @@ func newKey(t *trial) string { return t.key + ":" + crand.Text()[:12] }
 
 // acquireOnce makes one attempt for a new owner.
 func acquireOnce(t *trial, b backend.Backend, key string, ttl time.Duration) (backend.Lease, error) {
-	want := t.newLeaseOf(key, ttl)
-	return attemptOnce(t, b, want)
+	return attemptOnce(t, b, t.newLeaseOf(key, ttl))
 }
 
 // attemptOnce makes one Acquire, and undoes it if its outcome is unknown. The caller releases a
