@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// LeaseRanOut reports whether a lease that asked for at least ttl has outlived a validity that it
-// was granted: it is still not released, or a call of its owner ended after that validity.
+// LeaseRanOut reports whether a lease with a TTL of at least ttl was still in use when one of its
+// terms ended. A lease is in use until it is released and its owner has made its last call.
 func (h *History) LeaseRanOut(ttl time.Duration) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -42,8 +42,8 @@ func (h *History) HasSplit() bool {
 	return slices.ContainsFunc(h.calls, func(c *Call) bool { return errors.Is(c.err, backend.ErrSplit) })
 }
 
-// RefusedWithoutRival reports whether a writer got ErrHeld although no other owner could block its
-// key: each had acquired and released it before. A Wait or a failed call may still block it.
+// RefusedWithoutRival reports whether a writer got ErrHeld after all other owners had released the
+// key. An owner that has waited or got an error stays a rival, since its request may arrive late.
 func (h *History) RefusedWithoutRival() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

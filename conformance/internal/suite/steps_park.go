@@ -33,8 +33,8 @@ func (t parkSteps) mustPark(held backend.Lease, valid time.Time, d time.Duration
 	return until
 }
 
-// mustRevoke revokes a parked key. That may free it, so a Revoke that a stall has caused to be sent
-// twice gets ErrLost.
+// mustRevoke revokes a parked key. A stall excuses an error: the client may have repeated its
+// request after the first one had freed the key.
 func (t parkSteps) mustRevoke(held backend.Lease) time.Duration {
 	t.Helper()
 	left, err := t.operator.revoke(held.Token)

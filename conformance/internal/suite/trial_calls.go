@@ -37,7 +37,7 @@ func retryForResult[T any](t *trial, call func() (T, error)) (result T, err erro
 	return result, err
 }
 
-// wantNil ends the case if the call that is described by what has failed.
+// wantNil ends the case if err is not nil. The argument what names the call.
 func (t *trial) wantNil(what string, err error) {
 	t.Helper()
 	if err != nil {
@@ -148,7 +148,7 @@ func (t *trial) mustRelease(b backend.Backend, held backend.Lease) {
 	t.wantNil("Release by the holder", err)
 }
 
-// wantErrLost checks that call returns ErrLost. No stall excuses any other answer.
+// wantErrLost checks that call returns ErrLost. A stall excuses only an unknown outcome.
 func (t *trial) wantErrLost(what string, call func() error) {
 	t.Helper()
 	if err := t.retryUnknown(call); !errors.Is(err, backend.ErrLost) {
@@ -156,7 +156,7 @@ func (t *trial) wantErrLost(what string, call func() error) {
 	}
 }
 
-// proofIfAnswered returns the kind of a failure that only a time-out of the call can excuse.
+// proofIfAnswered returns Proof for a definite answer, and Timing if the call may have timed out.
 func proofIfAnswered(err error) stall.FailureKind {
 	if err == nil || backend.IsDefinite(err) {
 		return stall.Proof
