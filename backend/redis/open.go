@@ -170,7 +170,7 @@ func (b *Backend) checkAtOpen(ctx context.Context) error {
 	b.fitnessChecked.Store(true)
 	// Bypass the quorum's restart guard here. It would write its marker key, and a later DeclareNew
 	// would fail because the server is no longer empty.
-	err := b.checkServers(ctx)
+	err := b.server.WarmPool(ctx, b.checkServers)
 	if err == nil {
 		return nil
 	}

@@ -103,8 +103,10 @@ func TestFirstRenewalTakesOneRequest(t *testing.T) {
 		held := mustAcquire(t, b, newLease("k", 30*time.Second))
 		admin.ConfigResetStat(t.Context())
 		described := make(chan error, 1)
-		p.Delay(150*time.Millisecond, 0)
+		p.Delay(0, 150*time.Millisecond)
+		requests := p.Traffic().Requests
 		go func() { described <- backend.Resolve(b).Describe(t.Context(), held, nightlyHolder) }()
+		eventually(t, "Describe is in flight", func() bool { return p.Traffic().Requests > requests })
 		if err := errors.Join(b.Renew(t.Context(), held), <-described); err != nil {
 			t.Fatal(err)
 		}
