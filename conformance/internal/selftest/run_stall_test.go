@@ -200,6 +200,22 @@ func TestStallExcusesNoTokenBelowItsFloor(t *testing.T) {
 	}
 }
 
+// The store is so slow that the case outlasts a term. A stall then excuses most wrong answers,
+// since a sweep may have removed the record.
+func TestStallExcusesNoStaleSwap(t *testing.T) {
+	h := casHarness("replaces any version")
+	open := h.New
+	h.New = func(t testing.TB) backend.Backend {
+		b := open(t)
+		h.Faults.Slow(t, b, 8*time.Second)
+		return b
+	}
+	r := recordCase(t, withLongStalls(h), "store/many-writes")
+	if !r.failed || !strings.Contains(r.String(), "want cas.ErrConflict") {
+		t.Errorf("a Swap with a stale version has not failed the case\n%s", r)
+	}
+}
+
 // A long stall lets earlier leases expire, so a grant to another owner must not fail the case.
 func TestSecondGrantAfterAStallDoesNotFailTheCase(t *testing.T) {
 	for _, id := range []string{
