@@ -96,9 +96,9 @@ func newServerClient(rawURL string, base TLSSource) (*Client, error) {
 	o.DialerRetries = 1
 	o.ContextTimeoutEnabled = true
 	setDefaultTimeouts(&o.DialTimeout, &o.ReadTimeout)
-	for _, limit := range []*int{&o.PoolSize, &o.MaxActiveConns} {
+	for _, limit := range []*int{&o.PoolSize, &o.MaxActiveConns, &o.MaxIdleConns} {
 		if *limit == 1 {
-			*limit = 2 // a renewal needs a second connection when the first is silent
+			*limit = 2 // a renewal needs a second connection when the first is busy or silent
 		}
 	}
 	// Use one pool for single commands and pipelines, so that they can reuse each other's
