@@ -443,3 +443,23 @@ func firstCallErrors(t *testing.T, c goredis.UniversalClient) map[string]error {
 	_, errs["NewTokens"] = tokens.Next(t.Context(), "k", 0)
 	return errs
 }
+
+// Open makes two connections at once, and either may get the server's last free place.
+func TestOpenChecksAServerWithRoomForOneClient(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		ctx, admin := t.Context(), s.Client()
+		demote(t, admin)
+		if err := admin.ConfigSet(ctx, "maxclients", "2").Err(); err != nil {
+			t.Fatal(err)
+		}
+		for range 20 {
+			if err := admin.ClientKillByFilter(ctx, "type", "normal").Err(); err != nil {
+				t.Fatal(err)
+			}
+			_, err := openForSlowMachine(t, quietLongTTLOptions(), "redis://"+s.Addr)
+			if err == nil || !strings.Contains(err.Error(), "is a replica") {
+				t.Fatalf("got %v, want the error for a replica", err)
+			}
+		}
+	})
+}

@@ -14,20 +14,25 @@ func (c *Client) WarmPool(ctx context.Context, check func(context.Context) error
 	}
 	checked := make(chan struct{})
 	warmed := make(chan struct{})
+	var warmErr error
 	c.GoUntilClosed(ctx, func(ctx context.Context) {
 		defer close(warmed)
 		reserved := c.single.Conn()
 		defer reserved.Close() // returns the connection to the pool
 		// Any command would do, but every user of Open has the right to INFO.
-		err := reserved.Info(ctx, "server").Err()
+		warmErr = reserved.Info(ctx, "server").Err()
 		<-checked
 		// If check was quick, the reserved connection is the one that check has opened.
-		if err == nil && c.OpenConns() == 1 {
+		if warmErr == nil && c.OpenConns() == 1 {
 			_ = c.single.Info(ctx, "server").Err()
 		}
 	})
 	err := check(ctx)
 	close(checked)
-	_ = WaitFor(ctx, warmed)
+	connected := WaitFor(ctx, warmed) == nil && warmErr == nil
+	if connected && IsTemporary(err) {
+		// The server may have had room for only the reserved connection, which is free now.
+		return check(ctx)
+	}
 	return err
 }
