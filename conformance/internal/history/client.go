@@ -21,21 +21,21 @@ func (r *Client) Unwrap() backend.Backend { return r.Backend }
 func (r *Client) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	c := r.h.Begin(r.name, "acquire", want)
 	got, err := r.Backend.Acquire(ctx, want)
-	r.h.End(c, got, err)
+	r.h.End(ctx, c, got, err)
 	return got, err
 }
 
 func (r *Client) Renew(ctx context.Context, held backend.Lease) error {
 	c := r.h.Begin(r.name, "renew", held)
 	err := r.Backend.Renew(ctx, held)
-	r.h.End(c, backend.Lease{}, err)
+	r.h.End(ctx, c, backend.Lease{}, err)
 	return err
 }
 
 func (r *Client) Release(ctx context.Context, held backend.Lease) error {
 	c := r.h.Begin(r.name, "release", held)
 	err := r.Backend.Release(ctx, held)
-	r.h.End(c, backend.Lease{}, err)
+	r.h.End(ctx, c, backend.Lease{}, err)
 	return err
 }
 
@@ -51,7 +51,7 @@ type recordedWaiter struct {
 func (r recordedWaiter) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	c := r.h.Begin(r.name, "wait", want)
 	got, err := r.waiter.Wait(ctx, want)
-	r.h.End(c, got, err)
+	r.h.End(ctx, c, got, err)
 	if err == nil && got.TTL > 0 && got.Start.IsZero() {
 		got.Start = want.Start // a grant may omit Start; a session then uses want's
 	}

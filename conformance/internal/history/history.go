@@ -35,6 +35,7 @@ type Call struct {
 	err        error
 	began      int
 	ended      int  // zero: it has not returned
+	cancelled  bool // its context had ended, or was about to, when it returned
 	endsHolds  bool // the fault may end the holds of its key early
 }
 
@@ -58,10 +59,12 @@ func (h *History) Begin(client, verb string, asked backend.Lease) *Call {
 	return c
 }
 
-// End records the answer to a call.
-func (h *History) End(c *Call, got backend.Lease, err error) {
+// End records the answer to a call that was made with ctx.
+func (h *History) End(ctx context.Context, c *Call, got backend.Lease, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	deadline, limited := ctx.Deadline() // a server may enforce it a little before ctx does
+	c.cancelled = ctx.Err() != nil || limited && time.Until(deadline) < time.Second
 	c.got = got
 	c.err = err
 	c.ended = h.addEvent()
@@ -74,7 +77,7 @@ func (h *History) End(c *Call, got backend.Lease, err error) {
 // appears in the history of every key. owner is empty unless the entry concerns one lease.
 func (h *History) Fault(what, key, owner string) {
 	c := h.Begin(what, "fault", backend.Lease{Key: key, Owner: owner})
-	h.End(c, backend.Lease{}, nil)
+	h.End(context.Background(), c, backend.Lease{}, nil)
 }
 
 // EndHolds records an action that may end a valid hold early, such as a Transfer.
@@ -134,16 +137,13 @@ func (h *History) LockError() error {
 			break
 		}
 		failed := c.isAcquireOrWait() && c.err != nil && c.isOutcomeUnknown()
-		expected := slices.ContainsFunc(expectedErrors, func(e error) bool { return errors.Is(c.err, e) })
-		if failed && !expected && h.timeOf(c.ended).Before(c.asked.Until()) {
+		expected := errors.Is(c.err, backend.ErrUnavailable) || errors.Is(c.err, errors.ErrUnsupported)
+		if failed && !expected && !c.cancelled && h.timeOf(c.ended).Before(c.asked.Until()) {
 			return c.err
 		}
 	}
 	return nil
 }
-
-// expectedErrors are an outage, a declined batch, and the suite's own cancellations.
-var expectedErrors = []error{backend.ErrUnavailable, errors.ErrUnsupported, context.Canceled, context.DeadlineExceeded}
 
 // isAcquireOrWait reports whether the call may end in a grant.
 func (c *Call) isAcquireOrWait() bool { return c.verb == "acquire" || c.verb == "wait" }
@@ -167,14 +167,11 @@ func (c *Call) isInvalid() bool { return errors.As(c.err, new(*backend.InvalidEr
 // requestText describes the request for a timeline or a picture.
 func (c *Call) requestText() string {
 	s := c.verb
-	switch {
-	case c.isAcquireOrWait():
+	if c.isAcquireOrWait() || c.verb == "renew" {
 		s += " for " + c.asked.TTL.String()
-		if c.asked.Token > 0 {
-			s += fmt.Sprintf(", from %d", c.asked.Token)
-		}
-	case c.verb == "renew":
-		s += " for " + c.asked.TTL.String()
+	}
+	if c.isAcquireOrWait() && c.asked.Token > 0 {
+		s += fmt.Sprintf(", from %d", c.asked.Token)
 	}
 	return s
 }

@@ -30,7 +30,7 @@ func TestGrantAfterALapseBeginsANewHold(t *testing.T) {
 					got := c.asked
 					got.Token = token
 					time.Sleep(took)
-					h.End(c, got, nil)
+					h.End(t.Context(), c, got, nil)
 					time.Sleep(time.Second)
 				}
 				grant("a", 1, 0)
@@ -47,10 +47,10 @@ func TestGrantAfterALapseBeginsANewHold(t *testing.T) {
 func TestLongTimelineShowsARefusalForEachTerm(t *testing.T) {
 	var h History
 	holder := backend.Lease{Key: "k", Owner: "holder", TTL: time.Minute}
-	h.End(h.Begin("client", "acquire", holder), holder, nil)
+	h.End(t.Context(), h.Begin("client", "acquire", holder), holder, nil)
 	for i := range 2 * maxCallsShown {
 		want := backend.Lease{Key: "k", Owner: fmt.Sprint(i), TTL: time.Duration(1+i/maxCallsShown) * time.Second}
-		h.End(h.Begin("peer", "acquire", want), backend.Lease{}, backend.ErrHeld)
+		h.End(t.Context(), h.Begin("peer", "acquire", want), backend.Lease{}, backend.ErrHeld)
 	}
 	text := h.Of("k").Timeline(nil)
 	if strings.Count(text, "acquire for 1s") != 1 || strings.Count(text, "acquire for 2s") != 1 {

@@ -3,6 +3,7 @@ package selftest_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/distmutex/distmutex/backend"
@@ -33,12 +34,13 @@ func exceedsFloors(f *faultyBackend) {
 
 func init() {
 	guestHarnesses["raw error"] = faultyHarness(failsFirstRefusal(errors.New("duplicate key")))
+	guestHarnesses["own time-out"] = faultyHarness(failsFirstRefusal(fmt.Errorf("duplicate key: %w", context.DeadlineExceeded)))
 	guestHarnesses["marked error"] = faultyHarness(failsFirstRefusal(backend.Unavailable(errors.New("duplicate key"))))
 	guestHarnesses["exceeds floors"] = faultyHarness(exceedsFloors)
 }
 
 func TestReportWarnsOfAnErrorThatWouldEndALock(t *testing.T) {
-	for name, want := range map[string]bool{"raw error": true, "marked error": false} {
+	for name, want := range map[string]bool{"raw error": true, "own time-out": true, "marked error": false} {
 		out, passed := runCasesInChild(t, "/^exclusion$/^one-holder$", name)
 		for _, words := range []string{"with 1 WARNING", "duplicate key"} {
 			if !passed || containsWords(reportText(out), words) != want {

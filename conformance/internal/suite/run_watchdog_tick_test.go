@@ -16,7 +16,7 @@ func TestWatchdogTellsASlowCaseFromOneThatHangs(t *testing.T) {
 		for range 2 * limit {
 			call := running.history.Begin("client", "release", backend.Lease{})
 			w.tick()
-			running.history.End(call, backend.Lease{}, nil)
+			running.history.End(t.Context(), call, backend.Lease{}, nil)
 		}
 	}
 

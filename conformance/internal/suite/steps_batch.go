@@ -45,9 +45,9 @@ func (t batchSteps) send(ctx context.Context, wants []backend.Lease) ([]backend.
 	}
 	for i, c := range calls {
 		if err != nil {
-			t.history.End(c, backend.Lease{}, err)
+			t.history.End(ctx, c, backend.Lease{}, err)
 		} else {
-			t.history.End(c, results[i].Lease, results[i].Err)
+			t.history.End(ctx, c, results[i].Lease, results[i].Err)
 		}
 	}
 	return results, err
