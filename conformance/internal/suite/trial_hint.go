@@ -39,7 +39,7 @@ var hints = map[string]hint{
 		"backend.ReleaseAnswer(held, taken), where taken says that another owner has the key"},
 
 	"expiry/calls":     {`Then (a third|Inspect|the rival's)`, "compare the owner and write in one atomic step: a script, one statement or a conditional write"},
-	"expiry/retaken":   {`^a key whose earlier`, "if something removes expired leases, it has to check the expiry again in the step in which it removes one"},
+	"expiry/retaken":   {`^a key whose earlier`, "if term/lasts passes: whatever removes expired leases has to check the expiry again in the step in which it removes one"},
 	"churn/cancels":    {`does not work again.*deadline exceeded`, "a call that is cancelled has to give its connection back to the pool, or close it and make room for another"},
 	"cancel/abandoned": {`is still held`, "write a lease and its expiry in one request"},
 	"cancel/race":      {`^the key should be free.*held by another`, "an Acquire that is still on its way must not lock the key after its owner's Release"},
