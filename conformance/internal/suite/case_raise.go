@@ -81,9 +81,7 @@ func raiseForeign(t *trial) {
 	held := t.mustAcquire(t.b, want)
 	other := t.newLease(longTTL)
 	other.Token = held.Token + 1000
-	if got, err := t.tryAcquire(t.peer, other); err == nil {
-		t.Fatalf("a raise by another than the holder: granted with token %d, want ErrHeld", got.Token)
-	}
+	t.wantError("a raise by another than the holder", errorOf(t.tryAcquire(t.peer, other)), backend.ErrHeld)
 	t.wantErrLost("Renew by another than the holder", func() error { return t.peer.Renew(t.ctx, other) })
 	t.wantSameToken(want, held)
 	t.mustRelease(t.b, held)
