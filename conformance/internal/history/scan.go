@@ -85,12 +85,17 @@ type Violation struct {
 	call   *Call // the call with an impossible answer, if any
 }
 
-// Scan looks for overlapping holds and decreasing tokens, and returns nil if there are none. It
-// makes a single pass over the events, so it can handle a long history.
+// Scan looks for overlapping holds and for tokens that are too small, and returns nil if there are
+// none. It tries no orders of the calls, so it can handle a long history.
 func (h *History) Scan(unfenced bool) *Violation {
 	all := h.holds()
 	if v := h.findOverlap(all); v != nil || unfenced {
 		return v
+	}
+	for _, c := range h.calls {
+		if c.granted() && c.got.Token < c.asked.Token {
+			return &Violation{Law: 5, Text: fmt.Sprintf("token %d is below its floor of %d", c.got.Token, c.asked.Token), call: c}
+		}
 	}
 	return findTokenViolation(slices.DeleteFunc(all, func(a *hold) bool { return a.shared }))
 }
@@ -112,8 +117,7 @@ func (h *History) findOverlap(all []*hold) *Violation {
 	return nil
 }
 
-// beforeEnd reports whether an event came before the end of a hold: before its Release
-// began, and within its validity.
+// beforeEnd reports whether an event came within a hold's validity, and before its Release began.
 func (h *History) beforeEnd(event int, a *hold) bool {
 	return h.timeOf(event).Before(a.until) && (a.releaseEvent == 0 || event < a.releaseEvent)
 }

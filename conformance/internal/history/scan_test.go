@@ -44,6 +44,19 @@ func TestGrantAfterALapseBeginsANewHold(t *testing.T) {
 	}
 }
 
+func TestScanFindsATokenBelowItsFloor(t *testing.T) {
+	for token, broken := range map[backend.Token]bool{3: true, 4: false, 5: false} {
+		var h History
+		c := h.Begin("client", "acquire", backend.Lease{Key: "k", Owner: "a", TTL: time.Minute, Token: 4})
+		got := c.asked
+		got.Token = token
+		h.End(t.Context(), c, got, nil)
+		if v := h.Scan(false); (v != nil) != broken {
+			t.Errorf("token %d for a floor of 4: got the violation %+v; want one: %t", token, v, broken)
+		}
+	}
+}
+
 func TestLongTimelineShowsARefusalForEachTerm(t *testing.T) {
 	var h History
 	holder := backend.Lease{Key: "k", Owner: "holder", TTL: time.Minute}

@@ -41,8 +41,7 @@ func historyLong(t *trial) {
 	if t.h.Around == nil {
 		rounds = 9 // each takes real time
 	}
-	runRandomClients(t, 0, 8, randomClient{rounds: rounds, term: longTTL})
-	judgeHistory(t)
+	runRandomClients(t, 0, 8, randomClient{rounds: rounds, term: longTTL}) // conclude judges the history
 }
 
 // wantLinearizable checks that some serial order of a short history's calls explains all answers.

@@ -147,7 +147,7 @@ func (t *trial) runAndCleanUp() {
 	wg.Wait()
 }
 
-// conclude stops faults and waiters. After an excused failure, it still checks the call history.
+// conclude stops faults and waiters, and checks the call history, unless a basic case has passed.
 func (t *trial) conclude() {
 	for _, end := range slices.Backward(t.atEnd) {
 		end()
@@ -157,7 +157,8 @@ func (t *trial) conclude() {
 	if err := t.history.LockError(); err != nil && t.needs&(needAnyFault|exhaustsTokens) == 0 {
 		t.seen.LockError = strings.ReplaceAll(err.Error(), t.key, "…")
 	}
-	if t.hasExcuse() && !t.out.failed() {
+	passedBasicCase := slices.Contains(basicCaseIDs, t.id) && !t.hasExcuse()
+	if !passedBasicCase && !t.out.failed() {
 		judgeHistory(t)
 	}
 }

@@ -21,14 +21,11 @@ func (t *trial) wantSameToken(want, held backend.Lease) {
 }
 
 // acquireAtLeast acquires with the given floor, which must be above all earlier tokens. It records
-// in t.seen if the granted token exceeds the floor.
+// in t.seen if the granted token exceeds the floor. judgeHistory finds a token below the floor.
 func (t *trial) acquireAtLeast(want backend.Lease, floor backend.Token) backend.Lease {
 	t.Helper()
 	want.Token = floor
 	got := t.mustAcquire(t.b, want)
-	if got.Token < floor {
-		t.provenFatalf("token %d for a floor of %d, want at least the floor", got.Token, floor)
-	}
 	t.seen.ExceedsFloor = t.seen.ExceedsFloor || got.Token > floor
 	return got
 }

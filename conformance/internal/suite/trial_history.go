@@ -6,7 +6,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// judgeHistory fails the case if the recorded calls show two holders or a decreasing token.
+// judgeHistory fails the case if the recorded calls show two holders or too small a token.
 func judgeHistory(t *trial) {
 	t.Helper()
 	if v := t.history.Of(t.key).Scan(t.unfenced); v != nil {
