@@ -54,6 +54,14 @@ var waitFaults = []plantedFault{
 			return acquire(ctx, want)
 		}
 	}},
+	{fault: "a waiter that ignores renewals", id: "wait/expiry", plant: func(f *faultyBackend) {
+		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			holder := f.latestGrant(want.Key)
+			time.Sleep(time.Until(holder.Start.Add(holder.TTL)))
+			_ = f.Backend.Release(ctx, holder)
+			return f.Backend.Acquire(ctx, want)
+		}
+	}},
 	{fault: "a hand-over without a token of its own", id: "wait/grant", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

@@ -14,7 +14,7 @@ var waitChecks = []check{
 	{"wait/own", lawRepetition, "Wait by the holder, as after a lost reply, does not wait, and the hold keeps its token.", needWaiter, waitOwn},
 	{"wait/release", lawWaking, "A waiter gets the key when it is released, by whichever client it waits.", needWaiter, waitRelease},
 	{"wait/woken", lawWaking, "A Release wakes the waiters: a Waiter need not poll.", needWaiter | mayUseCutOff, waitWoken},
-	{"wait/expiry", lawWaking, "A waiter gets the key when the holder's lease runs out.", needWaiter | needExpiry, waitExpiry},
+	{"wait/expiry", lawWaking, "A waiter gets the key when the holder's lease runs out, and not before.", needWaiter | needExpiry, waitExpiry},
 	{"wait/grant", lawWaking, "What a waiter gets is a hold like any other: its own, exclusive, renewable, with a larger token.", needWaiter, waitGrant},
 	{"wait/floor", lawTokens, "What a waiter gets is at least the floor it asked for.", needWaiter | needTokens, waitFloor},
 	{"wait/term", lawValidity, "The term of what a waiter gets lasts to the end of its validity, and ends.", needWaiter | needExpiry, waitTerm},
@@ -57,8 +57,13 @@ func waitRelease(t *trial) {
 }
 
 func waitExpiry(t *trial) {
-	t.terms.withShortLease(func(_ backend.Lease, term time.Duration) {
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		w := t.waiters.enqueue(t.peer, longTTL, 0)
+		for range 3 { // the history shows if the waiter ignores a renewal that has succeeded
+			sleepUntil(held.Start.Add(term / 2))
+			held.Start = time.Now()
+			_ = t.b.Renew(t.ctx, held)
+		}
 		t.mustRelease(t.peer, t.waiters.wantServed(w, term+t.allowedLate+wakeUpTimeout))
 	})
 }
