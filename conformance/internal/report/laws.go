@@ -41,7 +41,7 @@ var laws = [...]law{
 	{name: "no orphans", text: "A key that nobody holds is free by the end of its term.", feature: ExpiryFeature},
 	{name: "sick minority", text: "A minority of nodes, however sick, changes nothing."},
 	{name: "errors", text: "Held, lost, unreachable, cancelled and invalid differ."},
-	{name: "waking", text: "Every waiter gets its turn, and a wake-up is only a hint.", feature: WaiterFeature, blindSpot: "a waiter that hangs if the network loses its wake-up"},
+	{name: "waking", text: "A waiter gets the key after a Release or an expiry.", feature: WaiterFeature, blindSpot: "a waiter that hangs if the network loses its wake-up"},
 	{name: "endings", text: "What a client starts ends with the client."},
 	{name: "input", text: "Good input is taken as it is, and bad input is refused.", blindSpot: "bad input that only the store refuses"},
 	{name: "sharing", text: "Readers share a key, and keep no writer out for ever.", feature: ReadersFeature},
