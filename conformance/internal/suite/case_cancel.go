@@ -118,12 +118,12 @@ func cancelAcquireAt(t *trial, want backend.Lease, at time.Time) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	t.background.Go(func() {
 		defer cancel()
-		if t.virtual || time.Until(at) > time.Millisecond {
-			sleepUntil(at)
-		}
-		for time.Now().Before(at) { // spin: a real timer is too coarse for a store on this machine
+		// Spin first, since a timer is too coarse for a store on this machine. The count ends the
+		// loop after a few milliseconds, also if the clock is simulated and stands still.
+		for spins := 0; spins < 20_000 && time.Now().Before(at); spins++ {
 			runtime.Gosched()
 		}
+		sleepUntil(at)
 	})
 	_, _ = t.b.Acquire(ctx, want)
 }
