@@ -88,7 +88,7 @@ func TestCorrectBackendsPassWhereverTheMachineStalls(t *testing.T) {
 				effort.Long(t, "stalls on package cas")
 			}
 			for _, id := range casesToStall() {
-				for range effort.Rounds(10) {
+				for range stallRounds(id) {
 					// Make the harness in the bubble, since a store reads the clock when it is made.
 					r := recordRun(t, func(t testing.TB) { suite.Check(t, withLongStalls(newHarness()), id) })
 					if r.failed {
@@ -105,6 +105,18 @@ func casesToStall() []string {
 	if effort.IsLong() {
 		return slices.AppendSeq(suite.IDs(), maps.Keys(suite.StoreRules()))
 	}
+	return slices.DeleteFunc(suite.IDs(), isLargeLoad)
+}
+
+// stallRounds returns how often to run a case. A large load takes up to half a minute under -race.
+func stallRounds(id string) int {
+	if isLargeLoad(id) {
+		return 1
+	}
+	return effort.Rounds(10)
+}
+
+func isLargeLoad(id string) bool {
 	loads := append(suite.AllowanceIDs(), "expiry/calls", "expiry/retaken", "history/long", "size/waits")
-	return slices.DeleteFunc(suite.IDs(), func(id string) bool { return slices.Contains(loads, id) })
+	return slices.Contains(loads, id)
 }
