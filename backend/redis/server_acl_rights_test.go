@@ -219,17 +219,22 @@ func checkNativeRelease(t *testing.T, s []*redistest.Server, as func(*goredis.Op
 }
 
 // checkNothingWatched checks that a failed renewal leaves no key watched on its connection.
-// Otherwise the next transaction on that connection would fail needlessly, and have to be repeated.
+// Otherwise go-redis closes the connection. In its version 9.23, the next transaction on that
+// connection fails instead, and has to be repeated.
 func checkNothingWatched(t *testing.T, s *redistest.Server, as func(*goredis.Options)) error {
 	o := optionsOf(s, as)
 	o.PoolSize = 1
-	b, admin, ctx := newBackendWithOptions(t, goredis.NewClient(o), &redis.Options{Plain: true, Logger: slog.New(slog.DiscardHandler)}), s.Client(), t.Context()
+	c := goredis.NewClient(o)
+	b, admin, ctx := newBackendWithOptions(t, c, &redis.Options{Plain: true, Logger: slog.New(slog.DiscardHandler)}), s.Client(), t.Context()
 	held, err := b.Acquire(ctx, newLease("mine", 20*time.Second))
 	if err != nil {
 		return err
 	}
 	if err := b.Renew(ctx, newLease("changed", time.Second)); !errors.Is(err, backend.ErrLost) {
 		return err
+	}
+	if c.PoolStats().StaleConns > 0 {
+		return fmt.Errorf("%w: a connection was closed", errExtraCost)
 	}
 	admin.Set(ctx, "changed", "by another", time.Second)
 	admin.ConfigResetStat(ctx)
