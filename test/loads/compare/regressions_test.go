@@ -8,7 +8,7 @@ import (
 // acceptedAgainstCommit is the release against which acceptedRegressions are allowed. They no
 // longer apply after the next release, since that release's own figures already include the
 // regressions.
-const acceptedAgainstCommit = "f4833718"
+const acceptedAgainstCommit = "8a9b12c8"
 
 // acceptedRegression is a figure that we have chosen to make worse.
 type acceptedRegression struct {
