@@ -11,7 +11,6 @@
 //	go run ./test/faults/chaos -nodes 1,sentinels,cluster
 //	go run ./test/faults/chaos -nodes 1 -client quarantine
 //	go run ./test/faults/chaos -client redlock,redsync -mode beyond
-//	go run ./test/faults/chaos -load 10000 -for 10m
 //
 // It needs Linux, gcc, and servers as internal/testing/redistest finds them. It exits
 // with status 1 if distmutex broke a guarantee, and writes timelines of the
@@ -51,7 +50,6 @@ func main() {
 type commandLine struct {
 	config
 	flavours, nodes, implementations, modes, only string
-	load                                          int
 }
 
 func parseFlags() *commandLine {
@@ -69,9 +67,8 @@ func parseFlags() *commandLine {
 	flag.IntVar(&c.Workers, "workers", 6, "workers in each client process")
 	flag.IntVar(&c.Keys, "keys", 24, "locks that all contend for")
 	flag.IntVar(&c.Long, "long", 5, "how many of a hundred holds last for most of a term, or several")
-	flag.DurationVar(&c.TTL, "ttl", time.Second, "term of a lease; with -load, a tenth of it")
+	flag.DurationVar(&c.TTL, "ttl", time.Second, "term of a lease")
 	flag.StringVar(&c.Dir, "out", filepath.Join(os.TempDir(), "distmutex-chaos"), "`folder` for histories, results and pictures")
-	flag.IntVar(&r.load, "load", 0, "instead of all that: so many holds, renewed on the nodes while one after the other is killed")
 	flag.Parse()
 	return r
 }
@@ -96,24 +93,11 @@ func (r *commandLine) run(all *commandTB) {
 			r.runFlavour(all)
 		}
 	}
-	if r.load == 0 {
-		printTable(os.Stdout, all.results)
-	}
+	printTable(os.Stdout, all.results)
 }
 
-// runFlavour runs all implementations and modes on one flavour, or the load test.
+// runFlavour runs all implementations and modes on one flavour.
 func (r *commandLine) runFlavour(all *commandTB) {
-	if r.load > 0 && r.Topology != independent {
-		all.Errorf("-load needs a number of servers, not %s", r.Topology)
-		return
-	}
-	if r.load > 0 {
-		c := r.config
-		// Use a longer TTL. With the flag's default value, this gives a session's default TTL.
-		c.TTL *= 10
-		all.runSubtest(func(tb *commandTB) { runLoad(tb, c, r.load) })
-		return
-	}
 	for mode := range strings.SplitSeq(r.modes, ",") {
 		if mode == modeBeyondGuarantees && r.Topology != independent {
 			all.Logf("not checked: -nodes %s has no faults of mode %s", r.Topology, modeBeyondGuarantees)
