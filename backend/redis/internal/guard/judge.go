@@ -17,9 +17,9 @@ const (
 	// this much earlier than the time at which a client last saw the old marker.
 	maxMarkerWriteDelay = time.Second
 
-	// maxMarkerAge is the age given to the marker of a server that has never lost locks. It exceeds
+	// neverLostAge is the age given to the marker of a server that has never lost locks. It exceeds
 	// the term of any lock.
-	maxMarkerAge = 1000 * backend.MaxTTL
+	neverLostAge = 1000 * backend.MaxTTL
 )
 
 // Quarantine returns how long a quorum ignores a server that may have lost locks. That is long
@@ -116,7 +116,7 @@ func (s snapshot) hasLongUptime(maxTTL time.Duration) bool {
 // age returns the marker's age by whichever clock gives the smaller result.
 func (s snapshot) age(m marker) time.Duration {
 	if m.serverTime.IsZero() {
-		return maxMarkerAge
+		return neverLostAge
 	}
 	return max(0, min(s.serverTime.Sub(m.serverTime), s.localTime.Round(0).Sub(m.clientTime)))
 }
