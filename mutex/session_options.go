@@ -91,13 +91,9 @@ type Options struct {
 	// stays in the process, where renewals can overtake it. By default the limit is at least 128,
 	// grows with the store's throughput, and falls only while renewals come late. That does not
 	// protect a session from the requests of other processes. If they can overload a small store,
-	// fix the limit in each process at
-	//
-	//	the store's requests a second × the shortest TTL in seconds ÷ (20 × the number of processes)
-	//
-	// and at least 1. A limit of n is enough to renew 3n locks with that TTL; doc/limits.md has all
-	// conditions of the rule. A negative value means no limit. That suits a slow or distant store
-	// with capacity to spare, but holders then lose locks in an overload.
+	// set the limit in each process by the rule under "Calls in flight" in doc/limits.md. A
+	// negative value means no limit. That suits a slow or distant store with capacity to spare, but
+	// holders then lose locks in an overload.
 	//
 	// At the limit, a new Lock waits as it does for an unavailable server, or fails with
 	// ErrBacklog. A renewal waits only if other renewals fill the limit. The releases of calls that
