@@ -28,20 +28,23 @@ type queueRig struct {
 
 // withQueueRig runs a test with three clients of five servers.
 func withQueueRig(t *testing.T, test func(c *queueRig)) {
-	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
-		if servers[0].Flavour == redistest.Miniredis {
-			t.Skip("not checked: miniredis does not say who it is, so nothing is guarded and nobody is in a queue")
-		}
-		c := &queueRig{t: t, servers: servers}
-		for range 3 {
-			c.clients = append(c.clients, newDeclaredQuorum(t, redistest.Addrs(servers)))
-		}
-		// Let each client learn the servers' clocks from a first reply.
-		for _, q := range c.clients {
-			c.release(q, mustAcquire(t, q, newLease("first", queueTestTTL)))
-		}
-		test(c)
-	})
+	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) { test(newQueueRig(t, servers)) })
+}
+
+// newQueueRig returns a rig with three clients of the servers.
+func newQueueRig(t *testing.T, servers []*redistest.Server) *queueRig {
+	if servers[0].Flavour == redistest.Miniredis {
+		t.Skip("not checked: miniredis does not say who it is, so nothing is guarded and nobody is in a queue")
+	}
+	c := &queueRig{t: t, servers: servers}
+	for range 3 {
+		c.clients = append(c.clients, newDeclaredQuorum(t, redistest.Addrs(servers)))
+	}
+	// Let each client learn the servers' clocks from a first reply.
+	for _, q := range c.clients {
+		c.release(q, mustAcquire(t, q, newLease("first", queueTestTTL)))
+	}
+	return c
 }
 
 // withLongTurns returns a new client whose releases reserve the lock for the next waiter for an
@@ -337,7 +340,18 @@ func TestWaiterThatGivesUpLeavesTheTicketQueue(t *testing.T) {
 // A ticket's timestamp follows the clocks of a majority of the nodes, not the client's clock. The
 // waiter keeps that ticket.
 func TestTicketsUseTheClocksOfTheNodes(t *testing.T) {
-	withQueueRig(t, func(c *queueRig) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		const ahead = time.Hour
+		servers := redistest.StartClocked(t, f, quorumSize)
+		for _, s := range servers {
+			if err := s.FixedClock(); err != nil {
+				t.Skip("not checked: ", err)
+			}
+			s.SetClock(ahead)
+		}
+		firstRequest := time.Now()
+		c := newQueueRig(t, servers)
 		holder := c.holdEverywhere()
 		ctx, cancel := context.WithCancel(c.t.Context())
 		defer cancel()
@@ -350,6 +364,10 @@ func TestTicketsUseTheClocksOfTheNodes(t *testing.T) {
 		c.awaitExists(redis.TicketQueueKey("k"), 1)
 		cancel()
 		<-waited
+
+		// A client reads a node's clock from a reply, and can be wrong by half of that round trip.
+		margin := time.Since(firstRequest) / 2
+		earliest, latest := began.Add(ahead-margin), time.Now().Add(ahead+margin)
 		for _, s := range c.servers {
 			all := s.Client().ZRangeWithScores(c.t.Context(), redis.TicketQueueKey("k"), 0, -1).Val()
 			if len(all) != 1 {
@@ -359,8 +377,8 @@ func TestTicketsUseTheClocksOfTheNodes(t *testing.T) {
 			if !strings.HasPrefix(ticket, fmt.Sprintf("%.0f-", all[0].Score)) || strings.Contains(ticket, want.Owner) {
 				c.t.Errorf("ticket %q has the score %v", ticket, all[0].Score)
 			}
-			if came := time.UnixMicro(int64(all[0].Score)); came.Before(began.Truncate(time.Millisecond)) || came.After(time.Now()) {
-				c.t.Errorf("it came at %v, want between %v and now", came, began)
+			if came := time.UnixMicro(int64(all[0].Score)); came.Before(earliest) || came.After(latest) {
+				c.t.Errorf("it came at %v, want between %v and %v", came, earliest, latest)
 			}
 		}
 		if err := c.clients[1].Release(c.t.Context(), want); err != nil {
