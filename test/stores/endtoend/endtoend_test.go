@@ -2,6 +2,7 @@
 package endtoend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,8 +22,7 @@ import (
 )
 
 // serverTimeout is how long a server may take to answer. It is far above the few seconds that a
-// healthy server may need on a busy machine, so a call that waits for a frozen server is easy to
-// recognize.
+// healthy server may need on a busy machine.
 const serverTimeout = 20 * time.Second
 
 // openBackend creates the clients and the backend of one process. Except for the timeouts, the
@@ -34,10 +34,10 @@ func openBackend(t testing.TB, servers []*redistest.Server) backend.Backend {
 
 func openBackendWith(t testing.TB, servers []*redistest.Server, o redis.Options) backend.Backend {
 	t.Helper()
-	o.Quorum.NodeTimeout, o.MaxTTL = serverTimeout, longTTL
+	o.Quorum.NodeTimeout, o.MaxTTL = cmp.Or(o.Quorum.NodeTimeout, serverTimeout), longTTL
 	var clients []goredis.UniversalClient
 	for _, s := range servers {
-		c := goredis.NewClient(&goredis.Options{Addr: s.Addr, ReadTimeout: serverTimeout})
+		c := goredis.NewClient(&goredis.Options{Addr: s.Addr, ReadTimeout: o.Quorum.NodeTimeout})
 		t.Cleanup(func() { c.Close() })
 		clients = append(clients, c)
 	}
@@ -151,22 +151,21 @@ func TestHoldSurvivesACrashingOrFrozenNode(t *testing.T) {
 	})
 }
 
-// Lock and Unlock must not wait for frozen nodes while those nodes are a minority.
+// Lock and Unlock must not wait for frozen nodes while those nodes are a minority. No request times
+// out here, so a call that waited for a frozen node would fail at the end of its Patience or lease.
 func TestFrozenMinorityIsNotWaitedFor(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		t.Parallel()
 		servers := redistest.Start(t, f, 5)
-		m := newSession(t, openBackend(t, servers), nil).Mutex("cycle")
-		healthy := timeCycles(t, m, 200)
-		for i, s := range servers[1:3] {
+		var o redis.Options
+		o.Quorum.NodeTimeout = time.Hour
+		m := newSession(t, openBackendWith(t, servers, o), nil).Mutex("cycle")
+		timeCycles(t, m, 200)
+		for _, s := range servers[1:3] {
 			s.Freeze()
-			sick := timeCycles(t, m, 600)
-			t.Logf("healthy: median %v, 99%% %v; %d frozen: median %v, 99%% %v, longest %v", healthy[100], healthy[198], i+1, sick[300], sick[594], sick[599])
-			if sick[599] > serverTimeout/2 {
-				t.Errorf("%d frozen: a cycle took %v: it waited for a frozen node", i+1, sick[599])
-			}
+			timeCycles(t, m, 600)
 		}
 		for _, s := range servers[1:3] {
 			s.Thaw()
