@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -28,23 +29,16 @@ func TestGroupsAndSemaphoresLimitConcurrencyOnServers(t *testing.T) {
 				accounts.limit, slots.limit = 1, 3
 				var wg sync.WaitGroup
 				for i, keys := range [][]string{{"ann", "bob"}, {"bob", "ann"}, {"ann", "bob"}, {"bob", "ann"}} {
-					s, err := mutex.NewSession(openBackend(t, servers), nil)
-					if err != nil {
-						t.Fatal(err)
-					}
+					s := newSession(t, openBackend(t, servers), nil)
 					weight := []int{1, 1, 2, 3}[i]
 					wg.Go(func() {
 						for range 10 {
-							began := time.Now()
-							err := s.All(keys...).Do(t.Context(), func(context.Context, *mutex.Holds) error { return accounts.work(1) })
-							if err != nil && !lostInAStall(err, began) {
-								t.Errorf("accounts: %v", err)
-							}
-							began = time.Now()
-							err = s.Semaphore("pool", 3).Do(t.Context(), weight, func(context.Context) error { return slots.work(weight) })
-							if err != nil && !lostInAStall(err, began) {
-								t.Errorf("weight %d: %v", weight, err)
-							}
+							accounts.mustRun(t, 1, func(work func() error) error {
+								return s.All(keys...).Do(t.Context(), func(context.Context, *mutex.Holds) error { return work() })
+							})
+							slots.mustRun(t, weight, func(work func() error) error {
+								return s.Semaphore("pool", 3).Do(t.Context(), weight, func(context.Context) error { return work() })
+							})
 						}
 					})
 				}
@@ -54,18 +48,35 @@ func TestGroupsAndSemaphoresLimitConcurrencyOnServers(t *testing.T) {
 	})
 }
 
-// lostInAStall reports whether a call lost its lock, and took so long that a stall of the machine
-// explains the loss. A stall of about two seconds suffices whatever the TTL, since that is the
-// first term that a server grants when it passes a lock on to a waiter.
-func lostInAStall(err error, began time.Time) bool {
-	const passedTerm = 2 * time.Second
-	return errors.Is(err, mutex.ErrLost) && time.Since(began) >= passedTerm-backend.Drift(passedTerm)
-}
-
 // concurrencyChecker checks that the total weight of the running jobs stays within a limit.
 type concurrencyChecker struct {
 	current atomic.Int64
 	limit   int64
+}
+
+// mustRun lets do run one job under a lock. The call may fail only if its lease ran out, and it
+// took so long that a stall of the machine explains that. A stall of about two seconds suffices
+// whatever the TTL, since that is the first term that a server grants when it passes a lock on to a
+// waiter.
+func (u *concurrencyChecker) mustRun(t *testing.T, weight int, do func(work func() error) error) {
+	t.Helper()
+	const passedTerm = 2 * time.Second
+	began, worked := time.Now(), false
+	err := do(func() error {
+		err := u.work(weight)
+		worked = err == nil
+		return err
+	})
+	if err == nil {
+		return
+	}
+	// Unlock waits for its answer only until the lease runs out. That error has no public name.
+	expiredInUnlock := worked && strings.Contains(err.Error(), "the outcome is unknown")
+	expired := errors.Is(err, mutex.ErrLost) || expiredInUnlock
+	stalled := time.Since(began) >= passedTerm-backend.Drift(passedTerm)
+	if !expired || !stalled {
+		t.Errorf("a job of weight %d, with a limit of %d: %v", weight, u.limit, err)
+	}
 }
 
 func (u *concurrencyChecker) work(weight int) error {
