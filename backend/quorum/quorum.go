@@ -41,7 +41,7 @@ import (
 
 // Options configures a quorum. A nil pointer and zero fields select the defaults.
 type Options struct {
-	// NodeTimeout is the timeout of one request to one node. While a majority answers, the caller
+	// NodeTimeout is the timeout of one request to one node. While a majority agrees, the caller
 	// does not wait for the other nodes to time out. The default is 1 s.
 	//
 	// A node is set aside once it has been silent for longer than both NodeTimeout/8 and four times
