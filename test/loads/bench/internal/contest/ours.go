@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"time"
 
 	metricnoop "go.opentelemetry.io/otel/metric/noop"
 	tracenoop "go.opentelemetry.io/otel/trace/noop"
@@ -31,6 +32,9 @@ func newDistmutexClient(s *jobSpec, b backend.Backend, clean func()) (*distmutex
 		return nil, err
 	}
 	o := &mutex.Options{TTL: lockTTL, AsyncUnlock: s.Peer == distmutexAsyncPeer}
+	if s.Peer == distmutexLingerPeer {
+		o.Linger = time.Millisecond
+	}
 	m, err := mutex.NewSession(backend.Wrap(b, tel.Middleware), o)
 	if err != nil {
 		return nil, err

@@ -19,12 +19,16 @@ var redisRateRows = []rateRow{
 	{"1 goroutine, over 1 ms", "one-1ms", distmutexPeer},
 	{"64 goroutines, free keys", "free", distmutexPeer},
 	{"the same with `Unsharded`", "free", distmutexUnshardedPeer},
-	{"32 goroutines, one key", "local", distmutexPeer},
-	{"8 processes, one key", "processes", distmutexPeer},
-	{"**sentinels**: 8 processes, one key", "sentinels-processes", distmutexPeer},
-	{"**cluster**: 8 processes, one key", "cluster-processes", distmutexPeer},
 	{"**quorum of three**: 1 goroutine, over 1 ms", "quorum-one-1ms", distmutexPeer},
-	{"8 processes, one key, over 1 ms", "quorum-processes-1ms", distmutexPeer},
+}
+
+// contentionRows has the first row of each group in contentionTable.
+var contentionRows = []rateRow{
+	{"**one server**", "processes", distmutexPeer},
+	{"**sentinels**", "sentinels-processes", distmutexPeer},
+	{"**cluster**", "cluster-processes", distmutexPeer},
+	{"**quorum of three, over 1 ms**", "quorum-processes-1ms", distmutexPeer},
+	{"**one server, 32 goroutines of one process**", "local", distmutexPeer},
 }
 
 // scenariosOf returns each scenario of a table once.
@@ -42,13 +46,54 @@ func scenariosOf(table []rateRow) (names []string) {
 func redisRateTable(a results) string {
 	heads := []string{distmutexPeer, "fastest other library", "ratio", "which library", "redsync's defaults"}
 	text := a.rateTable(heads, redisRateRows, func(l rateRow) []string {
-		fastest := a.fastestLibrary(l.scenario)
+		fastest := a.fastestPeer(l.scenario, isLibrary)
 		return append(a.comparisonCells(l, fastest), peerLabel(fastest), a.median(l.scenario, redsyncPeer, rateColumn).withRange())
 	})
 	if text == "" {
 		return ""
 	}
 	return text + a.describeSetup(scenariosOf(redisRateRows))
+}
+
+// contentionTable returns a table of the rates and the longest waits on one busy key, and says how
+// they were measured. A rate alone would favour a lock that starves its waiters. It returns "" if
+// there are no results.
+func contentionTable(a results) string {
+	var rows strings.Builder
+	for _, l := range contentionRows {
+		if !a.has(l.scenario) {
+			continue
+		}
+		title := l.title
+		for _, peer := range a.contenders(l.scenario) {
+			rate, wait := a.median(l.scenario, peer, rateColumn), a.median(l.scenario, peer, longestWaitColumn)
+			writeRow(&rows, []string{title, peerLabel(peer), rate.withRange(), wait.withRange()})
+			title = ""
+		}
+	}
+	if rows.Len() == 0 {
+		return ""
+	}
+	var header strings.Builder
+	writeRow(&header, []string{"", "lock", rateColumn.heading, longestWaitColumn.heading})
+	return header.String() + "|---|---|--:|--:|\n" + rows.String() + "\n" + a.describeSetup(scenariosOf(contentionRows))
+}
+
+// contenders returns the peers of a group in contentionTable, with ours first. Of a library's
+// tunings it returns only the fastest.
+func (a results) contenders(name string) []string {
+	sc, _ := findScenario(name)
+	var ours, others []string
+	for _, peer := range a.peers(sc) {
+		hasSameLabel := func(other string) bool { return peerLabel(other) == peerLabel(peer) }
+		switch {
+		case !isLibrary(peer):
+			ours = append(ours, peer)
+		case peer == a.fastestPeer(name, hasSameLabel):
+			others = append(others, peer)
+		}
+	}
+	return append(ours, others...)
 }
 
 // comparisonCells returns the cells for our rate, the other peer's rate, and their ratio.
@@ -58,13 +103,12 @@ func (a results) comparisonCells(l rateRow, other string) []string {
 	return []string{ourRate.withRange(), otherRate.withRange(), ourRate.formatRatioTo(otherRate)}
 }
 
-// fastestLibrary returns the library and tuning that completed the most cycles. If a library has
-// failed, it returns that library instead, since a comparison with the next best might flatter
-// distmutex.
-func (a results) fastestLibrary(scenario string) (fastest string) {
+// fastestPeer returns the candidate that completed the most cycles. If a candidate has failed, it
+// returns that candidate instead, since a comparison with the next best might flatter distmutex.
+func (a results) fastestPeer(scenario string, isCandidate func(peer string) bool) (fastest string) {
 	most := 0.0
 	for _, peer := range slices.Sorted(maps.Keys(a[scenario])) {
-		if !isLibrary(peer) {
+		if !isCandidate(peer) {
 			continue
 		}
 		cycles := a.median(scenario, peer, rateColumn)

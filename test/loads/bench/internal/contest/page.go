@@ -21,6 +21,7 @@ func pageSections() []pageSection {
 		{"short holds", namesOf(shortHoldScenarios), func(a results) string { return a.waitTable(shortHoldScenarios) }},
 		{"many keys", namesOf(manyKeyScenarios), func(a results) string { return a.waitTable(manyKeyScenarios) }},
 		{"times", scenariosOf(redisRateRows), redisRateTable},
+		{"contention", scenariosOf(contentionRows), contentionTable},
 		{"own locks", scenariosOf(nativeLockRateRows), nativeLockTable},
 		{"stores", []string{everyStoreScenario}, func(a results) string { return a.tableByPeer(everyStoreScenario, "ms") }},
 	}

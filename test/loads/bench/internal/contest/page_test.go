@@ -108,7 +108,7 @@ func TestSavedResultsRewriteThePage(t *testing.T) {
 }
 
 func TestTableRowsReferToExistingScenariosAndPeers(t *testing.T) {
-	for _, l := range slices.Concat(redisRateRows, nativeLockRateRows) {
+	for _, l := range slices.Concat(redisRateRows, contentionRows, nativeLockRateRows) {
 		if sc, _ := findScenario(l.scenario); !slices.Contains(sc.peers, l.ourPeer) {
 			t.Errorf("no scenario %q measures %s", l.scenario, l.ourPeer)
 		}
@@ -157,6 +157,23 @@ func TestRateTableShowsAFailedTuningInsteadOfTheNextBest(t *testing.T) {
 	a := uniformResults(7)
 	a["free"][redislockPeer+duplexSuffix] = []roundRecord{{Err: "it hung"}}
 	wantContains(t, redisRateTable(a), "| 64 goroutines, free keys | 7 (7–7) | failed | – | redislock/tuned |")
+}
+
+func TestContentionTableShowsTheLongestWaitOfEachLock(t *testing.T) {
+	of := func(rate, longestMillis float64) []roundRecord {
+		return []roundRecord{{Values: map[string]float64{"rate": rate, "longest": 1000 * longestMillis}}}
+	}
+	a := results{
+		"processes": {redsyncPeer: of(50, 500), distmutexPeer: of(20, 9), distmutexLingerPeer: of(400, 150)},
+		"local":     {redsyncPeer + tunedSuffix: of(10, 1), redsyncPeer + duplexSuffix: of(30, 2)},
+	}
+	wantContains(t, contentionTable(a), `
+| **one server** | distmutex | 20 (20–20) | 9 (9–9) |
+|  | distmutex/Linger | 400 (400–400) | 150 (150–150) |
+|  | redsync | 50 (50–50) | 500 (500–500) |
+| **one server, 32 goroutines of one process** | redsync/tuned | 30 (30–30) | 2 (2–2) |
+
+`)
 }
 
 func TestFailedPeerDoesNotStopTheOthers(t *testing.T) {

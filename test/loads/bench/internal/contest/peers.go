@@ -20,6 +20,7 @@ const (
 	distmutexPeer          = "distmutex"
 	distmutexNewPeer       = "distmutex/New" // uses the program's own go-redis client
 	distmutexAsyncPeer     = "distmutex/AsyncUnlock"
+	distmutexLingerPeer    = "distmutex/Linger"
 	distmutexUnshardedPeer = "distmutex/Unsharded"
 	distmutexListenPeer    = "distmutex/Listen" // uses PostgreSQL's LISTEN
 	advisoryPeer           = "advisory lock"
@@ -77,7 +78,7 @@ func openPeer(s *jobSpec) (Client, error) {
 		return newAdvisory(s)
 	case concurrencyPeer:
 		return newConcurrency(s)
-	case distmutexPeer, distmutexListenPeer, distmutexNewPeer, distmutexAsyncPeer, distmutexUnshardedPeer:
+	case distmutexPeer, distmutexListenPeer, distmutexNewPeer, distmutexAsyncPeer, distmutexLingerPeer, distmutexUnshardedPeer:
 		return openDistmutex(s)
 	}
 	return nil, fmt.Errorf("there is no peer %q", s.Peer)

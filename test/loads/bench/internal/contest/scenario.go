@@ -29,7 +29,7 @@ var (
 	// flight.
 	concurrentPeers = append(allTunings(redsyncPeer, redislockPeer), rueidisPeer)
 
-	contendingPeers = append(slices.Clone(libraryPeers), distmutexPeer)
+	contendingPeers = append(slices.Clone(libraryPeers), distmutexPeer, distmutexLingerPeer)
 	quorumPeers     = []string{barePeer, redsyncPeer, redsyncPeer + tunedSuffix, distmutexPeer}
 
 	// valgrindPeers leaves out rueidislock, which did not finish under valgrind.
@@ -88,7 +88,11 @@ func (sc scenario) onQuorum() scenario {
 	sc.name = "quorum-" + sc.name
 	sc.title = "3 nodes, " + sc.title
 	sc.servers = 3
+	lingers := slices.Contains(sc.peers, distmutexLingerPeer)
 	sc.peers = []string{redsyncPeer, redsyncPeer + tunedSuffix, distmutexPeer}
+	if lingers {
+		sc.peers = append(sc.peers, distmutexLingerPeer)
+	}
 	sc.minRoundLength *= 2 // a hand-over takes several round trips
 	return sc.withLink(crossZoneDelay)
 }
@@ -117,7 +121,7 @@ var closedLoopScenarios = []scenario{
 	oneGoroutine, oneGoroutine.withLink(sameZoneDelay), oneGoroutine.withLink(crossZoneDelay),
 	distinctKeys.withLink(sameZoneDelay),
 	freeKeys,
-	{name: "local", title: "32 goroutines, one key, one process", peers: append(slices.Clone(concurrentPeers), distmutexPeer), servers: 1, processes: 1,
+	{name: "local", title: "32 goroutines, one key, one process", peers: append(slices.Clone(concurrentPeers), distmutexPeer), servers: 1, processes: 1, minRoundLength: contendedRoundLength,
 		job: jobSpec{Job: "cycles", Clients: 1, Goroutines: 32}, columns: contendColumns},
 	eightProcesses, eightProcesses.withLink(sameZoneDelay),
 	{name: instructionsScenario, title: "instructions of a free cycle", peers: valgrindPeers,
