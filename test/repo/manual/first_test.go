@@ -75,13 +75,13 @@ func buildFirstForRedis(t *testing.T) (program string) {
 		t.Fatal(err)
 	}
 	readme := readPages(t)["README.md"]
-	open := regexp.MustCompile("`(redis.Open\\(.*)localhost:\\d+\"\\)`").FindStringSubmatch(readme)
+	open := regexp.MustCompile(`// (b, err := redis.Open\(.*)localhost:\d+"\)`).FindStringSubmatch(string(text))
 	locker := regexp.MustCompile("(?s)var mu sync.Locker.*?defer mu.Unlock\\(\\)\n").FindString(readme)
 	if open == nil || locker == "" {
 		t.Fatal("the README does not show the call for Redis, or the Locker")
 	}
 	changed := strings.NewReplacer(
-		"b := memory.New(nil)", "b, err := "+open[1]+`" + os.Args[1]); if err != nil { log.Fatal(err) }`,
+		"b := memory.New(nil)", open[1]+`" + os.Args[1]); if err != nil { log.Fatal(err) }`,
 		`backend/memory"`, `backend/redis"; "os"; "sync"`,
 		"var m mutex.Mutex", locker+"var m mutex.Mutex",
 	).Replace(string(text))

@@ -10,8 +10,10 @@ import (
 
 func main() {
 	ctx := context.Background()
-	b := memory.New(nil)                   // the backend; this one needs no server
-	locks, err := mutex.NewSession(b, nil) // one session for all locks of the process
+	b := memory.New(nil) // needs no server. For Redis, import backend/redis and write:
+	// b, err := redis.Open(ctx, nil, "redis://localhost:6379")
+
+	locks, err := mutex.NewSession(b, nil)
 	if err != nil {
 		log.Fatal(err)
 	}
