@@ -27,6 +27,10 @@ type TryLocker interface {
 // A Locker can't return an error. Misuse panics, as with sync.Mutex: an Unlock without a Lock, a
 // bad key, or a closed session. Lock also panics when ctx ends.
 //
+// A program may close its session and exit while other goroutines still lock. So a Lock or TryLock
+// that finds the session closed blocks for five seconds before it panics, even if ctx ends
+// meanwhile. Session.Close does not wait for it.
+//
 // A fault of the network or of a server causes no panic, and nor does a closed backend. Lock keeps
 // trying until ctx ends, TryLock returns false, and Unlock returns even if the lock was lost or its
 // release is not confirmed. Lock and Unlock report such a fault once in each call: to
@@ -69,9 +73,24 @@ func (l *locker) Lock() {
 			return
 		}
 		if isMisuse(err) || !sleep.For(l.ctx, pace.NextBackOff()) {
+			l.awaitExitIfClosed(err)
 			panic(fmt.Errorf("mutex: Lock of a Locker: %w", err))
 		}
 		tellOnce(err)
+	}
+}
+
+// timeToExit is how long a program has to exit after it has closed its session, before a goroutine
+// that still wants a lock panics.
+const timeToExit = 5 * time.Second
+
+// awaitExitIfClosed delays the panic about err if the session is closed. It also asks the session,
+// since err names only the context if that has ended just after Close.
+func (l *locker) awaitExitIfClosed(err error) {
+	m, leased := l.m.(*Leased)
+	closed := errors.Is(err, ErrClosed) || leased && m.s.closed()
+	if closed && !fail.IsInvalid(err) {
+		time.Sleep(timeToExit)
 	}
 }
 
@@ -130,6 +149,7 @@ func (l *locker) lock(waits acquire.WaitFor, unavailable func(error)) error {
 func (l *locker) TryLock() bool {
 	err := l.lock(acquire.ForNothing, nil)
 	if isMisuse(err) {
+		l.awaitExitIfClosed(err)
 		panic(fmt.Errorf("mutex: TryLock of a Locker: %w", err))
 	}
 	return err == nil

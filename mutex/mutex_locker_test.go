@@ -48,6 +48,64 @@ func TestLockerPanicsOnlyOnMisuse(t *testing.T) {
 	})
 }
 
+func TestLockerOnAClosedSessionGivesTheProgramFiveSecondsToExit(t *testing.T) {
+	type wrapped struct{ mutex.Mutex }
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			if l.Key == "refused" {
+				return backend.Lease{}, errors.New("wrong password")
+			}
+			return n.Inner.Acquire(ctx, l)
+		})
+		other := newSession(t, n.Inner, nil)
+		defer other.Close(t.Context())
+		wantNoErr(t, other.Mutex("held elsewhere").Lock(t.Context()))
+		s := newSession(t, n, &mutex.Options{Report: func(string, error) {}})
+		ctx, cancel := context.WithCancel(t.Context())
+		writer, reader := mutex.Locker(ctx, s.Mutex("held here")), mutex.RWLocker(ctx, s.RWMutex("read"))
+		writer.Lock()
+		reader.RLock()
+
+		var all sync.WaitGroup
+		exitBy := time.Now().Add(time.Second + 5*time.Second)
+		wantPanicAtExit := func(name string, lock func()) {
+			all.Go(func() {
+				if err := recoverError(lock); err == nil || !time.Now().Equal(exitBy) {
+					t.Errorf("%s: got the panic %v at %v, want a panic at %v", name, err, time.Now(), exitBy)
+				}
+			})
+		}
+		for _, key := range []string{"held elsewhere", "held here", "read", "refused"} {
+			wantPanicAtExit(key, mutex.Locker(ctx, s.Mutex(key)).Lock)
+		}
+		time.Sleep(time.Second)
+
+		closedAt := time.Now()
+		wantNoErr(t, s.Close(t.Context()))
+		cancel()
+		wantPanicAtExit("Lock", mutex.Locker(ctx, s.Mutex("free")).Lock)
+		wantPanicAtExit("Lock of another Mutex", mutex.Locker(ctx, wrapped{s.Mutex("free")}).Lock)
+		wantPanicAtExit("TryLock", func() { writer.TryLock() })
+		wantPanicAtExit("RLock", reader.RLock)
+
+		writer.Unlock()
+		reader.RUnlock()
+		wantErr(t, recoverError(writer.Unlock), mutex.ErrNotLocked)
+		wantInvalid(t, recoverError(mutex.Locker(ctx, s.Mutex("")).Lock), "Key")
+		wantElapsed(t, closedAt, 0)
+		all.Wait()
+	})
+}
+
+func TestLockerPanicsAtOnceWhenOnlyItsContextEnds(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		begin := time.Now()
+		wantErr(t, recoverError(mutex.Locker(cancelledContext(t), newMutex(t, newDouble(), nil)).Lock), context.Canceled)
+		wantElapsed(t, begin, 0)
+	})
+}
+
 func TestLockerKeepsRetryingDuringAnOutage(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
