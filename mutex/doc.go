@@ -59,7 +59,8 @@
 //   - [ErrLost]: the caller had the lock, and has lost it. A [*LostError] has the reason.
 //   - ctx.Err(): the context ended while Lock waited. If somebody else held the lock,
 //     the error is ErrHeld too.
-//   - backend.ErrUnavailable: the store was unavailable for longer than the call waits.
+//   - backend.ErrUnavailable: the store was unavailable for longer than the call waits, or has
+//     not answered for a second. If the context has ended, the error is ctx.Err() too.
 //   - [ErrNotLocked] and [ErrClosed] report misuse, and a *backend.InvalidError reports bad input.
 //
 // If Lock fails, the caller holds nothing, and the session releases any lease that the store may

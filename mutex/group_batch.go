@@ -52,7 +52,7 @@ func (s *Session) sendBatch(ctx context.Context, b batch, keys []string, opts *s
 		// Leave the key out of the batch if its call takes over an idle lease, or has to let other
 		// processes go first.
 		if g.inherited == (acquire.Inheritance{}) {
-			g.inherited.Attempt = request.Add(key, &opts.Policy)
+			g.inherited.Attempt = request.Add(key, &g.lock.lastRequest, &opts.Policy)
 		}
 		b[i] = g
 		anyLock = g.lock

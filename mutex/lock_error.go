@@ -16,15 +16,28 @@ import (
 func (c *lockCall) storeError(err error) error {
 	found := c.call.Findings()
 	found.Contended = found.Contended || c.yieldedToWriters
-	hasNoCause := !found.Contended && found.Unavailable == nil && !errors.Is(err, ErrBacklog)
+	hasNoCause := !found.Contended && found.Unavailable == nil
 	if hasNoCause && errors.Is(err, c.ctx.Err()) {
-		// Mention the silent server in the message, but don't wrap its error: a call that was cut
-		// short by its own deadline must not match ErrUnavailable.
-		if silence := c.s.acquirer.Silence(c.key, &c.local.lock.outage); silence != nil {
-			err = fmt.Errorf("%w: %v", err, silence)
-		}
+		err = withSilence(err, c.silence())
 	}
 	return c.explainError(err, found)
+}
+
+// silence returns an error if the key's request, or every request, has got no answer for a second.
+func (c *lockCall) silence() error {
+	return c.s.acquirer.Silence.Err(&c.local.lock.lastRequest, &c.local.lock.outage)
+}
+
+// withSilence adds silence, which may be nil, to the error of a call whose context has ended.
+func withSilence(err, silence error) error {
+	if silence == nil || errors.Is(err, backend.ErrUnavailable) {
+		return err
+	}
+	both := joinInOneLine([]error{err, silence})
+	if errors.Is(err, ErrBacklog) { // its text describes the silence already
+		return fail.WithText(err.Error(), both)
+	}
+	return both
 }
 
 // localError returns the caller's error for a call that did not get the local lock. The error says
@@ -35,6 +48,7 @@ func (c *lockCall) localError(err error) error {
 	backlogged := errors.Is(failure, ErrBacklog) || failure == nil && outage.Backlogged()
 	if backlogged && err == c.ctx.Err() {
 		cause := joinInOneLine([]error{err, errmask.Context(cmp.Or(failure, c.s.leases.Requests.Refusal()))})
+		cause = withSilence(cause, c.silence())
 		return c.explainError(&backend.Error{Op: "acquire", Key: c.key, Err: cause, Unsent: true}, acquire.Findings{})
 	}
 	if failure == nil {
@@ -49,14 +63,15 @@ func (c *lockCall) localError(err error) error {
 	return c.explainError(err, acquire.Findings{Contended: failure == nil, Unavailable: failure})
 }
 
-// silentServerError returns an error if the goroutine that has the local lock does not hold the key
-// yet, and is waiting for a server that does not answer. Otherwise it returns nil.
+// silentServerError returns an error if the goroutine that has the local lock has seen no holder,
+// and is waiting for a server that does not answer. Otherwise it returns nil.
 func (c *lockCall) silentServerError() error {
-	silence := c.s.acquirer.Silence(c.key, &c.local.lock.outage)
-	if silence == nil || c.s.locals.hasConflictingHold(c.local.lock, c.opts) {
+	l := c.local.lock
+	awaitsHolder := l.lastRequest.SawHolder.Load() && !l.outage.Backlogged()
+	if awaitsHolder || c.s.locals.hasConflictingHold(l, c.opts) {
 		return nil
 	}
-	return silence
+	return c.silence()
 }
 
 // explainError returns the error that the caller of Lock sees. If the call was cut short, the error

@@ -73,7 +73,9 @@ type localLock struct {
 	// hold begins. close cancels it.
 	backendCtx *lazy.Context
 
-	outage acquire.Outage // this key's outage; needs no mutex
+	// These fields need no mutex.
+	outage      acquire.Outage
+	lastRequest acquire.LastRequest
 }
 
 // localWaiter is a goroutine that waits for a local lock.

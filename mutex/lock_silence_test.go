@@ -3,12 +3,16 @@ package mutex_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -24,7 +28,7 @@ func TestLocalWaiterGetsErrUnavailableIfTheServerIsSilentForASecond(t *testing.T
 		"one long request":      {asking: time.Second},
 		"many short requests":   {missedKey: "k", misses: 4},
 		"one missed deadline":   {missedKey: "k", misses: 1, pause: 900 * ms, wantHeld: true},
-		"misses of another key": {missedKey: "other", misses: 4, wantHeld: true},
+		"misses of another key": {missedKey: "other", misses: 4},
 		"misses long ago":       {missedKey: "k", misses: 4, pause: 2 * time.Second, wantHeld: true},
 		"an answer since":       {missedKey: "k", misses: 4, answered: true, wantHeld: true},
 	} {
@@ -34,16 +38,11 @@ func TestLocalWaiterGetsErrUnavailableIfTheServerIsSilentForASecond(t *testing.T
 				n.OnAcquire(silentAcquire)
 				s := newSession(t, n, nil)
 				defer s.Close(t.Context())
-				within := func(d time.Duration) context.Context {
-					ctx, cancel := context.WithTimeout(t.Context(), d)
-					t.Cleanup(cancel)
-					return ctx
-				}
 				noWork := func(context.Context) error { return nil }
 				m := s.Mutex("k")
 
 				for range c.misses {
-					wantErr(t, s.Mutex(c.missedKey).TryDo(within(300*ms), noWork), context.DeadlineExceeded)
+					wantErr(t, s.Mutex(c.missedKey).TryDo(contextWithin(t, 300*ms), noWork), context.DeadlineExceeded)
 				}
 				time.Sleep(c.pause)
 				if c.answered {
@@ -55,7 +54,7 @@ func TestLocalWaiterGetsErrUnavailableIfTheServerIsSilentForASecond(t *testing.T
 				synctest.Wait()
 				time.Sleep(c.asking)
 
-				for _, err := range []error{m.TryDo(t.Context(), noWork), m.Lock(within(10 * ms))} {
+				for _, err := range []error{m.TryDo(t.Context(), noWork), m.Lock(contextWithin(t, 10*ms))} {
 					if errors.Is(err, mutex.ErrHeld) != c.wantHeld || errors.Is(err, backend.ErrUnavailable) == c.wantHeld {
 						t.Errorf("got %v; want ErrHeld in place of ErrUnavailable: %v", err, c.wantHeld)
 					}
@@ -63,6 +62,243 @@ func TestLocalWaiterGetsErrUnavailableIfTheServerIsSilentForASecond(t *testing.T
 			})
 		})
 	}
+}
+
+// contextWithin returns a context that ends after d.
+func contextWithin(t *testing.T, d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// silenceKeys makes a layer under which no call for a key with the prefix gets an answer.
+func silenceKeys(prefix string, silent *atomic.Bool) backend.Middleware {
+	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if !silent.Load() || !strings.HasPrefix(c.Keys()[0], prefix) {
+			return c.Next(ctx)
+		}
+		<-ctx.Done()
+		return backend.Reply{}, ctx.Err()
+	}})
+}
+
+// newSessionWithSilentShard returns a session whose keys that begin with "silent" get no answer,
+// and a session on the same store that has no faults.
+func newSessionWithSilentShard(t *testing.T, store backend.Backend) (s, other *mutex.Session) {
+	var silent atomic.Bool
+	silent.Store(true)
+	s = newSession(t, silenceKeys("silent", &silent)(store), nil)
+	other = newSession(t, store, nil)
+	t.Cleanup(func() {
+		_ = s.Close(t.Context())
+		_ = other.Close(t.Context())
+	})
+	return s, other
+}
+
+func wantUnavailable(t *testing.T, err error, want bool) {
+	t.Helper()
+	if err == nil || errors.Is(err, backend.ErrUnavailable) != want || want && errors.Is(err, mutex.ErrHeld) {
+		t.Errorf("got %v; want ErrUnavailable: %v", err, want)
+	}
+}
+
+func TestEveryKindOfCallMatchesErrUnavailableAfterASecondOfSilence(t *testing.T) {
+	type call func(context.Context) error
+	for name, prepare := range map[string]func(*testing.T, *mutex.Session) call{
+		"Lock":    func(_ *testing.T, s *mutex.Session) call { return s.Mutex("k").Lock },
+		"TryLock": func(_ *testing.T, s *mutex.Session) call { return s.Mutex("k").TryLock },
+		"RLock":   func(_ *testing.T, s *mutex.Session) call { return s.RWMutex("k").RLock },
+		"new keys": func(_ *testing.T, s *mutex.Session) call {
+			return func(ctx context.Context) error { return s.Mutex(time.Now().String()).Lock(ctx) }
+		},
+		"a batch": func(_ *testing.T, s *mutex.Session) call {
+			return func(ctx context.Context) error { return errorOf(s.All("a", "b", "c").TryHold(ctx)) }
+		},
+		"a semaphore that probes first": func(t *testing.T, s *mutex.Session) call {
+			pool := s.Semaphore("k", 3)
+			wantNoErr(t, errorOf(pool.Acquire(t.Context(), 2)))
+			wantErr(t, errorOf(pool.TryAcquire(t.Context(), 2)), mutex.ErrHeld) // its probe finds most slots held
+			return func(ctx context.Context) error { return errorOf(pool.Acquire(ctx, 1)) }
+		},
+		"Import": func(t *testing.T, s *mutex.Session) call {
+			h := mustHold(t, s.Mutex("k"))
+			credential, _, err := h.Export(t.Context(), time.Minute)
+			wantNoErr(t, errors.Join(err, h.Unlock(t.Context())))
+			return func(ctx context.Context) error { return errorOf(s.Import(ctx, credential)) }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				var frozen atomic.Bool
+				s := newSession(t, silenceKeys("", &frozen)(memory.New(nil)), nil)
+				defer s.Close(t.Context())
+				call := prepare(t, s)
+				frozen.Store(true)
+				defer frozen.Store(false)
+				for i := 1; i <= 5; i++ {
+					err := call(contextWithin(t, 400*ms))
+					wantErr(t, err, context.DeadlineExceeded)
+					wantUnavailable(t, err, i >= 3)
+				}
+				wantUnavailable(t, call(cancelledContext(t)), false) // it has asked for no answer
+			})
+		})
+	}
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+func TestCallOfAHoldMatchesErrUnavailableAfterASecondOfSilence(t *testing.T) {
+	for name, call := range map[string]func(*mutex.Hold, context.Context) error{
+		"Unlock": (*mutex.Hold).Unlock,
+		"Renew":  (*mutex.Hold).Renew,
+		"Export": func(h *mutex.Hold, ctx context.Context) error {
+			_, _, err := h.Export(ctx, time.Minute)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				var frozen atomic.Bool
+				s := newSession(t, silenceKeys("", &frozen)(memory.New(nil)), nil)
+				defer s.Close(t.Context())
+				first, second := mustHold(t, s.Mutex("first")), mustHold(t, s.Mutex("second"))
+				frozen.Store(true)
+				defer frozen.Store(false)
+				wantUnavailable(t, call(first, contextWithin(t, 100*ms)), name == "Unlock") // Unlock always waits a second
+				wantUnavailable(t, call(second, contextWithin(t, time.Second)), true)
+			})
+		})
+	}
+}
+
+func TestAllConcurrentCallersLearnOfTheSilence(t *testing.T) {
+	for name, c := range map[string]struct {
+		keys  int
+		apart time.Duration
+	}{
+		"one key, one after the other": {keys: 1, apart: 50 * ms},
+		"one key, at once":             {keys: 1},
+		"more keys than may be sent":   {keys: 10},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
+				n.OnAcquire(silentAcquire)
+				s := newSession(t, n, &mutex.Options{MaxInFlight: 2})
+				defer s.Close(t.Context())
+				var all sync.WaitGroup
+				for i := range 20 {
+					all.Go(func() {
+						err := s.Mutex(fmt.Sprint(i % c.keys)).Lock(contextWithin(t, 2*time.Second))
+						wantErr(t, err, context.DeadlineExceeded)
+						wantUnavailable(t, err, true)
+					})
+					if c.apart > 0 {
+						time.Sleep(c.apart)
+					}
+				}
+				all.Wait()
+			})
+		})
+	}
+}
+
+func TestEveryAnswerEndsTheSilence(t *testing.T) {
+	for name, c := range map[string]struct {
+		ask             func(context.Context, *mutex.Session, *mutex.Hold) error
+		wantUnavailable bool
+	}{
+		"no request": {ask: func(context.Context, *mutex.Session, *mutex.Hold) error { return nil }, wantUnavailable: true},
+		"a grant":    {ask: func(ctx context.Context, s *mutex.Session, _ *mutex.Hold) error { return s.Mutex("free").Lock(ctx) }},
+		"a renewal":  {ask: func(ctx context.Context, _ *mutex.Session, h *mutex.Hold) error { return h.Renew(ctx) }},
+		"a release":  {ask: func(ctx context.Context, _ *mutex.Session, h *mutex.Hold) error { return h.Unlock(ctx) }},
+		"an Inspect": {ask: func(ctx context.Context, s *mutex.Session, _ *mutex.Hold) error { return errorOf(s.Inspect(ctx, "k")) }},
+		"a List":     {ask: func(ctx context.Context, s *mutex.Session, _ *mutex.Hold) error { return errorOf(s.List(ctx, "k")) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				s, _ := newSessionWithSilentShard(t, memory.New(nil))
+				h := mustHold(t, s.Mutex("k"))
+				time.Sleep(1100 * ms) // the holder has described itself, and its renewal is not due yet
+				wantUnavailable(t, s.Mutex("silent").Lock(contextWithin(t, 600*ms)), false)
+				wantNoErr(t, c.ask(t.Context(), s, h))
+				wantUnavailable(t, s.Mutex("silent").Lock(contextWithin(t, 600*ms)), c.wantUnavailable)
+			})
+		})
+	}
+}
+
+func TestSilentShardIsNoticedOnlyByALongRequestWhileAPollGetsAnswers(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		s, other := newSessionWithSilentShard(t, struct{ backend.Backend }{memory.New(nil)}) // has no Wait
+		mustHold(t, other.Mutex("k"))
+		go s.Mutex("k").Lock(t.Context())
+		for range 10 {
+			wantUnavailable(t, s.Mutex("silent").TryLock(contextWithin(t, 300*ms)), false)
+		}
+		err := s.Mutex("silent").Lock(contextWithin(t, 1500*ms))
+		wantUnavailable(t, err, true)
+		if want := "no answer for 1.5s"; !strings.HasSuffix(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want the ending %s", err, want)
+		}
+	})
+}
+
+func TestCallBehindAHolderGetsErrHeldWhileNothingIsAnswered(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		s, other := newSessionWithSilentShard(t, memory.New(nil))
+		mustHold(t, other.Mutex("held elsewhere"))
+		go s.Mutex("held elsewhere").Lock(t.Context())
+		mustHold(t, s.Mutex("held here"))
+		go s.Mutex("silent").Lock(t.Context())
+		time.Sleep(2500 * ms) // the last answer, to the holder's description, is 1.5 s old
+
+		wantUnavailable(t, s.Mutex("silent too").Lock(contextWithin(t, ms)), true)
+		for _, key := range []string{"held elsewhere", "held here"} {
+			for _, err := range []error{s.Mutex(key).TryLock(t.Context()), s.Mutex(key).Lock(contextWithin(t, ms))} {
+				wantErr(t, err, mutex.ErrHeld)
+				wantUnavailable(t, err, false)
+			}
+		}
+	})
+}
+
+func TestTryAcquireTakesAFreeSlotWhileAnotherShardIsSilent(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			time.Sleep(10 * ms)
+			return n.Inner.Acquire(ctx, l)
+		})
+		s, _ := newSessionWithSilentShard(t, n)
+		go s.Mutex("silent").Lock(t.Context())
+		time.Sleep(2 * time.Second)
+
+		const slots = 8
+		var all sync.WaitGroup
+		for range slots {
+			all.Go(func() { wantNoErr(t, errorOf(s.Semaphore("pool", slots).TryAcquire(t.Context(), 1))) })
+		}
+		synctest.Wait() // each slot is being asked for
+		wantUnavailable(t, errorOf(s.Semaphore("pool", slots).TryAcquire(t.Context(), 1)), true)
+		all.Wait()
+	})
+}
+
+func TestShortDeadlinesDoNotCallTheServerSilent(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		s, _ := newSessionWithSilentShard(t, memory.New(nil))
+		var err error
+		for range 10 {
+			err = s.Mutex("silent").TryLock(contextWithin(t, 150*ms))
+		}
+		const want = `lock "silent": context deadline exceeded: no request was answered in time for 1.5s`
+		if fmt.Sprint(err) != want {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	})
 }
 
 func TestLockThatOutlastsItsPatienceNamesTheSilentNode(t *testing.T) {
@@ -97,7 +333,7 @@ func TestOldFailureDoesNotHideTheSilenceAfterIt(t *testing.T) {
 				n.OnAcquire(silentAcquire)
 				return backend.Lease{}, backend.Unavailable(errors.New("LOADING"))
 			})
-			const want = "no answer for 45s; before that: unavailable: LOADING"
+			const want = " for 45s; before that: unavailable: LOADING"
 			if err := waitFor45s(t.Context(), newMutex(t, n, nil)); err == nil || !strings.HasSuffix(err.Error(), want) {
 				t.Errorf("%s: got %v, want the ending %s", name, err, want)
 			}

@@ -84,8 +84,9 @@ func (l *Leased) WithDefaults(o LockOptions) *Leased {
 // operator has to act, as after a wrong password.
 //
 // When ctx ends, Lock returns promptly. The error matches ctx.Err(), and ErrHeld too if somebody
-// else was seen to hold the lock. After any error, a lease that may have been granted is released
-// in the background.
+// else was seen to hold the lock. It matches backend.ErrUnavailable too if the server was
+// unavailable, or had not answered for a second. After any error, a lease that may have been
+// granted is released in the background.
 //
 // Locks are not re-entrant. Within Do of the same key, a Lock with Do's context or a context
 // derived from it could never succeed, so it returns ErrHeld at once. With a context detached by

@@ -108,6 +108,7 @@ func (c *lockCall) beginReaderGroup(sharedLease *Hold, shared bool) *Hold {
 func (c *lockCall) yieldToWriters() error {
 	c.Failed(ErrHeld)
 	c.yieldedToWriters = true
+	c.local.lock.lastRequest.SawHolder.Store(true)
 	if c.isTry() {
 		return ErrHeld
 	}

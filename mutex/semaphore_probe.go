@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
@@ -36,7 +37,8 @@ type prober struct {
 	// lock.
 	stamps map[int]backend.Stamp
 
-	overtaken bool // a slot has changed hands between two probes
+	overtaken bool  // a slot has changed hands between two probes
+	silence   error // set if the last probe has found the store silent
 }
 
 // proberState says whether the caller can rely on probes.
@@ -78,7 +80,7 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 		keys[j] = p.slotKey(i)
 	}
 	keys = append(keys, p.queueLockKey())
-	stamps, err := p.s.probe(ctx, keys)
+	stamps, err := p.sendProbe(ctx, keys)
 	if err != nil || len(stamps) != len(keys) {
 		p.state = probesOn
 		if errors.Is(err, errors.ErrUnsupported) {
@@ -146,9 +148,10 @@ func (s *Session) hasUnusedLease(key string) bool {
 	return s.locals.state(key).lingers || s.leases.Releasing(key)
 }
 
-// probe calls the backend's Probe. The result is only a hint, so probe does not wait long for the
-// answer.
-func (s *Session) probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+// sendProbe calls the backend's Probe. The result is only a hint, so sendProbe does not wait long
+// for the answer.
+func (p *prober) sendProbe(ctx context.Context, keys []string) (_ []backend.Stamp, err error) {
+	s := p.s
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -164,5 +167,12 @@ func (s *Session) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	defer cancel()
 	stop := context.AfterFunc(s.openCtx, cancel)
 	defer stop()
+
+	var request acquire.LastRequest
+	s.acquirer.Silence.Begin(&request)
+	defer func() { // runs even if the backend panics
+		s.acquirer.Silence.End(&request, keys[0], err)
+		p.silence = s.acquirer.Silence.Err(&request, new(acquire.Outage))
+	}()
 	return s.stack.Probe(ctx, keys)
 }

@@ -60,6 +60,10 @@ type slotCall struct {
 	mu        sync.Mutex // guards the fields below during parallel requests
 	heldSlots map[int]*Hold
 	contended bool // a slot was seen to be held
+
+	// silence is the error of a slot that a try has passed over, since another goroutine was asking
+	// for it while the store answered nothing.
+	silence error
 }
 
 // collect gets the caller's slots. It starts anew each time that gather calls it.
@@ -124,6 +128,9 @@ func (c *slotCall) tryAll(ctx context.Context) error {
 			return err
 		}
 		metRivals := len(c.heldSlots) > 0 || c.lostRaceForSlot
+		if !metRivals && !c.contended && c.silence != nil {
+			return c.silence
+		}
 		if !metRivals || n == maxTryRounds {
 			return ErrHeld
 		}
@@ -451,6 +458,8 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 		switch {
 		case err == nil:
 			c.heldSlots[slots[i]] = h
+		case c.try && errors.Is(err, acquire.ErrNoneAnswered) && ctx.Err() == nil:
+			c.silence = err // go on, since the silence may be that of another shard
 		case (refused || queuesLater) && ctx.Err() == nil: // a refused slot does not fail the call
 		case failure == nil:
 			failure = err
@@ -506,11 +515,16 @@ func (c *slotCall) checkForLargerSize(ctx context.Context) {
 	}
 }
 
-// explainError adds ErrHeld to err if the call's context ended while slots were held.
+// explainError adds to err what the call was waiting for when its context ended: held slots, or the
+// answer to a probe.
 func (c *slotCall) explainError(ctx context.Context, err error) error {
 	explained := errors.Is(err, ErrHeld) || errors.Is(err, backend.ErrUnavailable)
-	if ctx.Err() == nil || !c.contended || explained {
+	cause := c.probes.silence
+	if c.contended {
+		cause = ErrHeld
+	}
+	if ctx.Err() == nil || cause == nil || explained {
 		return err
 	}
-	return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine([]error{err, ErrHeld})}
+	return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine([]error{c.withOwnKey(err), cause})}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
@@ -32,7 +33,7 @@ func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, 
 
 // inspect calls the backend's Inspect, within the limit on requests in flight that protects
 // renewals.
-func (s *Session) inspect(ctx context.Context, key string) (backend.Inspection, error) {
+func (s *Session) inspect(ctx context.Context, key string) (seen backend.Inspection, err error) {
 	if !s.stack.CanInspect() || backend.ValidateKey(key) != nil {
 		// The stack rejects this call without sending a request, so it does not count against the
 		// limit.
@@ -43,7 +44,10 @@ func (s *Session) inspect(ctx context.Context, key string) (backend.Inspection, 
 		return backend.Inspection{}, err
 	}
 	defer slot.Leave()
-	seen, err := s.stack.Inspect(ctx, key)
+	var request acquire.LastRequest
+	s.acquirer.Silence.Begin(&request)
+	defer func() { s.acquirer.Silence.End(&request, key, err) }()
+	seen, err = s.stack.Inspect(ctx, key)
 	if err == nil {
 		slot.Answered()
 	}
@@ -80,5 +84,6 @@ func (s *Session) List(ctx context.Context, prefix string) ([]backend.Listing, e
 		return nil, fail.WithKey("list", prefix, ErrClosed)
 	}
 	all, err := s.stack.List(ctx, prefix)
+	s.acquirer.Silence.NoteResult(err)
 	return all, fail.WithKey("list", prefix, err)
 }

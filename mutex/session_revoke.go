@@ -40,6 +40,7 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 	}
 	for again := false; ; again = true {
 		left, err := s.stack.Revoke(ctx, key, token)
+		s.acquirer.Silence.NoteResult(err)
 		switch {
 		case again && errors.Is(err, ErrLost):
 			return nil // the revoked hold is gone

@@ -22,6 +22,7 @@ import (
 type Attempt struct {
 	client *Client
 	key    string
+	last   *LastRequest
 	policy *lease.Policy // only TTL and Reader reach the store
 	waits  bool          // its callers wait for the holder
 

@@ -35,8 +35,8 @@ func (r *rig) sendBatch(answer error) *acquire.Attempt {
 	cfg := r.cfg
 	cfg.Stack = backend.Resolve(&fixedBatcher{Backend: cfg.Backend, answer: answer})
 	batch, policy := acquire.NewClient(cfg).NewBatch(), &lease.Policy{TTL: ttl}
-	attempt := batch.Add("k", policy)
-	batch.Add("other", policy)
+	attempt := batch.Add("k", new(acquire.LastRequest), policy)
+	batch.Add("other", new(acquire.LastRequest), policy)
 	ctx := lazy.WithCancel(r.Context())
 	defer ctx.Cancel(nil)
 	batch.Send(r.Context(), ctx)

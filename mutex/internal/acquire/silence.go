@@ -3,120 +3,179 @@ package acquire
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/errmask"
 	"github.com/distmutex/distmutex/internal/errtext"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// silenceRetention is how long the record of a key's unanswered requests is kept after the last
-// request. After that the store may have recovered.
+// silenceRetention is how long the record of unanswered requests is kept after the last request.
+// After that the store may have recovered.
 const silenceRetention = time.Second
 
-// silenceTable measures for each key how long its requests have gone without a grant or a refusal.
-// An Outage can't measure this, since callers with short deadlines give up before their requests
-// fail. The table affects only which error a caller gets, and never how long the caller waits.
-type silenceTable struct {
-	mu      sync.Mutex
-	byKey   map[string]keySilence
-	sweepAt int // stale entries are removed when byKey reaches this size
+// ErrNoneAnswered is wrapped by an error of Silence.Err that may rest on the requests of other
+// keys. Short deadlines on a distant server cause it too, so it does not call the server silent.
+var ErrNoneAnswered = fail.WithText("no request was answered in time", backend.ErrUnavailable)
+
+// Silence records the requests of all keys since the store last answered any request. An Outage
+// can't measure this, since callers with short deadlines give up before their requests fail. The
+// record affects only which error a caller gets, and never how long the caller waits.
+type Silence struct {
+	clock   *clock.Clock
+	limiter *limit.Limiter
+
+	mu         sync.Mutex
+	inFlight   int
+	waited     time.Duration // for how long any request was in flight, up to countedTo
+	countedTo  time.Duration
+	answeredAt time.Duration
+	failure    requestFailure // the last ErrUnavailable; may be zero
 }
 
-// keySilence describes the requests for one key since its last answer.
-type keySilence struct {
-	waited    time.Duration // the total duration of the requests that have ended
-	asking    bool          // a request is in flight
-	changedAt time.Duration // when the last request began or ended
-	lastErr   error         // the last failure that was not the end of a context; may be nil
-	lastErrAt time.Duration // the value of the field waited when lastErr was set
+type requestFailure struct {
+	key    string
+	err    error
+	waited time.Duration // Silence.waited when the request failed
 }
 
-func (s keySilence) isForgotten(now time.Duration) bool {
-	return !s.asking && now-s.changedAt > silenceRetention
+// LastRequest describes the latest request for one key. Successive calls for the key share it. The
+// zero value means that nothing was sent yet.
+type LastRequest struct {
+	SawHolder atomic.Bool // the key's latest call has got the key, or has seen it held
+
+	// Silence.mu guards these fields.
+	inFlight bool
+	sentAt   time.Duration
+	waited   time.Duration // how long the request took, if it has ended without an answer
 }
 
-// advancedTo returns s updated to the time now. It adds the time of a request in flight, and resets
-// a stale record.
-func (s keySilence) advancedTo(now time.Duration) keySilence {
+// waitedInVain returns for how long the request has waited without an answer, or zero if it ended
+// long ago.
+func (r *LastRequest) waitedInVain(now time.Duration) time.Duration {
+	switch age := now - r.sentAt; {
+	case r.inFlight:
+		return age
+	case age-r.waited > silenceRetention:
+		return 0
+	}
+	return r.waited
+}
+
+// advance updates the record to the present, and returns the time. The caller must hold mu.
+func (s *Silence) advance() (now time.Duration) {
+	now = s.clock.Elapsed()
 	switch {
-	case s.asking:
-		s.waited += now - s.changedAt
-	case s.isForgotten(now):
-		s = keySilence{}
+	case s.inFlight > 0:
+		s.waited += now - s.countedTo
+		s.countedTo = now
+	case now-s.countedTo > silenceRetention:
+		s.waited = 0
+		s.failure = requestFailure{}
 	}
-	s.changedAt = now
-	return s
+	return now
 }
 
-// beginRequest records that a request for key is being sent. The caller must call endRequest
-// afterwards.
-func (c *Client) beginRequest(key string) {
-	now := c.cfg.Clock.Elapsed()
-	t := &c.silences
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	s := t.byKey[key].advancedTo(now)
-	s.asking = true
-	t.byKey[key] = s
+// Begin records that the request r is being sent. The caller must call End afterwards.
+func (s *Silence) Begin(r *LastRequest) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.countedTo = s.advance()
+	s.inFlight++
+	r.inFlight = true
+	r.sentAt = s.countedTo
 }
 
-// endRequest notes that the request for key has ended with err.
-func (c *Client) endRequest(key string, err error) {
-	unavailable := errors.Is(err, backend.ErrUnavailable)
-	cutShort := errmask.IsContext(err)
-	t := &c.silences
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !unavailable && !cutShort {
-		delete(t.byKey, key)
-		return
+// End records that the request r for key has ended with err.
+func (s *Silence) End(r *LastRequest, key string, err error) {
+	if isGrantOrRefusal(err) {
+		r.SawHolder.Store(true)
 	}
-
-	now := c.cfg.Clock.Elapsed()
-	s := t.byKey[key].advancedTo(now)
-	s.asking = false
-	if unavailable {
-		s.lastErr = err
-		s.lastErrAt = s.waited
-	}
-	t.byKey[key] = s
-	if len(t.byKey) >= t.sweepAt {
-		maps.DeleteFunc(t.byKey, func(_ string, s keySilence) bool { return s.isForgotten(now) })
-		t.sweepAt = 2 * len(t.byKey)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.advance()
+	s.inFlight--
+	r.inFlight = false
+	r.waited = 0
+	switch {
+	case isAnswer(err):
+		s.reset(now)
+	case errors.Is(err, limit.ErrBusy): // the request has waited in the backend, and was not sent
+	case errors.Is(err, backend.ErrUnavailable):
+		s.failure = requestFailure{key: key, err: err, waited: s.waited}
+	default:
+		r.waited = now - r.sentAt
 	}
 }
 
-// Silence returns an error if the requests for key have gone unanswered for a total of
-// fail.SlowCall, or are queued behind other requests that have been unanswered for that long. The
-// error wraps backend.ErrUnavailable. It does not wrap the errors of the requests, since they may
-// belong to other calls. outage is the key's Outage.
-func (c *Client) Silence(key string, outage *Outage) error {
-	c.silences.mu.Lock()
-	s := c.silences.byKey[key].advancedTo(c.cfg.Clock.Elapsed())
-	c.silences.mu.Unlock()
-	if outage.Backlogged() {
-		s.waited = max(s.waited, c.cfg.Pool.Requests.Silence())
+// NoteResult ends the silence if err is the store's answer to a request without Begin and End.
+func (s *Silence) NoteResult(err error) {
+	if isAnswer(err) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.reset(s.advance())
 	}
-	if s.waited < fail.SlowCall {
-		return nil
-	}
-	return fail.WithText(silenceText(s.waited-s.lastErrAt, s.lastErr), backend.ErrUnavailable)
 }
 
-// silenceText returns the error message for a server that has not answered for the given time.
-// lastErr is the failure before that silence, or nil. After a long silence the message mentions
-// both the silence and lastErr, since either may be the real problem: the failure may be over, or
-// the client may just be slow to report it again.
-func silenceText(silence time.Duration, lastErr error) string {
+func (s *Silence) reset(now time.Duration) {
+	s.waited = 0
+	s.failure = requestFailure{}
+	s.answeredAt = now
+}
+
+// isAnswer reports whether a request that has returned err was answered by a store in service.
+func isAnswer(err error) bool {
+	if isGrantOrRefusal(err) || errors.Is(err, backend.ErrLost) {
+		return true
+	}
+	unanswered := errors.Is(err, backend.ErrUnavailable) || errors.Is(err, fail.ErrUnknown) || errmask.IsContext(err)
+	unsent := fail.IsInvalid(err) || errors.Is(err, errors.ErrUnsupported)
+	return !unanswered && !unsent
+}
+
+// Err returns an error if the request r has gone unanswered for fail.SlowCall, or all requests
+// have. The error wraps backend.ErrUnavailable. It does not wrap the errors of the requests, since
+// they may belong to other calls. outage is the Outage of r's key.
+func (s *Silence) Err(r *LastRequest, outage *Outage) error {
+	var queuedFor time.Duration
+	if outage.Backlogged() { // the requests ahead may be renewals, which only the limiter counts
+		queuedFor = s.limiter.Silence()
+	}
+	s.mu.Lock()
+	now := s.advance()
+	ownWait := r.waitedInVain(now)
+	waited := max(s.waited, min(queuedFor, now-s.answeredAt))
+	failure := s.failure
+	s.mu.Unlock()
+
+	switch {
+	case ownWait >= fail.SlowCall:
+		return fail.WithText(silenceText(noAnswer, ownWait, nil), backend.ErrUnavailable)
+	case waited >= fail.SlowCall:
+		text := silenceText(ErrNoneAnswered.Error(), waited-failure.waited, failure.err)
+		return fail.WithText(errtext.WithoutKey(text, failure.key), ErrNoneAnswered)
+	}
+	return nil
+}
+
+// noAnswer begins the message about a single request that has waited in vain.
+const noAnswer = "no answer"
+
+// silenceText returns the error message for a silence of the given length, in which observed has
+// happened. lastErr is the failure before that silence, or nil. After a long silence the message
+// mentions both the silence and lastErr, since either may be the real problem: the failure may be
+// over, or the client may just be slow to report it again.
+func silenceText(observed string, silence time.Duration, lastErr error) string {
 	switch {
 	case lastErr == nil:
-		return fmt.Sprintf("no answer for %v", errtext.Round(silence))
+		return fmt.Sprintf("%s for %v", observed, errtext.Round(silence))
 	case silence < fail.SlowCall:
 		return lastErr.Error()
 	}
-	return fmt.Sprintf("no answer for %v; before that: %v", errtext.Round(silence), lastErr)
+	return fmt.Sprintf("%s for %v; before that: %v", observed, errtext.Round(silence), lastErr)
 }

@@ -43,7 +43,7 @@ func (c *Call) sendTransfer(ctx context.Context, exported backend.Lease) (backen
 		if err := c.patience.checkCancelled(); err != nil {
 			return backend.Lease{}, err
 		}
-		got, err := cfg.Stack.Transfer(bypass.WithReport(ctx, cfg.Report), exported, a.want.Lease)
+		got, err := a.callTransfer(ctx, exported)
 		if err == nil || backend.IsDefinite(err) || errors.Is(err, errors.ErrUnsupported) {
 			return got, err
 		}
@@ -61,4 +61,12 @@ func (c *Call) sendTransfer(ctx context.Context, exported backend.Lease) (backen
 			return backend.Lease{}, err
 		}
 	}
+}
+
+// callTransfer calls the backend's Transfer once.
+func (a *Attempt) callTransfer(ctx context.Context, exported backend.Lease) (_ backend.Lease, err error) {
+	c := a.client
+	c.Silence.Begin(a.last)
+	defer func() { c.Silence.End(a.last, a.key, err) }()
+	return c.cfg.Stack.Transfer(bypass.WithReport(ctx, c.cfg.Report), exported, a.want.Lease)
 }

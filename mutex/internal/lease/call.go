@@ -40,6 +40,7 @@ func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(con
 	if observed {
 		e = h.event(op)
 	}
+	hasHold := m.hold != nil
 
 	m.beginCall()
 	defer m.endCall()
@@ -52,6 +53,9 @@ func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(con
 		defer func() { end(err) }()
 	}
 	err = send(sendCtx)
+	if hasHold {
+		m.pool.cfg.Returned(err)
+	}
 	if !isAnswered(err) && bound.Err() != nil {
 		return fail.Unanswered(ctx, string(op), m.key, err)
 	}

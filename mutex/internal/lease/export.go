@@ -14,6 +14,7 @@ import (
 // one term. It is certain to stay locked up to the returned time. The caller must still call
 // Unlock, to free the local lock. If Export fails, the hold continues.
 func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Lease, until time.Time, err error) {
+	begun := time.Now()
 	m := h.manager
 	m.mu.Lock()
 	defer m.unlockAndReport(h)
@@ -32,7 +33,7 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Leas
 		until, err = m.extend(ctx, ctx, r)
 		return err
 	})
-	err = cmp.Or(h.checkStillHeld("export"), err)
+	err = cmp.Or(h.checkStillHeld("export"), fail.MarkLongSilence(err, begun))
 	if err != nil {
 		return backend.Lease{}, time.Time{}, err
 	}

@@ -66,6 +66,7 @@ type renewalRequest struct {
 // cancel it. Otherwise a series of calls with short deadlines could keep any renewal from
 // finishing.
 func (h *Hold) Renew(ctx context.Context) error {
+	begun := time.Now()
 	m := h.manager
 	m.mu.Lock()
 	defer m.unlockAndReport(h)
@@ -75,7 +76,7 @@ func (h *Hold) Renew(ctx context.Context) error {
 		}
 		return m.awaitRenewal(ctx)
 	})
-	return cmp.Or(h.checkStillHeld("renew"), err)
+	return cmp.Or(h.checkStillHeld("renew"), fail.MarkLongSilence(err, begun))
 }
 
 // awaitRenewal waits for a renewal on demand. It joins a requested renewal that has not begun yet,
