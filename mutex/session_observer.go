@@ -69,6 +69,10 @@ type Event struct {
 	// hold relies on the renewal.
 	Left, Term time.Duration
 
+	// AfterFailure reports that an OpRenew follows a failed renewal of the same lease, with no
+	// success in between.
+	AfterFailure bool
+
 	// Link is the context that Observe returned for the OpLock that began this hold. It lets an
 	// observer connect that Lock with later events, such as a renewal, which has its own context.
 	// Link is nil in OpLock and OpRevoke.
@@ -142,7 +146,7 @@ func observeLock[H anyHold](ctx context.Context, s *Session, e Event, get func(c
 func (s *Session) observeHold(ctx context.Context, e lease.Event) (context.Context, func(error)) {
 	public := Event{
 		Op: Op(e.Op), Key: e.Key, Token: e.Token, Reader: e.Reader, Link: e.Link,
-		Held: e.Held, Left: e.Left, Term: e.Term, LeaseToken: e.LeaseToken,
+		Held: e.Held, Left: e.Left, Term: e.Term, LeaseToken: e.LeaseToken, AfterFailure: e.AfterFailure,
 	}
 	if public.Op == OpEnded {
 		public.Why = cmp.Or(Reason(e.Why), Unlocked)

@@ -14,9 +14,9 @@ import (
 // events on to an observer below.
 //
 // A lock that expired or was taken is logged as an error. These are warnings: a hold that MaxHold
-// or Close ended, a failed renewal, and each Session.Revoke. Everything else has the debug level,
-// since the caller gets the error. A record has the key and any token, but never the owner. A
-// reader's record has reader=true.
+// or Close ended, the first failed renewal since the last success, and each Session.Revoke.
+// Everything else has the debug level, since the caller gets the error or a warning came before. A
+// record has the key and any token, but never the owner. A reader's record has reader=true.
 func Log(l *slog.Logger) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		lg := &logObserver{l: l}
@@ -113,7 +113,7 @@ func (lg *logObserver) log(ctx context.Context, m logMessage, e mutex.Event, too
 
 func logLevel(ctx context.Context, e mutex.Event, err error) slog.Level {
 	switch {
-	case e.Op == mutex.OpRenew && wasRenewalCanceled(ctx, err):
+	case e.Op == mutex.OpRenew && (e.AfterFailure || wasRenewalCanceled(ctx, err)):
 		return slog.LevelDebug
 	case e.Op == mutex.OpEnded && (e.Why == mutex.Expired || e.Why == mutex.Taken):
 		return slog.LevelError

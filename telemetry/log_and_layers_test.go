@@ -114,6 +114,31 @@ func TestLogReportsLossesAboveInfo(t *testing.T) {
 	}
 }
 
+func TestLogWarnsOfTheFirstFailedRenewalSinceTheLastSuccess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, log := newRig(t, nil), &logBuffer{}
+		r.startSession(telemetry.Log(log.logger(slog.LevelDebug))(r.server), &mutex.Options{TTL: ttl})
+		refuse := func(context.Context, backend.Lease) error { return errConnReset }
+		r.mustLock()
+		r.server.OnRenew(refuse)
+		for range 3 {
+			wantErr(t, r.m.Current().Renew(t.Context()), errConnReset)
+		}
+		r.server.OnRenew(nil)
+		wantErr(t, r.m.Current().Renew(t.Context()), nil)
+		r.server.OnRenew(refuse)
+		time.Sleep(ttl)
+		wantErr(t, r.m.Unlock(t.Context()), mutex.ErrLost)
+		synctest.Wait()
+
+		count := func(line string) int { return strings.Count(log.String(), line) }
+		warnings, details := count(`WARN msg="lock not renewed"`), count(`DEBUG msg="lock not renewed"`)
+		if warnings != 2 || details < 5 || count(`ERROR msg="lock lost"`) != 1 {
+			t.Errorf("want a warning for each of two series of failures, the other failures as debug records, and the loss; got\n%s", log)
+		}
+	})
+}
+
 // A session sends events only to the outermost observer. That observer must forward them to the
 // next, even if a layer that is not an observer lies between them.
 func TestStackedObserversBothGetEvents(t *testing.T) {

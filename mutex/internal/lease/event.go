@@ -33,4 +33,6 @@ type Event struct {
 	// Left is the validity that remains, and Term is the validity of the whole term. Both are set
 	// only in renewal events, and only if a hold relies on the renewal.
 	Left, Term time.Duration
+
+	AfterFailure bool // opRenew: the lease's previous renewal has failed
 }

@@ -44,6 +44,9 @@ type Manager struct {
 	describeAt time.Duration
 	lingerEnd  time.Duration
 
+	// lastRenewalFailed is for the observer. Unlike renewalState, it covers renewals on demand too.
+	lastRenewalFailed bool
+
 	// The call of the backend that is in progress (call.go).
 	callReturned  chan struct{}      // made when first awaited; closed when the call returns
 	cancelRenewal context.CancelFunc // cancels the call if it is a renewal

@@ -196,6 +196,7 @@ func (m *Manager) applyRenewal(r renewal) {
 	if m.state == stateHeld && !m.hold.isStillHeld(now) {
 		return // the hold was lost before the answer came, and must not be revived
 	}
+	m.lastRenewalFailed = r.err != nil
 	if r.err == nil {
 		m.pool.cfg.Renewed()
 		m.warnIfUnparked(r)

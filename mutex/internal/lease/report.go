@@ -38,6 +38,7 @@ func (h *Hold) event(op Op) Event {
 	if !e.Reader {
 		e.Token = h.token
 	}
+	e.AfterFailure = op == opRenew && m.lastRenewalFailed
 	switch {
 	case op == opAcquired && !e.Reader:
 		e.LeaseToken = m.term.Lease.Token
