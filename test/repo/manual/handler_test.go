@@ -6,9 +6,11 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/mutex/mutextest"
 )
 
 type exporter struct {
@@ -18,10 +20,14 @@ type exporter struct {
 
 func (e exporter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	customer := r.PathValue("customer")
+	exported := false
 	err := e.s.Mutex("export/"+customer).TryDo(r.Context(), func(ctx context.Context) error {
-		return e.export(ctx, customer)
+		err := e.export(ctx, customer)
+		exported = err == nil
+		return err
 	})
 	switch {
+	case exported: // even if the release has failed
 	case errors.Is(err, mutex.ErrHeld):
 		http.Error(w, "this export is in progress", http.StatusConflict)
 	case err != nil:
@@ -60,4 +66,23 @@ func TestHandlerAllowsOneExportPerCustomer(t *testing.T) {
 			t.Errorf("%s: got status %d, want %d", customer, got, want)
 		}
 	}
+}
+
+func TestHandlerAsksForARetryOnlyIfTheExportHasNotRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := mutextest.New(t)
+		var up func()
+		handler := exporter{store.Session(nil), func(context.Context, string) error {
+			up = store.Down()
+			return nil
+		}}
+		for _, want := range []int{http.StatusOK, http.StatusServiceUnavailable} {
+			answer := httptest.NewRecorder()
+			handler.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil))
+			if answer.Code != want {
+				t.Errorf("got status %d, want %d", answer.Code, want)
+			}
+		}
+		up()
+	})
 }
