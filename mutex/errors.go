@@ -103,7 +103,7 @@ var (
 // withContextError adds the error of ctx to err, if ctx has ended and err does not say so.
 func withContextError(ctx context.Context, err error) error {
 	if why := ctx.Err(); why != nil && !errors.Is(err, why) {
-		return fail.Summarize([]error{why, err})
+		return fail.Summarize([]error{err, why})
 	}
 	return err
 }

@@ -158,7 +158,7 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 		// of a loss that is discovered during the release.
 		hs.markLost(loss)
 	}
-	return fail.Summarize([]error{fail.Summarize(unknown), loss})
+	return fail.Summarize([]error{loss, fail.Summarize(unknown)})
 }
 
 func (hs *Holds) announce(ctx context.Context) {

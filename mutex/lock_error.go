@@ -18,9 +18,20 @@ func (c *lockCall) storeError(err error) error {
 	found.Contended = found.Contended || c.yieldedToWriters
 	hasNoCause := !found.Contended && found.Unavailable == nil
 	if hasNoCause && errors.Is(err, c.ctx.Err()) {
-		err = withSilence(err, c.silence())
+		// The call may have got the local lock too late to meet the outage itself.
+		if failure := c.local.lock.outage.Failure(); isOutage(failure) {
+			found.Unavailable = failure
+		} else {
+			err = withSilence(err, c.silence())
+		}
 	}
 	return c.explainError(err, found)
+}
+
+// isOutage reports whether err says that the store is unavailable, and not that a request was held
+// back.
+func isOutage(err error) bool {
+	return errors.Is(err, backend.ErrUnavailable) && !errors.Is(err, ErrBacklog)
 }
 
 // silence returns an error if the key's request, or every request, has got no answer for a second.
@@ -106,10 +117,13 @@ func withOutage(err, ended, outage error) error {
 		return err
 	}
 	both := joinInOneLine([]error{err, errmask.Context(outage)})
-	if errors.Is(err, ended) && !errors.Is(err, ErrBacklog) {
+	switch {
+	case errors.Is(err, ended) && !errors.Is(err, ErrBacklog):
 		// Leave err out of the message. It only says that the last attempt was cut short, and would
 		// repeat the server's name.
 		return fail.WithText(fmt.Sprintf("%v: %v", ended, outage), both)
+	case errors.Is(err, backend.ErrUnavailable): // err is the latest report of the same outage
+		return fail.WithText(err.Error(), both)
 	}
 	return both
 }

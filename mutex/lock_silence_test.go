@@ -173,6 +173,20 @@ func TestCallOfAHoldMatchesErrUnavailableAfterASecondOfSilence(t *testing.T) {
 	}
 }
 
+func TestLockThatWaitsForTheReleaseOfAnOldLeaseLearnsOfTheSilence(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		s := newSession(t, n, &mutex.Options{Linger: 10 * ms})
+		defer s.Close(t.Context())
+		wantNoErr(t, s.Mutex("k").Do(t.Context(), doNothing))
+		n.OnRelease(neverAnswer)
+		defer n.OnRelease(nil)
+		err := s.Mutex("k").With(mutex.LockOptions{TTL: time.Minute}).Lock(contextWithin(t, time.Second))
+		wantErr(t, err, context.DeadlineExceeded, backend.ErrUnavailable)
+		wantPrefix(t, err, `lock "k": no answer`)
+	})
+}
+
 func TestAllConcurrentCallersLearnOfTheSilence(t *testing.T) {
 	for name, c := range map[string]struct {
 		keys  int

@@ -1,8 +1,10 @@
 package mutex
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
@@ -151,7 +153,8 @@ func (l *Leased) Current() *Hold { return l.s.locals.state(l.key).current }
 //
 // Do returns the error of Lock, or else the errors of f and Unlock. If the hold was lost, the error
 // is ErrLost, whatever f returned. A release that was not confirmed is tried again in the
-// background.
+// background. Do still returns its error, so backend.ErrUnavailable does not show that f has not
+// run.
 func (l *Leased) Do(ctx context.Context, f func(ctx context.Context) error) error {
 	h, err := l.s.lock(ctx, request{key: l.key, opts: l.opts})
 	if err != nil {
@@ -191,15 +194,24 @@ func runAndUnlock(ctx context.Context, h anyHold, f func(ctx context.Context) er
 		cancel()
 		unlockErr := h.Unlock(ctx)
 		h.retryInBackground(ctx)
-		switch {
-		case unlockErr == nil:
-		case err == nil:
-			err = unlockErr
-		// Add Unlock's error unless f has returned it already. f may have got the same loss error
-		// from context.Cause.
-		case !errors.Is(err, unlockErr):
-			err = joinInOneLine([]error{err, unlockErr})
-		}
+		err = withUnlockError(err, unlockErr)
 	}()
 	return f(hctx)
+}
+
+// withUnlockError combines err, the error of Do's function, with the error of the Unlock after it.
+// Either may be nil. A loss comes first in the text, since it may have caused err.
+func withUnlockError(err, unlockErr error) error {
+	// The function may have got the same loss error from context.Cause.
+	if err == nil || unlockErr == nil || errors.Is(err, unlockErr) {
+		return cmp.Or(err, unlockErr)
+	}
+	both := joinInOneLine([]error{err, unlockErr})
+	switch {
+	case !errors.Is(unlockErr, ErrLost):
+		return both
+	case err == context.Canceled, errors.Is(unlockErr, err): // err says no more than the loss
+		return fail.WithText(unlockErr.Error(), both)
+	}
+	return fail.WithText(fmt.Sprintf("%v; %v", unlockErr, err), both)
 }

@@ -128,7 +128,7 @@ func (c *slotCall) tryAll(ctx context.Context) error {
 			return err
 		}
 		metRivals := len(c.heldSlots) > 0 || c.lostRaceForSlot
-		if !metRivals && !c.contended && c.silence != nil {
+		if !metRivals && c.silence != nil && c.s.acquirer.Silence.Lasts() {
 			return c.silence
 		}
 		if !metRivals || n == maxTryRounds {

@@ -16,6 +16,9 @@ var (
 	// verb belongs to some other error's sentence.
 	callPrefix = regexp.MustCompile(`(\w[ -])?\b(?:lock|unlock|acquire|wait|renew|park|release) ("(?:[^"\\]|\\.)*")(?:: | on )`)
 
+	// contextEndPrefix matches what package retry puts before a cause when the context has ended.
+	contextEndPrefix = regexp.MustCompile(`context (?:deadline exceeded|canceled), after: `)
+
 	// socketPrefix matches the beginning of a net.OpError.
 	socketPrefix = regexp.MustCompile(`\b((?:dial|read|write) (?:tcp[46]?|unix)) (?:\S*->)?(\S+): `)
 )
@@ -34,6 +37,10 @@ func WithoutKey(text, key string) string {
 		return prefix
 	})
 }
+
+// WithoutContextEnd removes the end of a context from the errors of package retry in text. It is
+// for an error that is quoted to another caller, whose context that was not.
+func WithoutContextEnd(text string) string { return contextEndPrefix.ReplaceAllString(text, "") }
 
 // WithoutAddress removes address from the connection errors and the "identify" errors in text.
 func WithoutAddress(text, address string) string {

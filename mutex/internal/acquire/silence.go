@@ -158,10 +158,14 @@ func (s *Silence) Err(r *LastRequest, outage *Outage) error {
 		return fail.WithText(silenceText(noAnswer, ownWait, nil), backend.ErrUnavailable)
 	case waited >= fail.SlowCall:
 		text := silenceText(ErrNoneAnswered.Error(), waited-failure.waited, failure.err)
-		return fail.WithText(errtext.WithoutKey(text, failure.key), ErrNoneAnswered)
+		text = errtext.WithoutKey(text, failure.key)
+		return fail.WithText(errtext.WithoutContextEnd(text), ErrNoneAnswered)
 	}
 	return nil
 }
+
+// Lasts reports whether all requests have gone unanswered for fail.SlowCall.
+func (s *Silence) Lasts() bool { return s.Err(new(LastRequest), new(Outage)) != nil }
 
 // noAnswer begins the message about a single request that has waited in vain.
 const noAnswer = "no answer"

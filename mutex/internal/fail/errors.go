@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -26,13 +27,44 @@ type lateError struct{}
 func (lateError) Error() string     { return "granted too late: it took longer than the term" }
 func (lateError) ErrorType() string { return "late" }
 
-// WithKey wraps err in a backend.Error with op and key. It returns err unchanged if err is nil,
-// reports invalid input, or is a backend error that names its key already.
+// backendVerbs has the backend's own names for the calls of a program.
+var backendVerbs = map[string][]string{"lock": {"acquire", "transfer"}, "unlock": {"release"}, "renew": {"park"}}
+
+// WithKey returns err as the error of the call op, so that its text begins with that call and the
+// key. It returns err unchanged if err is nil or reports invalid input. If err wraps a backend's
+// error, errors.As still finds that error's node and other details.
 func WithKey(op, key string, err error) error {
-	if err == nil || IsInvalid(err) || hasType[*backend.Error](err) || hasType[*backend.QuorumError](err) {
+	if err == nil || IsInvalid(err) {
 		return err
 	}
-	return &backend.Error{Op: op, Key: key, Err: err}
+	if !hasType[*backend.Error](err) && !hasType[*backend.QuorumError](err) {
+		return &backend.Error{Op: op, Key: key, Err: err}
+	}
+	if verb := firstWord(err); verb == op || slices.Contains(backendVerbs[op], verb) {
+		return err
+	}
+	// The text begins with the words of a layer, or with another request that the call had to make.
+	if request, ok := err.(*backend.Error); ok { //nolint:errorlint // only the outermost error begins the text
+		call := *request
+		call.Op = op
+		call.Err = WithText(fmt.Sprint(request.Err), request)
+		return &call
+	}
+	call := backend.Error{Op: op, Key: key, Err: err}
+	return WithText(call.Error(), err)
+}
+
+// firstWord returns the first word of err's text. For a backend's own error, such as each refusal,
+// it avoids the cost of building the text.
+func firstWord(err error) string {
+	switch e := err.(type) { //nolint:errorlint // only the outermost error begins the text
+	case *backend.Error:
+		return e.Op
+	case *backend.QuorumError:
+		return e.Op
+	}
+	word, _, _ := strings.Cut(err.Error(), " ")
+	return word
 }
 
 // WithText returns an error that wraps err, but has the given text.

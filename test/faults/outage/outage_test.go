@@ -20,6 +20,7 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -30,15 +31,32 @@ const goldenFile = "testdata/told.golden"
 var testedStores = []struct {
 	name string
 	open storeOpener
-}{{"one Redis", openRedis}, {"a quorum's majority", openQuorum}, {"a store of cas", openCAS}}
+}{
+	{"one Redis", openRedis},
+	{"a quorum's majority", openQuorum},
+	{"a store of cas", openCAS},
+	{"under the README's layers, one Redis", withLayers(openRedis)},
+	{"under the README's layers, a quorum's majority", withLayers(openQuorum)},
+}
 
-var testedPrograms = []struct {
+type program struct {
 	name string
 	run  func(*fixture)
-}{
+}
+
+// outagePrograms don't run in an overload, where chance decides which of their requests are sent
+// before the deadline.
+var outagePrograms = []program{
+	{"concurrent callers", (*fixture).lockConcurrently},
+	{"short deadlines on new keys", (*fixture).lockNewKeysBriefly},
+}
+
+var testedPrograms = []program{
 	{"Lock", (*fixture).lockWithDeadline},
 	{"TryDo behind a Lock", (*fixture).tryWhileAnotherCallWaits},
 	{"holder", (*fixture).holdInDo},
+	{"holder that returns ctx.Err()", (*fixture).holdUntilCancelled},
+	{"job that is done", (*fixture).finishJobInFault},
 	{"Locker that locks", (*fixture).lockLocker},
 	{"Locker that holds", (*fixture).holdLocker},
 }
@@ -54,7 +72,11 @@ func TestOutageMessagesMatchGoldenFile(t *testing.T) {
 	for _, store := range testedStores {
 		for _, f := range []fault{refusesConnections, isFrozen, hasRestarted, isOverloaded, refusesPassword} {
 			got = append(got, fmt.Sprintf("# %s %s", store.name, f))
-			for _, program := range testedPrograms {
+			programs := testedPrograms
+			if f != isOverloaded {
+				programs = slices.Concat(testedPrograms, outagePrograms)
+			}
+			for _, program := range programs {
 				synctest.Test(t, func(t *testing.T) {
 					s := newFixture(t, store.open, f)
 					program.run(s)
@@ -147,9 +169,35 @@ func (s *fixture) flood(prefix string) {
 
 func (s *fixture) lockWithDeadline() {
 	s.beginFault()
-	ctx, cancel := context.WithTimeout(s.t.Context(), 1500*time.Millisecond)
+	s.noteResult(s.doWithin(s.lock, 1500*time.Millisecond))
+}
+
+func (s *fixture) doWithin(lock *mutex.Leased, deadline time.Duration) error {
+	ctx, cancel := context.WithTimeout(s.t.Context(), deadline)
 	defer cancel()
-	s.noteResult(s.lock.Lock(ctx))
+	return lock.Do(ctx, doNothing)
+}
+
+func (s *fixture) lockConcurrently() {
+	s.beginFault()
+	var all sync.WaitGroup
+	for range 3 {
+		all.Go(func() { s.noteResult(s.doWithin(s.lock, 1500*time.Millisecond)) })
+		time.Sleep(50 * time.Millisecond)
+	}
+	all.Wait()
+}
+
+// lockNewKeysBriefly records the first and the last of several calls, each with a key of its own.
+func (s *fixture) lockNewKeysBriefly() {
+	s.beginFault()
+	const calls = 4
+	for i := 1; i <= calls; i++ {
+		err := s.doWithin(s.session.Mutex(fmt.Sprint("order/", i)), 400*time.Millisecond)
+		if i == 1 || i == calls {
+			s.noteResult(err)
+		}
+	}
 }
 
 func (s *fixture) tryWhileAnotherCallWaits() {
@@ -166,6 +214,21 @@ func (s *fixture) holdInDo() {
 	s.noteResult(s.lock.Do(s.t.Context(), func(context.Context) error {
 		s.beginFault()
 		time.Sleep(jobTime)
+		return nil
+	}))
+}
+
+func (s *fixture) holdUntilCancelled() {
+	s.noteResult(s.lock.Do(s.t.Context(), func(ctx context.Context) error {
+		s.beginFault()
+		sleep.For(ctx, jobTime)
+		return ctx.Err()
+	}))
+}
+
+func (s *fixture) finishJobInFault() {
+	s.noteResult(s.lock.Do(s.t.Context(), func(context.Context) error {
+		s.beginFault()
 		return nil
 	}))
 }

@@ -24,6 +24,8 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/retry"
+	"github.com/distmutex/distmutex/telemetry"
 )
 
 // fault is what is wrong with a server.
@@ -61,6 +63,17 @@ func connectionRefused(addr net.Addr) error {
 // storeOpener returns a backend on healthy servers, and a function that injects a fault into those
 // servers.
 type storeOpener func(*testing.T) (backend.Backend, func(fault))
+
+// withLayers puts the middleware of the README over the backend of open.
+func withLayers(open storeOpener) storeOpener {
+	return func(t *testing.T) (backend.Backend, func(fault)) {
+		b, inject := open(t)
+		tel, err := telemetry.New(nil)
+		mustSucceed(t, err)
+		policy := retry.Limit(retry.FullJitter(20*time.Millisecond, time.Second), 3)
+		return backend.Wrap(b, retry.Middleware(policy), tel.Middleware), inject
+	}
+}
 
 func openRedis(t *testing.T) (backend.Backend, func(fault)) {
 	s := startRedis(t, 1)
