@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
@@ -25,14 +26,15 @@ const (
 	// assumed to be dead.
 	silenceLimit = 500 * time.Millisecond
 
-	// abandonedRequestTimeout is how long a request may run, counted from its start, if its caller
-	// has cancelled the call. The request is left running because cancelling it would close its
-	// HTTP/1 connection.
-	//
-	// If the caller's deadline passes instead, the request is cancelled at once. Deadlines pass
-	// when the store is overloaded, and abandoned requests would then make the next callers miss
-	// their deadlines too.
+	// abandonedRequestTimeout is how long a request may run, counted from when it was sent, if its
+	// caller has given up. The request is left running because cancelling it would close its HTTP/1
+	// connection.
 	abandonedRequestTimeout = time.Second
+
+	// maxOverdue limits the requests that go on after their callers' deadlines. Deadlines also pass
+	// when the store is overloaded, and many such requests would then make the next callers miss
+	// their deadlines too.
+	maxOverdue = 2
 )
 
 // connectionGuard controls how the backend uses the program's connection pool, whose settings it
@@ -46,6 +48,9 @@ type connectionGuard struct {
 
 	// abandoned counts the requests whose callers have given up. It is never closed.
 	abandoned inflight.Counter
+
+	// overdue has an element for each request that counts towards maxOverdue.
+	overdue chan struct{}
 
 	mu        sync.Mutex
 	lastReply time.Time
@@ -69,7 +74,9 @@ type guardedHTTPClient struct {
 func (c guardedHTTPClient) Do(req *http.Request) (*http.Response, error) {
 	ctx := req.Context()
 	var conn net.Conn // c.mu guards it
+	var sent atomic.Pointer[time.Time]
 	req = req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
+		sent.Store(new(time.Now())) // the time of a dial is no silence
 		c.mu.Lock()
 		conn = got.Conn
 		stale := conn == c.silentConn || got.WasIdle && got.IdleTime > time.Since(c.suspectBefore)
@@ -85,8 +92,8 @@ func (c guardedHTTPClient) Do(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	sent := time.Now()
-	resp, err := c.send(req, slot)
+	sent.Store(new(time.Now()))
+	resp, err := c.send(req, slot, &sent)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -96,12 +103,12 @@ func (c guardedHTTPClient) Do(req *http.Request) (*http.Response, error) {
 		if resp.Body != nil {
 			resp.Body = errorMarkingBody{resp.Body}
 		}
-	case conn != nil && now.Sub(sent) >= silenceLimit:
+	case conn != nil && now.Sub(*sent.Load()) >= silenceLimit:
 		c.suspectBefore = now
 		// Mark the connection as dead only if no other reply has arrived since this request was
 		// sent. If a reply has arrived, the connection may just be slow, and closing it could break
 		// the program's own requests.
-		if c.lastReply.Before(sent) {
+		if c.lastReply.Before(*sent.Load()) {
 			c.silentConn = conn
 		}
 	}
@@ -117,13 +124,12 @@ type httpResult struct {
 // send sends req, and returns when the reply arrives or req's context ends. Every request's context
 // ends eventually. The request may keep running after send has returned, and frees its limiter slot
 // when it finishes.
-func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot) (*http.Response, error) {
+func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot, sent *atomic.Pointer[time.Time]) (*http.Response, error) {
 	ctx := req.Context()
 	if err := ctx.Err(); err != nil {
 		slot.Leave()
 		return nil, err
 	}
-	began := time.Now()
 	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	done := make(chan httpResult, 1)
 	go func() {
@@ -141,7 +147,8 @@ func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot) (*http.Respo
 		return o.resp, o.err
 	case <-ctx.Done():
 	}
-	if rest := abandonedRequestTimeout - time.Since(began); rest > 0 && ctx.Err() == context.Canceled {
+	rest := abandonedRequestTimeout - time.Since(*sent.Load())
+	if rest > 0 && (ctx.Err() == context.Canceled || c.admitOverdue(own)) {
 		time.AfterFunc(rest, cancel)
 	} else {
 		cancel()
@@ -149,6 +156,7 @@ func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot) (*http.Respo
 	c.abandoned.Begin()
 	go func() {
 		defer c.abandoned.End()
+		defer cancel()
 		if o := <-done; o.err == nil && o.resp.Body != nil {
 			// net/http reuses a connection only if the reply was read to its end.
 			_, _ = io.Copy(io.Discard, o.resp.Body)
@@ -156,6 +164,18 @@ func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot) (*http.Respo
 		}
 	}()
 	return nil, ctx.Err()
+}
+
+// admitOverdue reports whether there is room for another overdue request. If so, the request counts
+// until its context ends.
+func (c *connectionGuard) admitOverdue(request context.Context) bool {
+	select {
+	case c.overdue <- struct{}{}:
+		context.AfterFunc(request, func() { <-c.overdue })
+		return true
+	default:
+		return false
+	}
 }
 
 // makeBodyReplayable lets net/http send req on another connection. The SDK gives it a body that can

@@ -351,7 +351,7 @@ func contextEndingWith(ctx context.Context, err error, d time.Duration) (context
 	return ctx, cancel
 }
 
-func TestRequestContinuesAfterCancelButNotAfterDeadline(t *testing.T) {
+func TestRequestContinuesAfterItsCallerHasGivenUp(t *testing.T) {
 	const patience = 10 * time.Millisecond
 	for name, c := range map[string]struct {
 		answerAfter, endsAfter time.Duration
@@ -360,7 +360,7 @@ func TestRequestContinuesAfterCancelButNotAfterDeadline(t *testing.T) {
 	}{
 		"the answer is late":   {answerAfter: 2 * patience, endsAfter: 2 * patience, wantRead: true, callErr: context.Canceled},
 		"the server is silent": {answerAfter: time.Hour, endsAfter: time.Second, wantRead: false, callErr: context.Canceled},
-		"the deadline passes":  {answerAfter: 2 * patience, endsAfter: patience, wantRead: false, callErr: context.DeadlineExceeded},
+		"the deadline passes":  {answerAfter: 2 * patience, endsAfter: 2 * patience, wantRead: true, callErr: context.DeadlineExceeded},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -78,8 +78,8 @@ var headerValuePattern = regexp.MustCompile(`^[\w.:/-]*$`)
 //
 // The program may share client with the backend. The backend's requests use the client's settings,
 // except for retries and checksums. At most 256 requests are in flight. If a call is cancelled, its
-// request may go on for a second, so that the connection can be used again. A deadline ends the
-// request at once.
+// request may go on for a second, so that the connection can be used again. At most two requests
+// at a time go on after their deadlines.
 //
 // The first write of each backend costs four more requests, so make one backend for each process.
 func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) {
@@ -110,7 +110,7 @@ func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) 
 		skew:    cmp.Or(opts.Skew, 2*time.Second),
 		report:  opts.Report,
 		retryer: newRetryer(),
-		conns:   connectionGuard{inFlight: limit.Fixed(maxInFlight)},
+		conns:   connectionGuard{inFlight: limit.Fixed(maxInFlight), overdue: make(chan struct{}, maxOverdue)},
 
 		encryption: types.ServerSideEncryption(strings.Clone(opts.Encryption)),
 	}
