@@ -106,6 +106,8 @@ case $level in
     # The workspace has the newest OpenTelemetry and go-redis, and the root module alone the oldest that it supports.
     fetch_redis
     GOWORK=off go test -short -vet="${VET:-off}" -count=1 -p="$at_a_time" -parallel=8 $redis ./adapters/... ./telemetry
+    # With -short, this table leaves out sentinels, clusters and quorums.
+    GOWORK=off go test -vet="${VET:-off}" -count=1 -parallel=8 -run='^TestRequestsFollowTheRulesOnEachClient$' ./backend/redis
     ;;
   compare)
     run_comparison

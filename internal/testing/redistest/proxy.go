@@ -46,6 +46,7 @@ func HideServers(servers []string, proxies []*Proxy) {
 var portPrefixes = []string{
 	"127.0.0.1:",          // MOVED and ASK
 	"127.0.0.1\r\n:",      // CLUSTER SLOTS
+	"$0\r\n\r\n:",         // CLUSTER SLOTS of a lone node, which does not know its address
 	"port\r\n:",           // CLUSTER SHARDS
 	"127.0.0.1 ",          // +switch-master
 	"127.0.0.1\r\n$5\r\n", // SENTINEL GET-MASTER-ADDR-BY-NAME
