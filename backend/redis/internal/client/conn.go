@@ -1,9 +1,11 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"syscall"
 	"time"
@@ -58,10 +60,20 @@ func Dialer(timeout time.Duration, c *tls.Config, hosts ...string) func(ctx cont
 	}
 }
 
+// fullServerReply begins what a server writes to a connection for which it has no room.
+const fullServerReply = "-ERR max number of clients"
+
+var errMaxClients = errors.New("the server has reached maxclients")
+
 func (c *checkedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if err != nil {
 		err = c.explain(err)
+	}
+	if c.lastRead.IsZero() && bytes.HasPrefix(p[:n], []byte(fullServerReply)) {
+		// go-redis would take this reply for a refusal of HELLO, go on, and report only that the
+		// server has hung up. It unwraps the error once.
+		return 0, fmt.Errorf("%w", &net.OpError{Op: "dial", Net: c.RemoteAddr().Network(), Addr: c.RemoteAddr(), Err: errMaxClients})
 	}
 	if n > 0 {
 		c.lastRead = time.Now()
