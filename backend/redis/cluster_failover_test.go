@@ -3,6 +3,7 @@ package redis_test
 import (
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -29,6 +30,26 @@ func TestClusterFailoverKeepsOnlyReplicatedLocks(t *testing.T) {
 				return true
 			})
 		})
+	})
+}
+
+// Newer versions of go-redis send nothing to a primary that the cluster has marked as failed, and
+// return an error of their own.
+func TestFailedPrimaryIsAnOutage(t *testing.T) {
+	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
+		key := keyOn(t, c, c.Masters[0])
+		c.Hurry()
+		c.Masters[0].Kill()
+		for _, s := range c.Masters[1:] {
+			eventually(t, "the cluster has marked the primary as failed", func() bool {
+				return strings.Contains(s.Look().ClusterNodes(t.Context()).Val(), ",fail ")
+			})
+		}
+		for op, call := range callsByVerb(newClusterBackend(t, c), newLease(key, time.Second)) {
+			if err := call(t.Context()); !errors.Is(err, backend.ErrUnavailable) {
+				t.Errorf("%s: got %v, want ErrUnavailable", op, err)
+			}
+		}
 	})
 }
 

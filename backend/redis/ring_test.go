@@ -30,7 +30,7 @@ func TestRingAsOneNode(t *testing.T) {
 	})
 }
 
-func TestRingThatIsDownGivesUnknownOutcomes(t *testing.T) {
+func TestRingThatIsDownIsUnavailable(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		ring := ringOf([]*redistest.Server{s}, 10*time.Millisecond)
 		b := newBackendOwningClient(t, ring)
@@ -38,8 +38,8 @@ func TestRingThatIsDownGivesUnknownOutcomes(t *testing.T) {
 		s.Kill()
 		eventually(t, "the ring knows that it is down", func() bool { return ring.Len() == 0 })
 		for op, call := range callsByVerb(b, held) {
-			if err := call(t.Context()); err == nil || errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrLost) {
-				t.Errorf("%s: got %v, want an unknown outcome", op, err)
+			if err := call(t.Context()); !errors.Is(err, backend.ErrUnavailable) || errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrLost) {
+				t.Errorf("%s: got %v, want ErrUnavailable", op, err)
 			}
 		}
 	})

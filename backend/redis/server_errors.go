@@ -88,13 +88,17 @@ func (s *server) isPermanentRefusal(err error) bool {
 // classifyError wraps err in the matching error of package backend, and adds advice if the server
 // denies a key or all scripts. Expired credentials, a migrating slot and a node that go-redis has
 // retired become backend.ErrUnavailable. The error of a closed client is marked with
-// backend.ClientClosed. The function classifyError handles the other cases.
+// backend.ClientClosed, and a Ring without addresses has no outage. The function classifyError
+// handles the other cases.
 func (b *Backend) classifyError(err error) error {
 	if errors.Is(err, goredis.ErrClosed) {
 		if b.closing.Load() || !b.server.NodeRetired(err) {
 			return backend.ClientClosed(err)
 		}
 		return backend.Unavailable(err)
+	}
+	if b.server.IsEmptyRing() {
+		return err
 	}
 	if b.server.SlotMoves(err) || b.server.CredentialsLapsed(err) {
 		return backend.Unavailable(err)

@@ -431,6 +431,40 @@ func TestClusterNodeWithoutRoomForAClientIsUnavailable(t *testing.T) {
 	}
 }
 
+func TestServerAtMaxClientsIsNamed(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		if err := s.Look().ConfigSet(t.Context(), "maxclients", "1").Err(); err != nil {
+			t.Fatal(err)
+		}
+		var log logBuffer
+		opened, err := openForSlowMachine(t, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, "redis://"+s.Addr)
+		if err != nil || !strings.Contains(log.String(), "maxclients") {
+			t.Fatalf("Open returned %v, and logged: %s", err, log.String())
+		}
+		own := newQuietBackend(t, defaultClient(t, s.Addr), redis.Options{})
+		for _, b := range []backend.Backend{opened, own} {
+			_, err := b.Acquire(t.Context(), newLease("k", time.Second))
+			if !errors.Is(err, backend.ErrUnavailable) || !backend.Unsent(err) || !strings.Contains(err.Error(), "maxclients") {
+				t.Errorf("got %v, want an unsent ErrUnavailable that names maxclients", err)
+			}
+		}
+	})
+}
+
+func TestClientWithoutAnAddressIsNoOutage(t *testing.T) {
+	for name, c := range map[string]goredis.UniversalClient{
+		"sentinels": goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: "locks"}),
+		"a cluster": goredis.NewClusterClient(&goredis.ClusterOptions{}),
+		"a Ring":    goredis.NewRing(&goredis.RingOptions{}),
+	} {
+		defer c.Close()
+		_, err := newQuietBackend(t, c, redis.Options{}).Acquire(t.Context(), newLease("k", time.Second))
+		if err == nil || errors.Is(err, backend.ErrUnavailable) {
+			t.Errorf("%s: got %v, want a permanent error", name, err)
+		}
+	}
+}
+
 // A server that requires a password closes the connection on an unauthenticated acquire. That also
 // fails warnIfUnfit's check in the same pipeline. The warning must still say that a password is
 // missing.

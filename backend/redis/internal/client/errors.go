@@ -8,6 +8,7 @@ import (
 	"net"
 	"regexp"
 	"slices"
+	"strings"
 	"syscall"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -57,7 +58,28 @@ func IsTemporary(err error) bool {
 	if IsReply(err) {
 		return IsReadOnly(err) || slices.ContainsFunc(temporaryPrefixes, func(t string) bool { return goredis.HasErrorPrefix(err, t) })
 	}
-	return !errmask.IsContext(err) && !IsRefusal(err) && isNetworkError(err)
+	return !errmask.IsContext(err) && !IsRefusal(err) && (isNetworkError(err) || isClientOutage(err))
+}
+
+// isClientOutage reports whether go-redis has made err by itself, and waiting may help, as it does
+// when go-redis knows no healthy server for a key. go-redis has no type for its errors, so only
+// their prefix tells them from the errors of hooks.
+func isClientOutage(err error) bool {
+	for ; err != nil; err = errors.Unwrap(err) {
+		if text, ok := strings.CutPrefix(err.Error(), "redis: "); ok {
+			return !slices.ContainsFunc(permanentTexts, func(t string) bool { return strings.Contains(text, t) })
+		}
+	}
+	return false
+}
+
+// permanentTexts are parts of go-redis's own errors against which waiting can't help.
+var permanentTexts = []string{
+	"client is closed",
+	"no sentinels configured", "cluster has no nodes", // the client has no address
+	"credentials",                                     // see CredentialsLapsed for those that once worked
+	"can't parse", "invalid reply", "unexpected type", // the server is not Redis
+	"can't marshal", "cannot pipeline", "cannot route", // go-redis never sends this command
 }
 
 // IsFull reports whether a server refused a write because it is out of memory or can't write to its
