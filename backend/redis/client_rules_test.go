@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	mathrand "math/rand/v2"
 	"testing"
 	"time"
@@ -34,6 +35,8 @@ type clientKind struct {
 	start  func(*testing.T, redistest.Flavour) serverSet
 	url    string // a format string that takes the address
 	client func(addr string) goredis.UniversalClient
+
+	hidesPool bool // the backend can't see the client's connections
 }
 
 // serverSet holds the servers that were started for a clientKind.
@@ -45,7 +48,7 @@ type serverSet struct {
 var clientKinds = []clientKind{
 	{name: "Open", start: startOneServer, url: "redis://%s"},
 	{name: "own client", start: startOneServer, client: longTimeoutClient},
-	{name: "wrapped client", start: startOneServer, client: func(addr string) goredis.UniversalClient {
+	{name: "wrapped client", start: startOneServer, hidesPool: true, client: func(addr string) goredis.UniversalClient {
 		return wrappedClient{longTimeoutClient(addr)}
 	}},
 	{name: "Open of sentinels", start: startOneSentinel, url: "redis+sentinel://%s/" + redistest.Watched},
@@ -166,10 +169,19 @@ func TestRequestsFollowTheRulesOnEachClient(t *testing.T) {
 		"reset connections cost no lock":      (*faultyLinkRig).checkResetConnections,
 		"a silent connection costs no lock":   (*faultyLinkRig).checkSilentConnection,
 		"a slow dial costs no lock":           (*faultyLinkRig).checkSlowDial,
+		"a server that hangs up is an outage": (*faultyLinkRig).checkHangUps,
 		"a dead server needs no release":      (*faultyLinkRig).checkDeadServer,
 		"a silent server does not hold Close": (*faultyLinkRig).checkSilentServer,
 	}
+	poolFaults := map[string]func(*faultyLinkRig){
+		"a dial that hangs holds up no call":     (*faultyLinkRig).checkHangingDial,
+		"a hang-up flushes the idle connections": (*faultyLinkRig).checkForgottenConnections,
+	}
 	for _, kind := range clientKinds {
+		faults := maps.Clone(faults)
+		if !kind.hidesPool {
+			maps.Copy(faults, poolFaults)
+		}
 		t.Run(kind.name, func(t *testing.T) {
 			t.Parallel()
 			redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -230,6 +242,81 @@ func (r *faultyLinkRig) checkSlowDial() {
 	r.resetConnections()
 	_ = r.stack.Renew(r.contextUntil(r.link.KeepReply(1, "hello")), held)
 	r.mustRenewAndRelease(held)
+}
+
+func (r *faultyLinkRig) checkHangingDial() {
+	silent := redistest.NewProxy(r.T, r.direct.Options().Addr)
+	silent.BlackHole(true)
+	r.link.Lead(silent.Addr)
+	eventually(r.T, "calls overlap until the client dials", func() bool { return r.overlapCalls(1) })
+}
+
+// checkForgottenConnections moves the server's address, after which each old connection is reset at
+// its next use. There are more of them than go-redis has attempts.
+func (r *faultyLinkRig) checkForgottenConnections() {
+	const connections = 6
+	// Repeat the round after a failure, since a connection that the client is still opening in the
+	// background is not idle, and so stays.
+	eventually(r.T, "one call rids the client of all old connections", func() bool {
+		oldPath := redistest.NewProxy(r.T, r.direct.Options().Addr)
+		r.link.Lead(oldPath.Addr)
+		r.resetConnections()
+		if !r.overlapCalls(connections) {
+			return false
+		}
+		r.link.Lead(r.direct.Options().Addr)
+		for range connections {
+			oldPath.LoseRequest(1, "")
+		}
+		_, _ = r.stack.Acquire(r.Context(), newLease(rand.Text(), time.Hour))
+		return holdsSoon(func() bool { return oldPath.Traffic().Closed >= connections })
+	})
+	r.mustCycle()
+}
+
+// overlapCalls holds back all replies, and starts one call after another until the client has made
+// that many dials. Then it lets the replies pass, and checks that each call gets its lock. It
+// returns false if it gave up early, because a call sent neither a request nor a greeting.
+func (r *faultyLinkRig) overlapCalls(dials int) bool {
+	r.link.Hold(false, true)
+	ctx, cancel := context.WithTimeout(r.Context(), redistest.Patience)
+	defer cancel()
+	var calls errgroup.Group
+	wantOpened := r.link.Traffic().Opened + dials
+	sent := true
+	for sent && r.link.Traffic().Opened < wantOpened {
+		before := r.link.Traffic().Requests
+		want := newLease(rand.Text(), time.Hour)
+		calls.Go(func() error {
+			return retryWhileUnknown(r.T, func() error {
+				_, err := r.stack.Acquire(ctx, want)
+				return err
+			})
+		})
+		sent = holdsSoon(func() bool { return r.link.Traffic().Requests > before })
+	}
+	r.link.Hold(false, false)
+	if err := calls.Wait(); err != nil {
+		r.Fatalf("acquire: %v", err)
+	}
+	return sent
+}
+
+// holdsSoon reports whether ok becomes true within a second. It is for a round that eventually
+// repeats.
+func holdsSoon(ok func() bool) bool {
+	for end := time.Now().Add(time.Second); !ok() && time.Now().Before(end); {
+		time.Sleep(time.Millisecond)
+	}
+	return ok()
+}
+
+func (r *faultyLinkRig) checkHangUps() {
+	r.link.Lead(redistest.Unused(r.T))
+	r.resetConnections()
+	if _, err := r.stack.Acquire(r.Context(), newLease(r.key, time.Hour)); !errors.Is(err, backend.ErrUnavailable) {
+		r.Errorf("got %v, want ErrUnavailable", err)
+	}
 }
 
 func (r *faultyLinkRig) checkDeadServer() {

@@ -51,12 +51,6 @@ const withdrawnCount = math.MinInt32
 // it cancelled the command.
 func (s *secretArg) withdraw() bool { return s.writeCount.CompareAndSwap(0, withdrawnCount) }
 
-// IsUnwritten implements client.WriteWitness.
-func (s *secretArg) IsUnwritten() bool {
-	n := s.writeCount.Load()
-	return n == 0 || n == withdrawnCount
-}
-
 func (s *secretArg) isWithdrawn() bool { return s.writeCount.Load() < 0 }
 
 func (s *secretArg) String() string   { return "<owner>" }

@@ -173,7 +173,13 @@ func (s *keyStallHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) gor
 
 func TestBatchIsSplitIntoBoundedScripts(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		b, admin := newQuietBackend(t, s.Client(), redis.Options{MaxTTL: time.Hour, Unsharded: true}), s.Client()
+		// Use Open, which checks the server at once. A check beside the first batch could make the
+		// client open a connection with TIME, which this test counts.
+		b, err := openForSlowMachine(t, &redis.Options{MaxTTL: time.Hour, Unsharded: true}, "redis://"+s.Addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		admin := s.Client()
 		for n, want := range map[int]int{100: 1, backend.MaxBatch: 2} {
 			admin.ConfigResetStat(t.Context())
 			wants := longLeases(fmt.Sprint(n, "-"), n)

@@ -63,8 +63,10 @@ type Client struct {
 }
 
 // New returns a Client that sends through c, and leaves c open on Close.
-func New(c goredis.UniversalClient) *Client {
-	client := new(Client)
+func New(c goredis.UniversalClient) *Client { return newClient(c, false) }
+
+func newClient(c goredis.UniversalClient, owned bool) *Client {
+	client := &Client{owned: owned}
 	client.lifetime, client.cancelLifetime = context.WithCancel(context.Background())
 	client.classify(c)
 	if client.single != nil {
@@ -76,8 +78,7 @@ func New(c goredis.UniversalClient) *Client {
 
 // newOwning is like New, for a go-redis client that nobody else uses. Close closes that client.
 func newOwning(redis goredis.UniversalClient) *Client {
-	c := New(redis)
-	c.owned = true
+	c := newClient(redis, true)
 	if c.Single() {
 		c.dials.unpacedFailures = c.single.Options().PoolSize
 		c.single.AddHook(&c.dials)
@@ -188,10 +189,8 @@ func (c *Client) Close() (err error) {
 func (c *Client) ClosedConns() uint32 { return closedConns(c.Redis) }
 
 // OpenConns counts the open connections.
-func (c *Client) OpenConns() int { return openConns(c.Redis) }
-
-func openConns(c goredis.UniversalClient) int {
-	stats := c.PoolStats()
+func (c *Client) OpenConns() int {
+	stats := c.Redis.PoolStats()
 	open := stats.TotalConns
 	if stats.PipelineStats != nil {
 		open += stats.PipelineStats.TotalConns

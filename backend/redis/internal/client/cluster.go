@@ -68,8 +68,7 @@ func (noRetryCmd) NoRetry() bool { return true }
 // reloadSlots reads the slot map of a cluster anew after a network error: a primary may
 // have failed, and go-redis reloads the map by itself only once a minute.
 func (c *Client) reloadSlots(cmds []goredis.Cmder) {
-	unanswered := func(cmd goredis.Cmder) bool { return cmd.Err() != nil && !IsReply(cmd.Err()) }
-	if c.Topology == Cluster && slices.ContainsFunc(cmds, unanswered) {
+	if c.Topology == Cluster && firstFailure(cmds) != nil {
 		c.cluster.ReloadState(context.Background())
 	}
 }

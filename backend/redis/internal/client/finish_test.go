@@ -58,6 +58,8 @@ func (s *slowServer) serve(conn net.Conn) {
 			time.AfterFunc(d, func() { fmt.Fprintf(conn, "+%s\r\n", line) })
 		} else if strings.EqualFold(line, "hello") {
 			fmt.Fprint(conn, "-ERR unknown command\r\n")
+		} else if line == "time" {
+			go fmt.Fprint(conn, "*2\r\n:1\r\n:1\r\n")
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"math"
 	"sync"
 	"time"
@@ -18,16 +19,30 @@ type connPool struct {
 	pipelined bool // the pool serves pipelines; otherwise it is the main pool
 }
 
-// flushIdleConns occupies up to maxConns idle connections with a TIME command in the background, so
-// that the next request dials a new connection. It is called when a reply is overdue: if one
-// connection has silently died, the idle ones probably have too, and go-redis can't be told to drop
-// them. Requests would otherwise try them one by one.
-func (c *Client) flushIdleConns(p connPool, maxConns uint32) {
+// count returns how many connections of the pool are idle, and how many it has in all.
+func (p connPool) count() (idle, total int) {
 	stats := p.server.PoolStats()
 	if p.pipelined && stats.PipelineStats != nil {
 		stats = (*goredis.PoolStats)(stats.PipelineStats)
 	}
-	if stats.IdleConns == 0 {
+	return int(stats.IdleConns), int(stats.TotalConns)
+}
+
+// probe sends a command that has no effect, and reports whether it succeeded. The command occupies
+// an idle connection, or makes the pool open one.
+func (p connPool) probe(ctx context.Context) bool {
+	cmd := noRetryCmd{goredis.NewTimeCmd(ctx, "time")}
+	execute(ctx, p.server, []goredis.Cmder{cmd}, p.pipelined)
+	return cmd.Err() == nil
+}
+
+// flushIdleConns probes up to maxConns idle connections in the background, so that the next request
+// dials a new connection. It is called when a reply is overdue, and after a hang-up: if one
+// connection has died unnoticed, the idle ones probably have too, and go-redis can't be told to
+// drop them. Requests would otherwise try them one by one.
+func (c *Client) flushIdleConns(p connPool, maxConns int) {
+	idle, _ := p.count()
+	if idle == 0 {
 		return
 	}
 	if _, active := c.poolsBeingFlushed.LoadOrStore(p, nil); active {
@@ -36,9 +51,8 @@ func (c *Client) flushIdleConns(p connPool, maxConns uint32) {
 	c.Go(func() {
 		defer c.poolsBeingFlushed.Delete(p)
 		var all sync.WaitGroup
-		for range min(stats.IdleConns, maxConns) {
-			cmds := []goredis.Cmder{goredis.NewTimeCmd(c.lifetime, "time")}
-			all.Go(func() { execute(c.lifetime, p.server, cmds, p.pipelined) })
+		for range min(idle, maxConns) {
+			all.Go(func() { p.probe(c.lifetime) })
 		}
 		all.Wait()
 	})
@@ -55,7 +69,7 @@ func (c *Client) flusherFor(cmds []goredis.Cmder) func() {
 	pipelined := len(cmds) > 1
 	return func() {
 		if n := c.Route(key); n != nil {
-			c.flushIdleConns(connPool{n.pipelines.redis, pipelined}, math.MaxUint32)
+			c.flushIdleConns(connPool{n.pipelines.pool.server, pipelined}, math.MaxInt)
 		}
 	}
 }

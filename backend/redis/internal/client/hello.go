@@ -67,4 +67,6 @@ func exchange(nc net.Conn, command string) (string, error) {
 }
 
 // IsHangUp reports whether err says that the other side has closed the connection.
-func IsHangUp(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) }
+func IsHangUp(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+}

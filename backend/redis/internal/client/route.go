@@ -41,7 +41,7 @@ type NativeDelete struct {
 }
 
 // ClosedConns counts the connections to the node that were closed so far.
-func (n *Node) ClosedConns() uint32 { return closedConns(n.pipelines.redis) }
+func (n *Node) ClosedConns() uint32 { return closedConns(n.pipelines.pool.server) }
 
 // shardNodes has the nodes of a cluster or a Ring.
 type shardNodes struct {
@@ -145,7 +145,7 @@ func (c *Client) Subscriber(key string, all *wake.Subscriber) (*wake.Subscriber,
 	}
 	c.shards.mu.Lock()
 	defer c.shards.mu.Unlock()
-	server := n.pipelines.redis
+	server := n.pipelines.pool.server
 	if c.shards.closed || c.shards.nodes[server] != n {
 		return nil, goredis.ErrClosed
 	}

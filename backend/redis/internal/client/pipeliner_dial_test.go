@@ -1,0 +1,109 @@
+package client
+
+import (
+	"context"
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+const requestTime = 30 * time.Millisecond
+
+// longestOverlappingCall starts a call every interval for the given time, and returns how long the
+// slowest took. Each call has to return want.
+func longestOverlappingCall(t *testing.T, c *Client, interval, length time.Duration, want error) (longest time.Duration) {
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for range length / interval {
+		calls.Go(func() {
+			began := time.Now()
+			if err := sendSlowRequest(t, t.Context(), c, requestTime); err != want {
+				t.Errorf("got %v, want %v", err, want)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			longest = max(longest, time.Since(began))
+		})
+		time.Sleep(interval)
+	}
+	calls.Wait()
+	return longest
+}
+
+func mustConnect(t *testing.T, c *Client) {
+	t.Helper()
+	if err := sendSlowRequest(t, t.Context(), c, requestTime); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestOverlappingCallsDoNotWaitForDials(t *testing.T) {
+	for name, c := range map[string]struct {
+		dialTime time.Duration
+		down     bool
+		maxDials int32
+		lastWait time.Duration // the longest call once the dials have had their time
+	}{
+		"dials are slow": {dialTime: 300 * time.Millisecond, maxDials: 3, lastWait: requestTime},
+		"dials hang":     {dialTime: time.Minute, maxDials: 3, lastWait: 2 * requestTime},
+		"dials fail":     {down: true, maxDials: 4, lastWait: 2 * requestTime},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, "pipeline", func(t *testing.T, s *slowServer, client *Client) {
+				mustConnect(t, client)
+				s.dialTime = c.dialTime
+				s.down.Store(c.down)
+				for _, want := range []time.Duration{2 * requestTime, c.lastWait} {
+					if got := longestOverlappingCall(t, client, 11*time.Millisecond, 1800*time.Millisecond, nil); got > want {
+						t.Errorf("a call took %v, want %v at most", got, want)
+					}
+				}
+				if got := s.dials.Load() - 1; got > c.maxDials {
+					t.Errorf("got %d further dials, want %d at most", got, c.maxDials)
+				}
+			})
+		})
+	}
+}
+
+// The dials of one waiting request must leave senders for the requests that come once the network
+// is back.
+func TestOneRequestCausesOneDial(t *testing.T) {
+	inBubble(t, "pipeline", func(t *testing.T, s *slowServer, c *Client) {
+		mustConnect(t, c)
+		s.dialTime = time.Minute
+		for _, replyTime := range []time.Duration{time.Minute, requestTime} {
+			go sendSlowRequest(t, context.Background(), c, replyTime)
+			time.Sleep(time.Second)
+			synctest.Wait()
+		}
+		if got := s.dials.Load() - 1; got != 1 {
+			t.Errorf("got %d further dials, want 1", got)
+		}
+	})
+}
+
+// A connection in its handshake is nothing to wait for. Calls that did wait would reach their
+// deadlines before they learn that the server hangs up.
+func TestCallsDoNotWaitForEachOthersHandshakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const hangUpAfter = 90 * time.Millisecond
+		o := new(slowServer).options()
+		o.Dialer = func(context.Context, string, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			go io.Copy(io.Discard, far)
+			time.AfterFunc(hangUpAfter, func() { far.Close() })
+			return near, nil
+		}
+		c := newOwning(goredis.NewClient(o))
+		defer c.Close()
+		if got := longestOverlappingCall(t, c, 25*time.Millisecond, time.Second, io.EOF); got != hangUpAfter {
+			t.Errorf("a call took %v, want %v", got, hangUpAfter)
+		}
+	})
+}
