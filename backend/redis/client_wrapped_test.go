@@ -2,6 +2,7 @@ package redis_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -102,6 +103,23 @@ func TestWrappedClientNeedsNoRightsForTheQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 		mustRelease(t, b, want)
+	})
+}
+
+// An AutoPipeliner measures each command that it gets through Process. That must not count as a
+// write, or each release would look like a repetition, whose ErrLost a session has to ignore.
+func TestAutoPipelinerSendsEachRequestOnce(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		clients := wrappedClients(t, s.Addr)
+		for _, name := range []string{"AutoPipeline", "AsyncAutoPipeline"} {
+			b := newBackend(t, clients[name])
+			held := mustAcquire(t, b, newLease(name, 30*time.Second))
+			s.Look().Set(t.Context(), name, "another owner", time.Minute)
+			err := b.Release(t.Context(), held)
+			if _, repeated := errors.AsType[backend.RepeatedError](err); repeated || !errors.Is(err, backend.ErrLost) {
+				t.Errorf("%s: got %v (repeated: %v), want a plain ErrLost", name, err, repeated)
+			}
+		}
 	})
 }
 

@@ -140,9 +140,12 @@ func hasCredentialsProvider(client goredis.UniversalClient) bool {
 func (c *Client) doInOwnPipeline(ctx context.Context, cmds ...goredis.Cmder) error {
 	p := newPipeline(1, c.flusherFor(cmds))
 	p.add(request{ctx: ctx, cmds: cmds})
+	// The Process of an AutoPipeliner marshals a command to measure it, and an owner among the
+	// arguments would count that as a write. Its Pipeline does not.
+	_, pipelined := c.Redis.(*goredis.AutoPipeliner)
 	c.Go(func() {
 		defer p.end()
-		p.send(c.execute, false)
+		p.send(c.execute, pipelined)
 	})
 	return p.wait(ctx)
 }
