@@ -4,7 +4,8 @@
 # The others are conda-forge's builds, which takes micromamba on PATH. Nothing is installed and no root
 # is needed.
 #
-#   scripts/servers-heavy.sh    fetches what is missing; prints one line a program
+#   scripts/servers-heavy.sh         fetches what is missing; prints one line a program
+#   scripts/servers-heavy.sh mysqld  fetches only MySQL, which the tests use if DISTMUTEX_MYSQLD names it
 #
 # It exits with 0 if all are there, else with 1 after having said what is missing and why.
 set -euo pipefail
@@ -51,6 +52,11 @@ mkdir -p "$dir/bin"
 if command -v flock >/dev/null; then
   exec 9>"$dir/heavy.lock"
   flock 9 # one run at a time; the next finds the work done
+fi
+
+if [ "${1:-}" = mysqld ]; then
+  conda mysqld mysql-server 9.6.0
+  exit
 fi
 
 missing=''

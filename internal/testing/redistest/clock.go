@@ -1,20 +1,12 @@
 package redistest
 
 import (
-	"bytes"
 	"context"
-	"crypto/sha256"
-	_ "embed"
-	"encoding/binary"
 	"errors"
-	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"runtime"
-	"sync"
 	"testing"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/testing/clockshim"
 )
 
 // StartClocked is like Start, but SetClock can set the servers' clocks. Where that is not possible
@@ -23,7 +15,7 @@ func StartClocked(tb testing.TB, f Flavour, n int, args ...string) []*Server {
 	tb.Helper()
 	shim, fixed := "", error(nil)
 	if f != Miniredis && foundServers().bins[f] != "" {
-		shim, fixed = clockShimPath()
+		shim, fixed = clockshim.Library()
 	}
 	servers := startServers(tb, f, n, shim, args)
 	for _, s := range servers {
@@ -92,62 +84,13 @@ func (s *Server) checkClockMoves() error {
 	return errors.Join(err, s.setClock(0))
 }
 
-const (
-	clockFile = "clock" // the file in a process's folder that has its clock offset
+// clockCacheTime is how long a server may take to notice that its clock was set. A server may cache
+// a wall clock reading for up to a millisecond, and advance it with a monotonic clock (Valkey 9.1,
+// valkey-io/valkey#3193).
+const clockCacheTime = 2 * time.Millisecond
 
-	// clockCacheTime is how long a server may take to notice that its clock was set. A server may
-	// cache a wall clock reading for up to a millisecond, and advance it with a monotonic clock
-	// (Valkey 9.1, valkey-io/valkey#3193).
-	clockCacheTime = 2 * time.Millisecond
-)
-
-// setClock writes the clock offset to the file that the server reads. It uses a single in-place
-// write, so that the server never reads a partial value. Requests that reach the server afterwards
-// see the new time.
+// setClock sets the server's clock. Requests that reach the server afterwards see the new time.
 func (p *process) setClock(ahead time.Duration) error {
-	file, err := os.OpenFile(filepath.Join(p.dir, clockFile), os.O_WRONLY|os.O_CREATE, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = file.WriteAt(binary.NativeEndian.AppendUint64(nil, uint64(ahead)), 0)
-	time.Sleep(clockCacheTime)
-	return errors.Join(err, file.Close())
+	defer time.Sleep(clockCacheTime)
+	return clockshim.Set(p.dir, ahead)
 }
-
-//go:embed shim/clock.c
-var shimSource []byte
-
-// clockShimPath returns the path of the library that sets a process's clock, and builds it if
-// necessary. The library is kept in the user's cache, under a name that depends on its source.
-var clockShimPath = sync.OnceValues(func() (path string, err error) {
-	defer func() {
-		if err != nil {
-			err = fmt.Errorf("the shim that sets a server's clock can't be built: %w", err)
-		}
-	}()
-	dir, err := os.UserCacheDir()
-	if err != nil {
-		return "", err
-	}
-	dir = filepath.Join(dir, "distmutex")
-	path = filepath.Join(dir, fmt.Sprintf("clock-%s-%s-%.8x.so", runtime.GOOS, runtime.GOARCH, sha256.Sum256(shimSource)))
-	if _, err := os.Stat(path); err == nil {
-		return path, nil
-	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", err
-	}
-	// Build in a temporary folder and then rename, since other processes may be building too.
-	building, err := os.MkdirTemp(dir, "clock")
-	if err != nil {
-		return "", err
-	}
-	defer os.RemoveAll(building)
-	built := filepath.Join(building, "clock.so")
-	gcc := exec.Command("gcc", "-shared", "-fPIC", "-O2", "-o", built, "-x", "c", "-", "-ldl")
-	gcc.Stdin = bytes.NewReader(shimSource)
-	if out, err := gcc.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("%w\n%s", err, out)
-	}
-	return path, os.Rename(built, path)
-})

@@ -9,13 +9,13 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/testing/clockshim"
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
@@ -84,7 +84,7 @@ func (p *process) start() error {
 	cmd := exec.Command(p.bin, args...)
 	cmd.Stdout, cmd.Stderr = &p.log, &p.log
 	if p.shim != "" {
-		cmd.Env = append(os.Environ(), "LD_PRELOAD="+p.shim, "DISTMUTEX_CLOCK="+filepath.Join(p.dir, clockFile))
+		cmd.Env = clockshim.Env(p.shim, p.dir)
 	}
 	mark := p.log.len()
 	if err := launch(cmd); err != nil {

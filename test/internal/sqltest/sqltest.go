@@ -7,13 +7,16 @@
 package sqltest
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -22,6 +25,7 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib"
 	_ "github.com/lib/pq"
 
+	"github.com/distmutex/distmutex/internal/testing/clockshim"
 	"github.com/distmutex/distmutex/test/internal/ports"
 )
 
@@ -39,6 +43,10 @@ type Server struct {
 	stopSignal os.Signal
 	process    *exec.Cmd
 	exited     chan struct{}
+
+	clockShim  string // the library that sets the clock
+	fixedClock error
+	clockAhead time.Duration
 }
 
 // DSN returns the data source name for addr, which is s.Addr or the address of a proxy. The name
@@ -60,6 +68,35 @@ func Open(t testing.TB, driver, dsn string) *sql.DB {
 	}
 	t.Cleanup(func() { db.Close() })
 	return db
+}
+
+// FixedClock returns the reason why MoveClock can't be used, or nil if it can.
+func (s *Server) FixedClock() error { return s.fixedClock }
+
+// MoveClock moves the server's wall clock from where it is. Calls must not overlap.
+func (s *Server) MoveClock(t testing.TB, by time.Duration) {
+	t.Helper()
+	s.clockAhead += by
+	if err := cmp.Or(s.fixedClock, clockshim.Set(s.dir, s.clockAhead)); err != nil {
+		t.Errorf("move the clock of %s: %v", s.Version, err)
+	}
+}
+
+// installClockShim copies the library that sets the clock to where the server's user can read it.
+func (s *Server) installClockShim() error {
+	if runtime.GOOS != "linux" {
+		return errors.New("a server's clock can be set only on Linux")
+	}
+	library, err := clockshim.Library()
+	if err != nil {
+		return err
+	}
+	code, err := os.ReadFile(library)
+	if err != nil {
+		return err
+	}
+	s.clockShim = filepath.Join(s.dir, "clock.so")
+	return errors.Join(os.WriteFile(s.clockShim, code, 0o755), clockshim.Set(s.dir, 0))
 }
 
 // Kill ends the server by SIGKILL.
@@ -96,6 +133,7 @@ func newServer(t testing.TB, driver, dsn string) *Server {
 	if err := chownToNobody(dir); err != nil {
 		t.Fatal(err)
 	}
+	s.fixedClock = s.installClockShim()
 	return s
 }
 
@@ -114,6 +152,9 @@ func (s *Server) launch(t testing.TB) {
 		_, port, _ := net.SplitHostPort(s.Addr)
 		cmd := s.command(port)
 		cmd.Dir, cmd.Stdout, cmd.Stderr = s.dir, log, log
+		if s.fixedClock == nil {
+			cmd.Env = clockshim.Env(s.clockShim, s.dir)
+		}
 		if s.exited, err = start(cmd); err != nil {
 			t.Fatal(err)
 		}

@@ -90,6 +90,8 @@ func newHarness(c *etcdtest.Cluster, addrs []string, setup string) conformance.H
 			do(admin.UserDelete(t.Context(), "root"))
 		}
 	}
+	// etcd ends leases by the monotonic clock, and takes no token from a member's wall clock.
+	h.Faults.NotApplicable = []string{"MoveClock"}
 	h.Server, h.Wakes = c.Version+", "+setup, true
 	h.Term, h.Late = time.Second, time.Second
 	return h

@@ -3,10 +3,14 @@ package sql_test
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"modernc.org/sqlite"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/sqldb"
@@ -44,11 +48,32 @@ func testConformance(t *testing.T, d *database) {
 				eventually(t, "a pooler has reconnected", func() bool { return db.Ping() == nil })
 			}
 		}
+		if err := d.primary.FixedClock(); err != nil {
+			t.Logf("MoveClock is not offered: %v", err)
+		} else {
+			h.Faults.MoveClock = func(t testing.TB, _ backend.Backend, by time.Duration) { d.primary.MoveClock(t, by) }
+		}
 		h.Faults.NotApplicable = []string{"Minority"}
 	} else {
+		var ahead atomic.Int64
+		clocked := sqliteWithClock(t, &ahead)
+		// The other cases keep SQLite's own clock.
+		movesClock := func(t testing.TB) bool {
+			return strings.Contains(t.Name(), "/clock/") || strings.HasSuffix(t.Name(), "/clock-moves") || strings.Contains(t.Name(), "/longest/")
+		}
+		h.Faults.MoveClock = func(t testing.TB, _ backend.Backend, by time.Duration) {
+			if !movesClock(t) {
+				t.Error("the clients of this case have a clock that can't be moved")
+			}
+			ahead.Add(int64(by))
+		}
 		var pools sync.Map
 		h.New = func(t testing.TB) backend.Backend {
-			db := d.openPool(t, "")
+			driver := d.driver
+			if movesClock(t) {
+				driver = clocked
+			}
+			db := sqltest.Open(t, driver, d.dsn)
 			db.SetMaxOpenConns(1)
 			pools.Store(db, nil)
 			t.Cleanup(func() { pools.Delete(db) })
@@ -95,4 +120,19 @@ func testConformance(t *testing.T, d *database) {
 		h.Dir = storereport.Dir(t, strings.ToLower(product))
 	}
 	conformance.Run(t, h)
+}
+
+// sqliteWithClock registers a driver for SQLite whose clock is ahead by the given nanoseconds, and
+// returns its name. SQLite runs in this process and reads the machine's clock, so the driver
+// replaces julianday, through which the backend asks for the time.
+func sqliteWithClock(t testing.TB, ahead *atomic.Int64) (name string) {
+	const julianDayOf1970, millisPerDay = 2440587.5, 86400000
+	d := new(sqlite.Driver)
+	must(t, d.RegisterDeterministicScalarFunction("julianday", 1, func(*sqlite.FunctionContext, []driver.Value) (driver.Value, error) {
+		now := time.Now().Add(time.Duration(ahead.Load()))
+		return julianDayOf1970 + float64(now.UnixMilli())/millisPerDay, nil
+	}))
+	name = "sqlite with a clock " + uniqueName()
+	sql.Register(name, d)
+	return name
 }
