@@ -105,9 +105,12 @@ type Backend interface {
 	// Token of the grant.
 	//
 	// If want.Owner holds the key already, Acquire grants it again: the term starts anew but is
-	// never shortened, and the token changes only if want.Token is larger. A backend reaches every
-	// floor up to MaxToken. One without tokens refuses a floor with an *InvalidError, and grants
-	// nothing.
+	// never shortened. While the owner's lease is valid ([Lease.Until]), the token changes only if
+	// want.Token is larger. Later the grant may have a larger token, even if the key has stayed
+	// locked or parked for this owner, since a quorum can't always tell that from a new grant.
+	//
+	// A backend reaches every floor up to MaxToken. One without tokens refuses a floor with an
+	// *InvalidError, and grants nothing.
 	//
 	// ErrHeld is definite: another owner holds the key, and the attempt leaves nothing behind
 	// except want.Ticket's place in the queue. The lease that is returned with ErrHeld may contain

@@ -466,25 +466,45 @@ func TestParkReachesAQuarantinedNode(t *testing.T) {
 	})
 }
 
-// Node 0 grants a larger token too late to count, and is then the first to answer the owner's
-// second Acquire. That Acquire must still return the parked lease's original token.
+// parkBesideALargerToken parks a lease, and waits until its validity is over. Node 0 has granted it
+// with a larger token, too late to count.
+func parkBesideALargerToken(t *testing.T, nodes []*remoteNode) (*quorum.Backend, backend.Lease) {
+	t.Helper()
+	ahead := leaseFor("a")
+	ahead.Token = backend.MaxToken / 2
+	earlier, err := nodes[0].Acquire(t.Context(), ahead)
+	if err := errors.Join(err, nodes[0].Release(t.Context(), earlier)); err != nil {
+		t.Fatal(err)
+	}
+	nodes[0].setDelay(10 * ms)
+	q := quorumOf(t, nodes...)
+	held := mustPark(t, q, leaseFor("b"))
+
+	time.Sleep(time.Hour)
+	nodes[0].setDelay(0)
+	held.Start = time.Now()
+	return q, held
+}
+
+// The owner gets its key although a node is down, and so no majority can confirm the old token.
+func TestParkedLeaseGetsALargerTokenIfTheMajorityNeedsIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newRemoteNodes(3)
+		q, held := parkBesideALargerToken(t, nodes)
+		nodes[1].setDown(true)
+		if got, err := q.Acquire(t.Context(), held); err != nil || got.Token <= held.Token {
+			t.Errorf("Acquire by the owner: token %d, %v; want more than %d", got.Token, err, held.Token)
+		}
+	})
+}
+
+// The node with the larger token is the first to answer the owner's second Acquire. That Acquire
+// must still return the parked lease's original token.
 func TestParkedLeaseKeepsItsToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemoteNodes(3)
-		ahead := leaseFor("a")
-		ahead.Token = backend.MaxToken / 2
-		earlier, err := nodes[0].Acquire(t.Context(), ahead)
-		if err := errors.Join(err, nodes[0].Release(t.Context(), earlier)); err != nil {
-			t.Fatal(err)
-		}
-		nodes[0].setDelay(10 * ms)
-		q := quorumOf(t, nodes...)
-		held := mustPark(t, q, leaseFor("b"))
-
-		time.Sleep(time.Hour)
-		nodes[0].setDelay(0)
+		q, held := parkBesideALargerToken(t, nodes)
 		nodes[1].setDelay(10 * ms)
-		held.Start = time.Now()
 		if got, err := q.Acquire(t.Context(), held); err != nil || got.Token != held.Token {
 			t.Errorf("Acquire by the owner: token %d, %v; want %d as before", got.Token, err, held.Token)
 		}
