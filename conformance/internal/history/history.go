@@ -35,7 +35,7 @@ type Call struct {
 	err        error
 	began      int
 	ended      int  // zero: it has not returned
-	cancelled  bool // its context had ended, or was about to, when it returned
+	cancelled  bool // it returned a context's error, and its context had ended or was about to
 	endsHolds  bool // the fault may end the holds of its key early
 }
 
@@ -64,7 +64,8 @@ func (h *History) End(ctx context.Context, c *Call, got backend.Lease, err error
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	deadline, limited := ctx.Deadline() // a server may enforce it a little before ctx does
-	c.cancelled = ctx.Err() != nil || limited && time.Until(deadline) < time.Second
+	contextOver := ctx.Err() != nil || limited && time.Until(deadline) < time.Second
+	c.cancelled = contextOver && (errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded))
 	c.got = got
 	c.err = err
 	c.ended = h.addEvent()

@@ -10,7 +10,7 @@ import (
 // oddSuffixes are strings that are special to some parser, glob, hash-tag rule or encoding.
 // Containing makes one key with each suffix.
 var oddSuffixes = []string{
-	"", " ", "\n", "\r\n", "\t", ":", "::", "/", "//", "/..", ".", "*", "?", "[a]", "%", "%s", "%00", "\\", "\\0", "'", `"`, ";--",
+	"", " ", "\n", "\r\n", "\t", ":", "::", "/", "//", "/..", "/7", ".", "*", "?", "[a]", "%", "%s", "%00", "\\", "\\0", "'", `"`, ";--",
 	"{", "}", "{}", "{a}", "}{", "{{a}}", "$", "#", "|", "_", "-", "+", "%20", "a", "A", "ä", "a\u0308", "\x7f", "\x80", "\xff\xfe", "\u202e", "0", "00", "-1",
 	":token", ":fence", ":counter", ":queue", ":lock", ":owner", ":wait", ":dead", "-queue", ".token", "{}:token", ":1", ":1:token",
 }

@@ -107,6 +107,14 @@ var holdFaults = []plantedFault{
 	{fault: "keys made names of files", id: "keys/apart", plant: func(f *faultyBackend) {
 		f.rewriteKeys(func(key string) string { return strings.ReplaceAll(key, "/", "_") })
 	}},
+	{fault: "a key that blocks its parent", id: "keys/apart", plant: func(f *faultyBackend) {
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			if children, _ := f.Backend.List(ctx, want.Key+"/"); len(children) > 0 {
+				return backend.Lease{}, backend.ErrHeld
+			}
+			return f.Backend.Acquire(ctx, want)
+		}
+	}},
 	{fault: "parts of keys that collide", id: "keys/apart", plant: func(f *faultyBackend) {
 		f.rewriteKeys(func(key string) string { return strings.ReplaceAll(key, ":", "") })
 	}},

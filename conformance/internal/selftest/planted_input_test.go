@@ -2,11 +2,14 @@ package selftest_test
 
 import (
 	"context"
+	"encoding/base32"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
 var inputFaults = []plantedFault{
@@ -84,14 +87,13 @@ var inputFaults = []plantedFault{
 			return err
 		})
 	}},
-	{fault: "the owner in the error", id: "errors/text", plant: func(f *faultyBackend) {
-		f.rewriteErrors(func(_ string, l backend.Lease, err error) error {
-			if err != nil {
-				err = fmt.Errorf("for %s: %w", l.Owner, err)
-			}
-			return err
-		})
-	}},
+	{fault: "the owner in the error", id: "errors/text", plant: showsOwner(func(o []byte) string { return string(o) })},
+	{fault: "the owner in hex", id: "errors/text", plant: showsOwner(func(o []byte) string { return fmt.Sprintf("%X", o) })},
+	{fault: "the owner as bytes", id: "errors/text", plant: showsOwner(func(o []byte) string { return fmt.Sprint(o) })},
+	{fault: "the owner in base32", id: "errors/text", plant: showsOwner(base32.StdEncoding.EncodeToString)},
+	{fault: "the owner within a record in base64", id: "errors/text", plant: showsOwner(func(o []byte) string {
+		return base64.RawURLEncoding.EncodeToString(fmt.Appendf(nil, `{"owner":%q}`, o))
+	})},
 	{fault: "no key in the error", id: "errors/text", plant: func(f *faultyBackend) {
 		f.rewriteErrors(func(_ string, _ backend.Lease, err error) error {
 			if errors.Is(err, backend.ErrHeld) {
@@ -102,7 +104,35 @@ var inputFaults = []plantedFault{
 	}},
 }
 
+// showsOwner plants a bug: each error contains the encoded owner.
+func showsOwner(encode func(owner []byte) string) func(*faultyBackend) {
+	return func(f *faultyBackend) {
+		f.rewriteErrors(func(_ string, l backend.Lease, err error) error {
+			if err != nil {
+				err = fmt.Errorf("for %s: %w", encode([]byte(l.Owner)), err)
+			}
+			return err
+		})
+	}
+}
+
+// endingWithContext wraps grant so that a lease ends with the context of the call.
+func (f *faultyBackend) endingWithContext(grant backendtest.Grant) backendtest.Grant {
+	return func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		got, err := grant(ctx, want)
+		if err == nil {
+			context.AfterFunc(ctx, func() { _ = f.Backend.Release(context.Background(), got) })
+		}
+		return got, err
+	}
+}
+
+func acquireEndsWithContext(f *faultyBackend) { f.acquire = f.endingWithContext(f.acquire) }
+func waitEndsWithContext(f *faultyBackend)    { f.wait = f.endingWithContext(f.wait) }
+
 var cancelFaults = []plantedFault{
+	{fault: "a lease that ends with the context of its Acquire", id: "cancel/renew", plant: acquireEndsWithContext},
+	{fault: "a lease that ends with the context of its Wait", id: "cancel/renew", plant: waitEndsWithContext},
 	{fault: "an expiry that a second request sets", id: "cancel/abandoned", plant: func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			networkDelay()

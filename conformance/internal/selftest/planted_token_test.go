@@ -147,6 +147,14 @@ var tokenFaults = []plantedFault{
 			return got
 		})
 	}},
+	{fault: "a rival's raise that is answered with nil", id: "raise/foreign", plant: func(f *faultyBackend) {
+		f.onRefusal(func(_ context.Context, want backend.Lease, held error) (backend.Lease, error) {
+			if want.Token > 0 {
+				return backend.Lease{}, nil
+			}
+			return backend.Lease{}, held
+		})
+	}},
 	{fault: "a token moved by a Renew in vain", id: "raise/foreign", plant: func(f *faultyBackend) {
 		f.onRenewLost(func(ctx context.Context, l backend.Lease, err error) error {
 			_, _ = f.raiseHolderToken(ctx, l, nil)

@@ -237,7 +237,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 		"bad cleanup": {passed: false, lines: []string{"INCOMPLETE, ", "cases checked: a test failed outside", "-orange)", " 0 broken, "}},
 		"cut off": {
 			passed: false,
-			lines:  []string{"INCOMPLETE, 17 of ", "cases checked: go test's -timeout left no time", "incomplete, 17 of ", "-orange)", "a longer -timeout"},
+			lines:  []string{"INCOMPLETE, 18 of ", "cases checked: go test's -timeout left no time", "incomplete, 18 of ", "-orange)", "a longer -timeout"},
 		},
 		"frank":      {passed: true, lines: []string{"kept, without expiry, ", " 0 broken, "}},
 		"skips some": {passed: false, lines: []string{"skipped by the harness, which claims what it needs: tokens/over-release, tokens/over-expiry"}},

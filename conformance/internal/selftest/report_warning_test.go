@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/history"
 )
 
 // failsFirstRefusal returns err in place of the first ErrHeld.
@@ -46,6 +48,31 @@ func TestReportWarnsOfAnErrorThatWouldEndALock(t *testing.T) {
 			if !passed || containsWords(reportText(out), words) != want {
 				t.Errorf("%s passed: %v; it should say %q: %v\n%s", name, passed, words, want, out)
 			}
+		}
+	}
+}
+
+func TestWarningIgnoresOnlyTheContextErrorOfACancelledCall(t *testing.T) {
+	cancelled, cancel := context.WithCancel(t.Context())
+	cancel()
+	endsSoon, cancel := context.WithTimeout(t.Context(), time.Second/2)
+	defer cancel()
+	duplicate := errors.New("duplicate key")
+	for name, c := range map[string]struct {
+		ctx       context.Context
+		err, want error
+	}{
+		"cancelled":                        {cancelled, context.Canceled, nil},
+		"ended early by the server":        {endsSoon, context.DeadlineExceeded, nil},
+		"cancelled, another error":         {cancelled, duplicate, duplicate},
+		"near its deadline, another error": {endsSoon, duplicate, duplicate},
+		"not cancelled, a context's error": {t.Context(), context.Canceled, context.Canceled},
+	} {
+		var h history.History
+		call := h.Begin("client", "acquire", backend.Lease{Key: "k", Owner: "o", TTL: time.Hour})
+		h.End(c.ctx, call, backend.Lease{}, c.err)
+		if got := h.LockError(); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
 }

@@ -199,9 +199,17 @@ var subtleMistakes = map[string]struct {
 	plant     func(*faultyBackend)
 	run, says string
 }{
-	"arms a timer on refusal":   {armsTimerOnRefusal, "", "a refused Acquire must start no timer"},
-	"counts changed rows":       {rejectsRenewInSameSecond, "", `"0 rows changed"`},
-	"queues readers as writers": {queuesReadersAsWriters, "/^share$", "broken rule share/after-writer"},
+	"arms a timer on refusal": {armsTimerOnRefusal, "", "a refused Acquire must start no timer"},
+	"counts changed rows":     {rejectsRenewInSameSecond, "", `"0 rows changed"`},
+	"never renews": {func(f *faultyBackend) {
+		f.renew = func(_ context.Context, l backend.Lease) error { return lostError("renew", l) }
+	}, "", "broken rule renew/repeat"},
+	"never releases": {func(f *faultyBackend) {
+		f.release = func(_ context.Context, l backend.Lease) error { return lostError("release", l) }
+	}, "", "broken rule release/frees"},
+	"ends a lease with its Acquire": {acquireEndsWithContext, "", "a context limits only its call"},
+	"ends a lease with its Wait":    {waitEndsWithContext, "", "part of law 2, validity"},
+	"queues readers as writers":     {queuesReadersAsWriters, "/^share$", "broken rule share/after-writer"},
 }
 
 func init() {

@@ -33,16 +33,28 @@ func TestKeysThatCollideAreNamed(t *testing.T) {
 	}
 }
 
-// A failed Release ends the case, which must still report that the key had two holders.
-func TestTwoHoldersAreReportedAfterAFailedRelease(t *testing.T) {
-	h := faultyHarness(func(f *faultyBackend) {
+func init() {
+	guestHarnesses["grants every Wait"] = faultyHarness(func(f *faultyBackend) {
 		f.wait = func(_ context.Context, want backend.Lease) (backend.Lease, error) {
 			want.Token = 1
 			return want, nil
 		}
 		f.release = func(context.Context, backend.Lease) error { return backend.ErrLost }
 	})
-	if r := recordCase(t, h, "line/many"); !strings.Contains(r.String(), "two held the key at once") {
-		t.Errorf("it does not report the two holders\n%s", r)
+}
+
+// A failed Release ends the case, which must still report that the key had two holders.
+func TestTwoHoldersAreReportedAfterAFailedRelease(t *testing.T) {
+	h := guestHarnesses["grants every Wait"]
+	if r := recordCase(t, h, "line/many"); strings.Count(r.String(), "two held the key at once") != 1 {
+		t.Errorf("it does not report the two holders once\n%s", r)
+	}
+}
+
+// The report blames the law that the failure's heading has named.
+func TestLaterViolationLeavesTheBlamedLaw(t *testing.T) {
+	out, _ := runCasesInChild(t, "/^line$/^many$", "grants every Wait")
+	if !strings.Contains(out, "part of law 13, waking") || !strings.Contains(reportText(out), "BROKEN 13 waking") {
+		t.Errorf("want law 13 in the heading and in the report\n%s", out)
 	}
 }

@@ -1,7 +1,6 @@
 package suite
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
@@ -33,12 +32,6 @@ func acquireGrant(t *trial) {
 		}
 		if got.Token < 0 || got.Token == 0 && !t.unfenced {
 			t.Errorf("granted token %d with Unfenced = %v", got.Token, t.unfenced)
-		}
-		err := t.tryRelease(t.b, got)
-		// Accept ErrLost if the lease has expired, which can happen if the machine stalls.
-		ranOut := errors.Is(err, backend.ErrLost) && !time.Now().Before(got.Until())
-		if err != nil && !ranOut {
-			t.Fatalf("Release by the holder: %v, want nil", err)
 		}
 	}
 }

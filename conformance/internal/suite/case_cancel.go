@@ -16,7 +16,7 @@ import (
 var cancelChecks = []check{
 	{"cancel/dead-context", lawPromptCancel, "Every verb returns at once when its context has ended, with an error that wraps the context's.", needNothing, cancelDeadContext},
 	{"cancel/undone", lawPromptCancel, "Whatever an Acquire did whose context had ended, Release undoes it.", needNothing, cancelUndone},
-	{"cancel/renew", lawPromptCancel, "A Renew whose context had ended loses nothing.", needNothing, cancelRenew},
+	{"cancel/renew", lawPromptCancel, "A lease outlasts the contexts of the calls that grant and renew it, whether they end before or after the call.", needNothing, cancelRenew},
 	{"cancel/release", lawLateRelease, "A Release whose context had ended can be repeated under another.", needNothing, cancelRelease},
 	{"cancel/race", lawNoOrphans, "An Acquire that is cancelled on its way leaves nothing once Release was called, at once or later.", needNothing, cancelRace},
 	{"cancel/abandoned", lawNoOrphans, "An Acquire that is cancelled on its way, and never released, locks its key no longer than its term.", needExpiry, cancelAbandoned},
@@ -52,7 +52,16 @@ func cancelUndone(t *trial) {
 }
 
 func cancelRenew(t *trial) {
+	// Let the helpers make their calls with a context that ends before the case does.
+	caseCtx := t.ctx
+	callCtx, cancel := context.WithCancel(caseCtx)
+	defer cancel()
+	t.ctx = callCtx
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
+	t.mustRenew(t.b, held)
+	t.ctx = caseCtx
+	wantOutlastsContext(t, "Acquire and Renew", held, cancel)
+
 	for want, ctx := range endedContexts(t) {
 		if err := t.b.Renew(ctx, held); !errors.Is(err, want) || errors.Is(err, backend.ErrLost) {
 			t.provenFatalf("Renew: %v, want %v and not ErrLost", err, want)
@@ -60,6 +69,29 @@ func cancelRenew(t *trial) {
 		t.wantStillHeld(held)
 	}
 	t.mustRelease(t.b, held)
+
+	if w := waiterOf(t.b); w != nil {
+		waitCtx, cancel := context.WithTimeout(t.ctx, wakeUpTimeout)
+		defer cancel()
+		want := t.newLeaseOf(newKey(t), longTTL)
+		t.releaseAtEnd(want)
+		// The cases wait/… judge a Wait that fails, or whose grant is no hold.
+		if got, err := w.Wait(waitCtx, want); err == nil && got.TTL > 0 && t.tryRenew(t.b, got) == nil {
+			wantOutlastsContext(t, "Wait", got, cancel)
+		}
+	}
+}
+
+// wantOutlastsContext ends the context of a holder's calls, and checks that its lease is still held.
+func wantOutlastsContext(t *trial, calls string, held backend.Lease, cancel context.CancelFunc) {
+	t.Helper()
+	cancel()
+	time.Sleep(briefWait) // give the backend time to act on the context's end
+	held.Start = time.Now()
+	if err := t.tryRenew(t.b, held); err != nil {
+		t.law = lawValidity
+		t.Fatalf("Renew after the context of the holder's %s has ended: %v, want nil", calls, err)
+	}
 }
 
 func cancelRelease(t *trial) {

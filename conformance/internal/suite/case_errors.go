@@ -2,7 +2,11 @@ package suite
 
 import (
 	"context"
+	"encoding/base32"
+	"encoding/base64"
+	"encoding/hex"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/distmutex/distmutex/backend"
@@ -92,9 +96,32 @@ func errorsText(t *trial) {
 			t.fail(k.failureKind(), "%s: %q does not name the key %q", k.what, k.err, t.key)
 		}
 		for _, owner := range t.owners {
-			if strings.Contains(k.err.Error(), owner) {
-				t.fail(k.failureKind(), "%s: the error gives an owner away", k.what)
+			if how := encodingIn(k.err.Error(), owner); how != "" {
+				t.fail(k.failureKind(), "%s: the error gives an owner away, as %s", k.what, how)
 			}
 		}
 	}
+}
+
+// encodingIn returns the usual encoding in which text shows owner, or "" if there is none.
+func encodingIn(text, owner string) string {
+	raw := []byte(owner)
+	encodings := map[string]string{
+		owner:                               "text",
+		hex.EncodeToString(raw):             "hex",
+		strings.Trim(fmt.Sprint(raw), "[]"): "a list of bytes",
+	}
+	// These encodings work on groups of bytes. In a longer value, the owner may begin anywhere in
+	// a group. Fifteen bytes make whole groups for both.
+	for skip := range 5 {
+		part := raw[skip : skip+15]
+		encodings[base64.StdEncoding.EncodeToString(part)] = "base64"
+		encodings[base32.StdEncoding.EncodeToString(part)] = "base32"
+	}
+	for encoded, name := range encodings {
+		if strings.Contains(strings.ToLower(text), strings.ToLower(encoded)) {
+			return name
+		}
+	}
+	return ""
 }

@@ -10,7 +10,7 @@ import (
 )
 
 var exclusionChecks = []check{
-	{"exclusion/one-holder", lawExclusion, "While one owner holds a key, no other owner is granted it, through whatever client it asks.", needNothing, exclusionOneHolder},
+	{"exclusion/one-holder", lawExclusion, "While one owner holds a key, no other owner is granted it or takes it from the holder, through whatever client it asks.", needNothing, exclusionOneHolder},
 	{"exclusion/simultaneous", lawExclusion, "Of many callers that ask for a free key at the same time, at most one is granted it.", needNothing, exclusionSimultaneous},
 	{"exclusion/somebody", lawNoOrphans, "Of the callers that ask for a free key at the same time, and ask again after an ErrSplit, one gets it.", needNothing, exclusionSomebody},
 	{"exclusion/contention", lawExclusion, "However many contend for a key, no two holds of it overlap, and each has a larger token than the one before.", needNothing, exclusionContention},
@@ -23,7 +23,8 @@ func exclusionOneHolder(t *trial) {
 	t.wantErrHeld(t.b)
 	t.wantErrHeld(t.peer)
 	t.wantErrHeld(t.peer) // ask again, to check that the previous refusal did not free the key
-	t.mustRenew(t.b, held)
+	held.Start = time.Now()
+	t.wantNil("Renew by the holder, after other owners were refused", t.tryRenew(t.b, held))
 }
 
 func exclusionSimultaneous(t *trial) {
@@ -73,7 +74,6 @@ func exclusionSomebody(t *trial) {
 }
 
 func exclusionContention(t *trial) {
-	defer judgeHistory(t) // two holders are reported even after another failure
 	t.runCallers(6, func(_ int, b backend.Backend) {
 		for n := 0; n < 5 && t.ctx.Err() == nil; {
 			// Random pauses mix callers that wait with callers that don't.
@@ -96,7 +96,6 @@ func exclusionContention(t *trial) {
 }
 
 func exclusionAbandoned(t *trial) {
-	defer judgeHistory(t) // two holders are reported even after another failure
 	t.runCallers(4, func(_ int, b backend.Backend) {
 		for n := 0; n < 4 && t.ctx.Err() == nil; {
 			time.Sleep(rand.N(3 * time.Millisecond))

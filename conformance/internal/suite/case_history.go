@@ -30,9 +30,9 @@ func historyLossy(t *trial) {
 func checkRandomHistories(t *trial, p randomClient) {
 	t.Helper()
 	for round := range scaledRounds(t, 3) {
-		t.key += "'"
 		runRandomClients(t, round, 4, p)
 		wantLinearizable(t)
+		t.key += "'"
 	}
 }
 
@@ -54,7 +54,7 @@ func wantLinearizable(t *trial) {
 		if other, done := h.Explain(true); done && other == nil {
 			v.Law, v.Text = 5, v.Text+"; but for the tokens, one does"
 		}
-		t.violation = v
+		t.noteViolation(v)
 		t.Fatalf("%s", v.Text)
 	}
 	if !done {

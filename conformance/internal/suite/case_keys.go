@@ -3,6 +3,7 @@ package suite
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -28,9 +29,19 @@ func keysAnyBytes(t *trial) {
 	}
 }
 
+// keysApart takes similar keys in both orders, since a key may block only the keys that it begins
+// with, or only those that begin with it.
 func keysApart(t *trial) {
+	wantKeysApart(t, oddkeys.Containing(t.key))
+	reversed := oddkeys.Containing(newKey(t))
+	slices.Reverse(reversed)
+	wantKeysApart(t, reversed)
+}
+
+// wantKeysApart takes the keys one after the other, holds them all, and releases them in that order.
+func wantKeysApart(t *trial, keys []string) {
 	var all []backend.Lease
-	for _, key := range oddkeys.Containing(t.key) {
+	for _, key := range keys {
 		want := t.newLeaseOf(key, longTTL)
 		got, err := t.tryAcquire(t.b, want)
 		if errors.Is(err, backend.ErrHeld) {
@@ -56,6 +67,7 @@ func keysApart(t *trial) {
 		}
 		judge("Release", held, t.tryRelease(t.b, held))
 	}
+	t.markAllReleased()
 }
 
 func keysCollisions(t *trial) {

@@ -22,7 +22,6 @@ func queueHandOver(t *trial) { runWaiters(t, 2, 20) }
 
 // runWaiters lets several waiters take turns, and checks their holds.
 func runWaiters(t *trial, waiters, turns int) {
-	defer judgeHistory(t) // two holders are reported even after another failure
 	t.runCallers(waiters, func(_ int, b backend.Backend) { t.waiters.takeTurns(b, t.newLease, turns, time.Millisecond) })
 }
 

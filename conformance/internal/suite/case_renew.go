@@ -11,7 +11,7 @@ var renewChecks = []check{
 	{"renew/extends", lawValidity, "Renew starts the term anew.", needExpiry, renewExtends},
 	{"renew/longer", lawValidity, "A Renew for longer than the term before grants all of it, or fails and loses nothing.", needExpiry, renewLonger},
 	{"renew/ends", lawNoOrphans, "A lease ends one term after its last Renew, however many there were.", needExpiry, renewEnds},
-	{"renew/repeat", lawRepetition, "The same Renew sent twice, as after a lost reply, succeeds twice.", needNothing, renewRepeat},
+	{"renew/repeat", lawRepetition, "The holder's Renew succeeds, also if it is sent twice, as after a lost reply.", needNothing, renewRepeat},
 	{"renew/keeps-token", lawTokens, "Renew does not move the token of the lease.", needTokens, renewKeepsToken},
 	{"renew/asserts-token", lawTokens, "Grants after a Renew are above the token that it asserted.", needTokens, renewAssertsToken},
 	{"renew/foreign", lawOwnership, "Renew by anybody but the holder is ErrLost and changes nothing.", needNothing, renewForeign},
@@ -65,7 +65,6 @@ func renewRepeat(t *trial) {
 	for range 3 {
 		t.mustRenew(t.b, held)
 	}
-	t.wantStillHeld(held)
 	t.wantReleaseFrees(t.b, held)
 }
 

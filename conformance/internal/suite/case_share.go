@@ -167,7 +167,6 @@ func shareAfterWriter(t *trial) {
 }
 
 func shareMany(t *trial) {
-	defer judgeHistory(t) // two holders are reported even after another failure
 	t.runCallers(6, func(i int, b backend.Backend) {
 		attempt := t.readers.newAttempt
 		if i < 2 {

@@ -12,10 +12,10 @@ import (
 var basicCaseIDs = []string{
 	"acquire/grant",
 	"release/frees",
+	"renew/repeat",
 	"exclusion/one-holder",
 	"acquire/repeat",
 	"acquire/start",
-	"renew/repeat",
 	"renew/foreign",
 	"release/foreign",
 	"release/repeat",
@@ -23,6 +23,7 @@ var basicCaseIDs = []string{
 	"tokens/over-release",
 	"input/key",
 	"cancel/dead-context",
+	"cancel/renew",
 }
 
 // runBasics runs the basic cases one at a time, and halts the run at the first broken rule. It

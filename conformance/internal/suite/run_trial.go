@@ -52,7 +52,7 @@ func (c check) runTrials(tb testing.TB, h Harness, o *outcome) {
 		return
 	}
 	o.Finding = t.finalFinding()
-	o.Broke = t.brokenLaw()
+	o.Broke = t.law
 	o.Seen = t.seen
 	o.sawEndlessLease = t.sawEndlessLease
 	o.pace = t.pace
@@ -147,7 +147,7 @@ func (t *trial) runAndCleanUp() {
 	wg.Wait()
 }
 
-// conclude stops faults and waiters, and checks the call history, unless a basic case has passed.
+// conclude stops faults and waiters, and checks the call history, except after a basic case.
 func (t *trial) conclude() {
 	for _, end := range slices.Backward(t.atEnd) {
 		end()
@@ -157,9 +157,10 @@ func (t *trial) conclude() {
 	if err := t.history.LockError(); err != nil && t.needs&(needAnyFault|exhaustsTokens) == 0 {
 		t.seen.LockError = strings.ReplaceAll(err.Error(), t.key, "…")
 	}
-	passedBasicCase := slices.Contains(basicCaseIDs, t.id) && !t.hasExcuse()
-	if !passedBasicCase && !t.out.failed() {
-		judgeHistory(t)
+	judgedByBasicCase := slices.Contains(basicCaseIDs, t.id) && !t.hasExcuse()
+	reported := t.violation != nil && t.out.failed()
+	if !judgedByBasicCase && !reported {
+		judgeHistory(t) // two holders are reported even after another failure
 	}
 }
 

@@ -35,6 +35,8 @@ var hints = map[string]hint{
 		"If the store then says \"0 rows changed\", that is no loss: count the rows that match"},
 	"tokens/over-release": {`^token \d+, want more`, "keep a key's last token when its lease ends, or take all tokens from one counter"},
 	"cancel/dead-context": {`, want context`, "check ctx.Err() before doing anything, and " + wrapErrorAdvice},
+	"cancel/renew": {`^Renew after the context .*lease lost`, "a context limits only its call. " +
+		"Whatever keeps the lease, such as a session or a transaction, needs a context of its own"},
 	"release": {`^Release .*(lease lost.*want nil|want ErrLost)`, "if Release does not find the key held by held.Owner, change nothing and return " +
 		"backend.ReleaseAnswer(held, taken), where taken says that another owner has the key"},
 

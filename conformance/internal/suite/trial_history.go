@@ -10,7 +10,7 @@ import (
 func judgeHistory(t *trial) {
 	t.Helper()
 	if v := t.history.Of(t.key).Scan(t.unfenced); v != nil {
-		t.violation = v
+		t.noteViolation(v)
 		t.provenFatalf("%s", v.Text)
 	}
 }

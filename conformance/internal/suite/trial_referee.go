@@ -85,7 +85,7 @@ func (r *referee) failNow(kind stall.FailureKind, format string, args ...any) {
 func (r *referee) fail(kind stall.FailureKind, format string, args ...any) {
 	r.Helper()
 	if !r.logIfExcused(kind, format, args...) {
-		r.out.fail(r.heading(r.brokenLaw(), r.h.Seed), hintFor(r.id, format, args), format, args...)
+		r.out.fail(r.heading(r.law, r.h.Seed), hintFor(r.id, format, args), format, args...)
 	}
 }
 
@@ -206,12 +206,13 @@ func (r *referee) stallExplains(args []any) bool {
 
 func (r *referee) hasExcuse() bool { return r.excuse != stall.NoExcuse || r.tooSlowReason != "" }
 
-// brokenLaw returns the law that a failure of the case breaks.
-func (r *referee) brokenLaw() int {
-	if r.violation != nil && r.violation.Law > 0 {
-		return r.violation.Law
+// noteViolation records what the history shows to be wrong. Only the first failure of a case decides
+// which law it breaks.
+func (r *referee) noteViolation(v *history.Violation) {
+	r.violation = v
+	if !r.out.failed() {
+		r.law = cmp.Or(v.Law, r.law)
 	}
-	return r.law
 }
 
 // Advice for when nothing works, or the two clients do not see each other.
