@@ -70,7 +70,8 @@ type Faults struct {
 
 	// MoveClock shifts the store's clock by the given duration. It does so on as many servers as
 	// the backend claims to tolerate while its tokens keep increasing. To make the longest terms
-	// and parks expire, the suite moves the clock ahead by up to 32 days, and back again.
+	// and parks expire, the suite moves the clock ahead by up to 32 days, and back again. If leases
+	// don't follow that clock, as in a quorum or on a monotonic clock, those cases don't apply.
 	MoveClock func(t testing.TB, b backend.Backend, by time.Duration)
 
 	// NotApplicable names faults that can't happen to the backend, such as "Minority" for a single

@@ -38,11 +38,12 @@ foreign_addresses() {
 }
 
 # Of the packages of make test, make rest runs only the tests that effort.Full has skipped. Any package of
-# the root module may become one of those.
+# the root module may become one of those. The conformance suite obeys -short for its users, and make rest
+# runs it whole under faults.
 short_in_root() {
   local modules
   mapfile -t modules < <(git ls-files '*/go.mod' | sed 's,^,:!,; s,go.mod$,,')
-  git grep -nF 'testing.Short()' -- '*.go' ':!internal/testing/effort' "${modules[@]}" || [ $? = 1 ]
+  git grep -nF 'testing.Short()' -- '*.go' ':!internal/testing/effort' ':!conformance/internal/suite/run_schedule.go' "${modules[@]}" || [ $? = 1 ]
 }
 
 # Brackets keep the patterns from matching themselves.

@@ -29,7 +29,7 @@ const PromptCancel = 8
 
 // laws lists all laws in order. Law number n is laws[n-1].
 var laws = [...]law{
-	{name: "exclusion", text: "No two holds of one key overlap."},
+	{name: "exclusion", text: "No two holds of one key overlap.", blindSpot: "expiry by a client's clock"},
 	{name: "validity", text: "A lease lasts for its term, counted from its request."},
 	{name: "ownership", text: "Only the holder renews or releases a lease."},
 	{name: "repetition", text: "A call sent twice has the effect and the answer of one."},
@@ -55,7 +55,7 @@ var OnlyFoundBy = map[string]string{
 	"late/own-reply": "a late reply that answers the next call",
 	"slow/repeat":    "a slow reply that shortens a lease",
 	"crash/holds":    "a lease that a restart loses",
-	"clock/back":     "expiry by a client's clock",
+	"clock/back":     "a lease that ends when the store's clock is set back",
 	"expiry/retaken": "a cleaner that frees a new holder",
 
 	"late/grant":   "a term that counts from a late reply",

@@ -15,6 +15,9 @@ const (
 	addServerFaults  nextStep = "Write these faults, or list them in Faults.NotApplicable:"
 )
 
+const findWhatWouldPass = "To look for what would pass, let each request to a simulated or in-process store take a millisecond. " +
+	"Test a server on an idle machine, without -short."
+
 const mistakesPerStep = 3
 
 // stepFor returns the advice to print when the given harness field is unset, or "".
@@ -47,5 +50,8 @@ func (r *Report) printNextSteps(p *page) {
 		} else if len(cases) > 0 {
 			p.writeFact("next step", text)
 		}
+	}
+	if len(distinctTexts(r.outcomes, blindSpotOf)) > 0 {
+		p.writeFact("next step", findWhatWouldPass)
 	}
 }

@@ -60,6 +60,7 @@ func (r *Report) String() string {
 		p.writeFact("begin with", r.outcomes[i].ID+", the simplest case that failed: the others may follow from it")
 	}
 	if r.Broken == 0 && r.Held > 0 {
+		p.writeFact("next step", r.Advice)
 		r.printNextSteps(p)
 	}
 	r.printLimits(p)
@@ -112,6 +113,13 @@ func (r *Report) printLimits(p *page) {
 		}
 		return o.Why
 	}), "; "))
+	if r.Verdict == verdictKept && !slices.Contains(r.Lacks, ExpiryFeature) {
+		longest := checkedUpTo("terms", r.LongestTerm)
+		if !slices.Contains(r.Lacks, "Parker") {
+			longest += ", " + checkedUpTo("parks", r.LongestPark)
+		}
+		p.writeFact("longest", longest)
+	}
 	p.writeFact("not offered", strings.Join(r.Lacks, ", "))
 	p.writeFact("seen to work", strings.Join(r.Unclaimed, "; "))
 	p.writeFact("lost key", r.LostKey)
@@ -137,11 +145,6 @@ func (r *Report) appendix() string {
 	}
 	if !slices.Contains(r.Lacks, ExpiryFeature) {
 		p.writeFact("expiry", expiry)
-		longest := checkedUpTo("terms", r.LongestTerm)
-		if !slices.Contains(r.Lacks, "Parker") {
-			longest += ", " + checkedUpTo("parks", r.LongestPark)
-		}
-		p.writeFact("longest", longest)
 	}
 	p.writeFact("size", r.Size.String())
 	p.writeFact("faults", cmp.Or(strings.Join(r.Faults, ", "), "none"))

@@ -15,6 +15,7 @@ type Size struct {
 	Reads    int  `json:"reads_during_writes"`
 	Waits    int  `json:"waits"`           // concurrent Waits of a client that renews a lease
 	Cancels  int  `json:"cancelled_calls"` // cancelled calls of one client
+	Watched  int  `json:"seconds_watched"` // for how long expired keys were taken again
 	Untried  int  `json:"untried_values"`  // hash collisions and long terms skipped to save time
 	MaxToken bool `json:"max_token"`       // a key has reached the largest token
 	Refused  bool `json:"refused"`         // a store error ended a load test early
@@ -29,6 +30,7 @@ func (s *Size) add(other Size) {
 	s.Reads += other.Reads
 	s.Waits += other.Waits
 	s.Cancels += other.Cancels
+	s.Watched += other.Watched
 	s.Untried += other.Untried
 	s.MaxToken = s.MaxToken || other.MaxToken
 	s.Refused = s.Refused || other.Refused
@@ -42,6 +44,7 @@ func (s Size) String() string {
 	}{
 		{s.Waits, "Waits at once"},
 		{s.Cancels, "cancelled calls"},
+		{s.Watched, "s of watching for a cleaner"},
 		{s.Keys, "keys held at once"},
 		{s.Holds, "holds of one key"},
 		{s.Renewals, "renewals of one lease"},

@@ -3,6 +3,8 @@ package selftest_test
 import (
 	"context"
 	"errors"
+	"flag"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -262,9 +264,17 @@ func waitsExhaustPool(f *faultyBackend) {
 func init() {
 	guestHarnesses["remote"] = faultyHarness((*faultyBackend).addLatency)
 	guestHarnesses["waits in its pool"] = faultyHarness(waitsExhaustPool)
-	deaf := faultyHarness(nil)
-	deaf.Faults.MoveClock = func(testing.TB, backend.Backend, time.Duration) {}
-	guestHarnesses["ignores the clock"] = deaf
+	guestHarnesses["whole and remote"] = wholeAndRemoteHarness()
+	monotonic := wholeAndRemoteHarness()
+	monotonic.Faults.MoveClock = func(testing.TB, backend.Backend, time.Duration) {}
+	guestHarnesses["monotonic"] = monotonic
+}
+
+// wholeAndRemoteHarness has followed all next steps: it has every fault, and its requests take time.
+func wholeAndRemoteHarness() suite.Harness {
+	h := slowBackendHarness(time.Millisecond)
+	h.Faults.Minority, h.Faults.NotApplicable = nil, []string{"Minority"}
+	return h
 }
 
 // The report must name the bugs that the run could have missed. Checking that needs a full run.
@@ -273,14 +283,16 @@ func TestReportListsBugsThatItCouldHaveMissed(t *testing.T) {
 	const (
 		tooFew  = "a read and then a write in Release, Renew, Acquire, "
 		warning = "WARNING 300 calls of Wait kept their client's Renew from the store"
-		clock   = "leases did not follow the clock"
+		latency = "let each request to a simulated or in-process store take a millisecond"
 	)
+	gaps := []string{"IN PART", "NOT CHECKED", "next step", "would pass", "WARNING"}
 	for name, want := range map[string]struct{ says, omits []string }{
-		"sound":             {[]string{tooFew, "a lease that a restart loses", "a cleaner"}, []string{"WARNING", "cancelled calls", clock}},
-		"remote":            {nil, []string{"a write in Release", "WARNING"}},
+		"sound":             {[]string{tooFew, "a lease that a restart loses", "a cleaner"}, []string{"WARNING", "cancelled calls", "a client's clock"}},
+		"remote":            {nil, []string{"a write in Release", "a cleaner", "WARNING"}},
 		"waits in its pool": {[]string{warning, "with_1_WARNING"}, nil},
-		"ignores the clock": {[]string{clock}, nil},
-		"whole":             {nil, []string{clock, "next step", "a restart"}},
+		"whole":             {[]string{latency}, []string{"Faults", "a restart"}},
+		"whole and remote":  {[]string{"KEPT 1 exclusion", "KEPT 3 ownership"}, gaps},
+		"monotonic":         {[]string{"KEPT 1 exclusion", "KEPT 2 validity"}, gaps},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -302,23 +314,137 @@ func TestReportListsBugsThatItCouldHaveMissed(t *testing.T) {
 	}
 }
 
-func TestNonAtomicReleaseIsFoundOrNamedAsUnchecked(t *testing.T) {
-	h := faultyHarness(withLatency(releasesInTwoSteps))
-	h.Term, h.Late = time.Second, 2*time.Second
-	if r := recordCase(t, h, "expiry/calls"); !r.failed {
-		t.Errorf("it passes in virtual time\n%s", r)
+// recordInRealTime runs one case on a fake clock that the suite takes as real, with go test's flags
+// for -short and -parallel.
+func recordInRealTime(t *testing.T, h suite.Harness, id string, short bool, parallel int) (r *recorder) {
+	for name, value := range map[string]any{"test.short": short, "test.parallel": parallel} {
+		f := flag.Lookup(name).Value
+		defer f.Set(f.String())
+		if err := f.Set(fmt.Sprint(value)); err != nil {
+			t.Fatal(err)
+		}
 	}
-
-	// In real time the case ends before it finds the moment of expiry, and must say what it missed.
-	h = slowHarness(5*time.Millisecond, 10)
-	h.Term, h.Late = time.Second, 2*time.Second
 	var wouldPass string
-	r := recordRun(t, func(t testing.TB) {
+	r = recordRun(t, func(t testing.TB) {
 		disguiseFakeClock()
-		wouldPass = suite.Check(t, suite.WithStalls(h, func() time.Duration { return 0 }), "expiry/calls")
+		wouldPass = suite.Check(t, suite.WithStalls(h, func() time.Duration { return 0 }), id)
 	})
-	if r.failed || !strings.Contains(wouldPass, "a write in Release, Renew, ") {
-		t.Errorf("in real time, this would pass: %q\n%s", wouldPass, r)
+	r.blindSpot = wouldPass
+	return r
+}
+
+// endsTermsOnWholeSeconds adds network delays, and makes the store end terms at its timer's ticks.
+func endsTermsOnWholeSeconds(f *faultyBackend) {
+	f.rewriteStoredTTL(endingOnWholeSeconds)
+	f.addLatency()
+}
+
+func TestCallsComeNearTheEndOfATermOnALateStore(t *testing.T) {
+	for name, plant := range map[string]func(*faultyBackend){"sound": nil, "not atomic": releasesInTwoSteps} {
+		h := faultyHarness(func(f *faultyBackend) {
+			if plant != nil {
+				plant(f)
+			}
+			endsTermsOnWholeSeconds(f)
+		})
+		h.Term, h.Late = time.Second, 2*time.Second
+		h.New = onlyBasicCalls(h.New)
+		if r := recordInRealTime(t, h, "expiry/calls", false, 2); r.failed != (plant != nil) || r.skipped {
+			t.Errorf("a backend that is %s failed: %v\n%s", name, r.failed, r)
+		}
+	}
+}
+
+// onlyBasicCalls hides the optional interfaces of the backends that open returns.
+func onlyBasicCalls(open func(testing.TB) backend.Backend) func(testing.TB) backend.Backend {
+	return func(t testing.TB) backend.Backend { return struct{ backend.Backend }{open(t)} }
+}
+
+// lateAtFirstHarness makes correct backends that end terms up to 2 s late while they are young.
+// Hardly a call comes near the end of a term in that time.
+func lateAtFirstHarness(young time.Duration) suite.Harness {
+	h := faultyHarness(func(f *faultyBackend) {
+		began := time.Now()
+		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration {
+			if time.Since(began) < young {
+				ttl += rand.N(2 * time.Second)
+			}
+			return ttl
+		})
+		f.addLatency()
+	})
+	h.New = onlyBasicCalls(h.New)
+	return h
+}
+
+func TestMethodsThatLackCallsGetFurtherRounds(t *testing.T) {
+	for name, c := range map[string]struct {
+		young        time.Duration
+		short, lacks bool
+	}{
+		"erratic for 4 s":              {young: 4 * time.Second},
+		"erratic for 4 s, with -short": {young: 4 * time.Second, short: true, lacks: true},
+	} {
+		r := recordInRealTime(t, lateAtFirstHarness(c.young), "expiry/calls", c.short, 2)
+		if r.failed || r.skipped || strings.Contains(r.blindSpot, "too few calls") != c.lacks {
+			t.Errorf("on a store that is %s, this would pass: %q\n%s", name, r.blindSpot, r)
+		}
+	}
+}
+
+// A store may refuse the holder some time before it admits a rival, as one with a coarse clock does.
+func TestCallsComeNearTheEndOfATermThatARivalSeesLater(t *testing.T) {
+	h := faultyHarness(func(f *faultyBackend) {
+		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration { return ttl + 100*time.Millisecond })
+		renew := f.renew
+		f.renew = func(ctx context.Context, held backend.Lease) error {
+			if granted := f.latestGrant(held.Key); time.Since(granted.Start) > granted.TTL {
+				return lostError("renew", held)
+			}
+			return renew(ctx, held)
+		}
+		f.addLatency()
+	})
+	h.Late = 100 * time.Millisecond
+	h.New = onlyBasicCalls(h.New)
+	if r := recordInRealTime(t, h, "expiry/calls", false, 2); r.failed || r.skipped || r.blindSpot != "" {
+		t.Errorf("this would pass: %q\n%s", r.blindSpot, r)
+	}
+}
+
+func TestCleanerIsFoundInRealTime(t *testing.T) {
+	careless := faultyHarness(withLatency(cleansEvery(2*time.Second, 1000)))
+	if r := recordInRealTime(t, careless, "expiry/retaken", false, 2); !r.failed {
+		t.Errorf("a cleaner that does not look again passes\n%s", r)
+	}
+	for _, latency := range []time.Duration{time.Millisecond, 100 * time.Millisecond} {
+		if r := recordInRealTime(t, slowHarness(latency, 1), "expiry/retaken", false, 2); r.failed || r.skipped || r.blindSpot != "" {
+			t.Errorf("at %v on one connection, this would pass: %q\n%s", latency, r.blindSpot, r)
+		}
+	}
+	for _, r := range []*recorder{
+		recordInRealTime(t, careless, "expiry/retaken", true, 2),
+		recordInRealTime(t, careless, "expiry/retaken", false, 1),
+	} {
+		if !strings.Contains(r.String(), "not checked: set -parallel to 2 or more and leave out -short") {
+			t.Errorf("with -short or -parallel 1, want the case unchecked\n%s", r)
+		}
+	}
+}
+
+func TestWatchThatEndsEarlyIsNotChecked(t *testing.T) {
+	h := faultyHarness(func(f *faultyBackend) {
+		began := time.Now()
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			if time.Since(began) > 8*time.Second {
+				return backend.Lease{}, backend.ErrUnavailable
+			}
+			return f.Backend.Acquire(ctx, want)
+		}
+		f.addLatency()
+	})
+	if r := recordInRealTime(t, h, "expiry/retaken", false, 2); r.failed || !strings.Contains(r.String(), "for less than 10s") {
+		t.Errorf("want the case unchecked\n%s", r)
 	}
 }
 
@@ -359,19 +485,21 @@ func TestCallsThatTakeNoTimeAreNotCancelledInFlight(t *testing.T) {
 	}
 }
 
-func TestClockCaseAcceptsAStoreWithLateExpiry(t *testing.T) {
-	h := simHarness(simDefect{})
-	h.Late = 2 * time.Second
-	move := h.Faults.MoveClock
-	h.Faults.MoveClock = func(t testing.TB, b backend.Backend, by time.Duration) {
-		if by > 0 && by < time.Hour { // delay the move, as if the store noticed at its next sweep
-			time.AfterFunc(h.Late, func() { move(t, b, by) })
-			return
+func TestLongTermsAreCheckedOnAStoreThatNoticesItsClockLate(t *testing.T) {
+	for name, maxRowAge := range map[string]time.Duration{"sound": 0, "ends long terms early": 23 * time.Hour} {
+		h := simHarness(simDefect{maxRowAge: maxRowAge})
+		h.Late = 2 * time.Second
+		move := h.Faults.MoveClock
+		h.Faults.MoveClock = func(t testing.TB, b backend.Backend, by time.Duration) {
+			if by > 0 { // delay the move, as if the store noticed at its next sweep
+				time.AfterFunc(h.Late*9/10, func() { move(t, b, by) })
+				return
+			}
+			move(t, b, by)
 		}
-		move(t, b, by)
-	}
-	if r := recordCase(t, h, "clock/back"); r.failed || r.skipped || r.blindSpot != "" {
-		t.Errorf("this would pass: %q\n%s", r.blindSpot, r)
+		if r := recordInRealTime(t, h, "longest/term", false, 2); r.failed != (maxRowAge > 0) || r.skipped {
+			t.Errorf("the store %q failed: %v\n%s", name, r.failed, r)
+		}
 	}
 }
 
@@ -396,12 +524,7 @@ func slowHarness(latency time.Duration, connections int) suite.Harness {
 
 func TestSlowStoresPassTheLoadCases(t *testing.T) {
 	effort.Full(t, "the loads on slow stores")
-	inSeconds := faultyHarness(func(f *faultyBackend) {
-		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration {
-			return min(time.Until(time.Now().Add(ttl).Truncate(time.Second).Add(time.Second)).Round(time.Millisecond), backend.MaxTTL)
-		})
-		f.addLatency()
-	})
+	inSeconds := faultyHarness(endsTermsOnWholeSeconds)
 	inSeconds.Late = time.Second
 	for name, h := range map[string]suite.Harness{
 		"quick":          slowHarness(time.Millisecond, 10),

@@ -72,7 +72,7 @@ func TestLongTTLCasesAdvanceTheStoreClock(t *testing.T) {
 	}{
 		"sound":          {casHarness(""), ""},
 		"records expire": {casHarness("lets records expire"), "broken rule"},
-		"no clock":       {casHarness("has no clock"), "not checked: Faults.MoveClock ends no term"},
+		"no clock":       {casHarness("has no clock"), "not applicable: the clock that Faults.MoveClock moves ends no term"},
 		"no fault":       {suite.Harness{New: newMemory}, "not checked: set Faults.MoveClock"},
 	} {
 		for _, id := range []string{"longest/term", "longest/park", "longest/hold"} {

@@ -195,6 +195,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"expiry       checked with a TTL of 200ms\n",
 			"longest      terms checked up to 24h, parks checked up to 744h",
 			" keys held at once, ", " holds of one key, ", " renewals of one lease, ", " reads during writes, the largest token\n",
+			" s of watching for a cleaner, ",
 			"lost key     Unlock reports it",
 			" 0 broken, ",
 		}},

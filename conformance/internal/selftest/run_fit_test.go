@@ -36,6 +36,11 @@ var misconfiguredHarnesses = map[string]struct {
 		h: harnessWithStoredTTL(func(ttl time.Duration) time.Duration { return ttl + 4500*time.Millisecond }), says: "set Harness.Late to 5s", fails: true,
 		mend: func(h *suite.Harness) { h.Late = 5 * time.Second },
 	},
+	"Late, by less than Term": {
+		h: editedHarness(harnessWithStoredTTL(func(ttl time.Duration) time.Duration { return min(ttl+800*time.Millisecond, backend.MaxTTL) }),
+			func(h *suite.Harness) { h.Term = time.Second }), says: "next step set Harness.Late to 2s",
+		mend: func(h *suite.Harness) { h.Late = 2 * time.Second },
+	},
 	"Term": {
 		h: harnessWithStoredTTL(func(ttl time.Duration) time.Duration { return max(ttl, 5*time.Second) }), says: "set Harness.Term to 5s", fails: true,
 		mend: func(h *suite.Harness) { h.Term = 5 * time.Second },

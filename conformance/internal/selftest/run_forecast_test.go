@@ -43,6 +43,7 @@ func TestForecastMatchesTheActualRunTime(t *testing.T) {
 	}{
 		"slow backend":  {slowBackendHarness(100 * time.Millisecond), effort.Full},
 		"quick backend": {slowBackendHarness(time.Millisecond), effort.Long},
+		"late backend":  {faultyHarness(endsTermsOnWholeSeconds), effort.Full},
 		"slow store":    {slowStoreHarness(100 * time.Millisecond), effort.Long},
 		"quick store":   {slowStoreHarness(0), effort.Long},
 	} {
@@ -64,6 +65,12 @@ func TestForecastMatchesTheActualRunTime(t *testing.T) {
 			}
 		})
 	}
+}
+
+// endingOnWholeSeconds returns the term with which a lease ends at a tick of the store's timer.
+func endingOnWholeSeconds(ttl time.Duration) time.Duration {
+	end := time.Now().Add(ttl).Truncate(time.Second).Add(time.Second)
+	return min(time.Until(end).Round(time.Millisecond), backend.MaxTTL)
 }
 
 func TestForecastAccountsForLateExpiry(t *testing.T) {

@@ -18,9 +18,7 @@ func clockTokens(t *trial) {
 }
 
 func clockBack(t *trial) {
-	if c := (movedClock{t: t}); !c.expiresLeases(t.allowedLate) {
-		t.seen.WouldPass = "expiry by a client's clock, since leases did not follow the clock that Faults.MoveClock moves"
-	}
+	t.faults.awaitRecovery()
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.faults.moveClock(-time.Hour)
 	defer t.faults.moveClock(time.Hour)

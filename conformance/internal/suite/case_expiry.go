@@ -16,60 +16,131 @@ import (
 // an error, the case just stops testing that key.
 var expiryChecks = []check{
 	{"expiry/calls", lawOwnership, "A call that meets the end of its lease's term takes nothing from the next holder.", needExpiry | runInBackground, expiryCalls},
-	{"expiry/retaken", lawExclusion, "A key that is taken again after its lease has expired stays locked for the new term.", needExpiry | needVirtualTime, expiryRetaken},
+	{"expiry/retaken", lawExclusion, "A key that is taken again after its lease has expired stays locked for the new term.", needExpiry | needTimeToWatch | runInBackground, expiryRetaken},
 }
 
 // These set the size of the load in the case expiry/calls.
 const (
-	maxRaceLanes       = 64               // a lane is a goroutine with one key at a time
-	raceRounds         = 10               // per lane, plus the rounds to find the expiry time
-	raceTimeLimit      = 30 * time.Second // real time; only a slow or late store needs it all
+	raceTerms          = 10               // terms in a row, plus those to find the moment of expiry
+	raceTimeLimit      = 30 * time.Second // only a slow, late or busy store needs it all
 	minCallsNearExpiry = 5                // with fewer, a method is reported as not checked
 	maxRivalAttempts   = 32               // per round
 )
 
+// racePlan holds the timing with which calls are raced against lease expiry.
+type racePlan struct {
+	roundTrip, term, late time.Duration
+
+	interval time.Duration // the time between two rounds of one kind of call
+	period   time.Duration // the time that a round may take; a multiple of interval
+	length   time.Duration // for how long every kind of call gets rounds
+	limit    time.Duration // for how long a kind that lacks calls near the expiry gets rounds
+}
+
+// planRaces returns a plan that ends within limit. Its length is zero if no round fits.
+func planRaces(term, late, roundTrip, limit time.Duration) racePlan {
+	p := racePlan{roundTrip: roundTrip, term: term, late: late}
+	// Round the interval up, so that every round meets the store's expiry timer at the same phase.
+	// A store with periodic or whole-second expiry is then equally late in each round.
+	unit := 100 * time.Millisecond
+	if late >= time.Second/2 {
+		unit = time.Second
+	}
+	p.interval = (15 * roundTrip).Truncate(unit) + unit
+	p.period = (p.term + late + 20*roundTrip).Truncate(p.interval) + p.interval
+	p.limit = limit.Truncate(p.period)
+	terms := 1 // instant calls leave no gap for a race
+	if roundTrip > 0 {
+		terms = raceTerms + bits.Len64(uint64(late/roundTrip))
+	}
+	p.length = min(time.Duration(terms)*p.period, p.limit)
+	if roundTrip == 0 || isShortRun() {
+		p.limit = p.length
+	}
+	return p
+}
+
 // racingCall is one kind of call that the case races against the expiry of leases.
 type racingCall struct {
 	leaseCall
+	aim             chan raceAim // holds the aim, unless a round is using it
 	callsNearExpiry atomic.Int64 // calls just before the expiry, which expose a non-atomic write
 }
 
-// racePlan holds the timing and concurrency with which calls are raced against lease expiry.
-type racePlan struct {
-	*trial
-	failedKeyTracker
-	roundTrip    time.Duration
-	term         time.Duration
-	period       time.Duration // the time between two rounds of a lane
-	lanesPerCall int
-	rounds       int
+func (s *racingCall) lacksCalls() bool { return s.callsNearExpiry.Load() < minCallsNearExpiry }
+
+// raceAim is the search for the moment at which the store ends a term.
+type raceAim struct {
+	offset   time.Duration // when to call next, counted from the end of the term
+	step     time.Duration
+	streak   int // for how many rounds the calls have stayed on one side of the expiry
+	previous *expiryRace
+
+	// roundTrip follows the median time of the holder's calls. They are slower than usual if the
+	// store ends many terms at one tick, and the gap in a call that is not atomic is then wider.
+	roundTrip time.Duration
+}
+
+// adjust aims later after a call that beat the expiry, and otherwise earlier. The step shrinks,
+// unless a streak shows that a stall has misled the search, or that the moment has drifted.
+func (a *raceAim) adjust(p racePlan, d *expiryRace) {
+	a.streak++
+	if a.previous == nil || a.previous.cameLate() != d.cameLate() {
+		a.streak = 0
+	}
+	if a.streak >= 4 {
+		a.step = min(4*a.step+a.roundTrip, p.interval/2)
+	}
+	move := a.step + randomUpTo(a.roundTrip)
+	if d.cameLate() {
+		move = -move
+	}
+	a.offset += move
+	a.step /= 2
+	a.previous = d
+	if d.callTime > a.roundTrip {
+		a.roundTrip = min(a.roundTrip*3/2, p.interval/8) // leave the next round its turn
+	} else {
+		a.roundTrip = max(a.roundTrip*2/3, p.roundTrip)
+	}
 }
 
 func expiryCalls(t *trial) {
-	calls := leaseCalls(t)
-	a := planRaces(t, len(calls))
-	if a.rounds == 0 {
+	limit := raceTimeLimit
+	if t.virtual { // virtual time passes instantly, so use most of the trial's time-out
+		limit = t.h.trialTimeout() * 9 / 10
+	}
+	trip := roundTrip(t)
+	p := planRaces(termFor(t, trip), t.h.expectedLate(), trip, limit)
+	if p.length == 0 {
 		t.notChecked("the store is too slow for calls at the end of a term")
 	}
-	defer a.showFailedKey(t)
+	var keys failedKeyTracker
+	defer keys.showFailedKey(t)
 
+	calls := leaseCalls(t)
 	l := newLoad(t, 0, raceTimeLimit)
 	begin := time.Now()
 	racers := make([]racingCall, len(calls))
 	var lanes []func()
 	for i, call := range calls {
-		racers[i].leaseCall = call
-	}
-	for i := range a.lanesPerCall * len(calls) {
-		// Stagger the goroutines, so that their calls don't wait for each other.
-		first := begin.Add(a.term * time.Duration(i) / time.Duration(a.lanesPerCall*len(calls)))
-		lanes = append(lanes, func() { a.runLane(l, &racers[i%len(calls)], first) })
+		s := &racers[i]
+		s.leaseCall = call
+		s.aim = make(chan raceAim, 1)
+		step := p.late/4 + time.Millisecond/2 // a real timer may be a millisecond late
+		s.aim <- raceAim{offset: p.late / 2, step: step, roundTrip: trip}
+		// Stagger the kinds, so that their calls don't wait for each other.
+		first := begin.Add(p.interval * time.Duration(i) / time.Duration(len(calls)))
+		// A round mostly waits for its term to pass, so several lanes take turns at one search.
+		for delay := time.Duration(0); delay < p.period; delay += p.interval {
+			lanes = append(lanes, func() { p.runLane(l, &keys, s, begin, first.Add(delay)) })
+		}
 	}
 	l.runAll(lanes...)
 
 	var missed []string
 	for i := range racers {
-		if s := &racers[i]; s.callsNearExpiry.Load() < minCallsNearExpiry {
+		if s := &racers[i]; s.lacksCalls() {
 			missed = append(missed, s.String())
 		}
 	}
@@ -78,64 +149,22 @@ func expiryCalls(t *trial) {
 	}
 }
 
-func planRaces(t *trial, calls int) *racePlan {
-	a := &racePlan{trial: t, roundTrip: roundTrip(t)}
-	a.term = termFor(t, a.roundTrip)
-	limit := raceTimeLimit
-	if t.virtual { // virtual time passes instantly, so use most of the trial's time-out
-		limit = t.h.trialTimeout() * 9 / 10
-	}
-	a.rounds, a.period = planRaceRounds(a.term, t.allowedLate, a.roundTrip, limit)
-	a.lanesPerCall = 1
-	if a.roundTrip > 0 {
-		// A round makes about ten calls per term. Aim for two calls in flight on average.
-		a.lanesPerCall = max(min(int(a.term/(5*a.roundTrip)), maxRaceLanes)/calls, 2)
-	}
-	return a
-}
-
-// planRaceRounds returns how many races one goroutine runs within limit, and their interval.
-func planRaceRounds(term, late, roundTrip, limit time.Duration) (rounds int, period time.Duration) {
-	// Round the period up, so that every round meets the store's expiry timer at the same phase. A
-	// store with periodic or whole-second expiry is then equally late in each round.
-	unit := 100 * time.Millisecond
-	if late >= time.Second/2 {
-		unit = time.Second
-	}
-	period = (term + late + 20*roundTrip).Truncate(unit) + unit
-	if roundTrip == 0 { // instant calls leave no gap for a race, so two rounds are enough
-		return 2, period
-	}
-	return min(raceRounds+bits.Len64(uint64(late/roundTrip)), int(limit/period)), period
-}
-
-// runLane repeatedly races a call against a lease's expiry, homing in on the exact moment. If a
-// call beat the expiry, the next call is sent later in the term; otherwise it is sent earlier.
-func (a *racePlan) runLane(l *loadLoop, s *racingCall, first time.Time) {
-	offset := a.allowedLate / 2                  // counted from the end of the term
-	step := a.allowedLate/4 + time.Millisecond/2 // a real timer may be a millisecond late
-	end := first.Add(time.Duration(a.rounds) * a.period)
-	var previous *expiryRace
-	for at := first; at.Before(end); at = at.Add(a.period) {
-		if l.stopped.Load() || l.outOfTime() || time.Now().After(end) {
+// runLane plays a round of s in every period, beginning at first. The case began at begin.
+func (p racePlan) runLane(l *loadLoop, keys *failedKeyTracker, s *racingCall, begin, first time.Time) {
+	for at := first; !l.stopped.Load() && !l.outOfTime(); at = at.Add(p.period) {
+		roundEnd := at.Add(p.period).Sub(begin)
+		if roundEnd > p.limit+p.interval || roundEnd > p.length+p.interval && !s.lacksCalls() {
 			return
 		}
+		if time.Since(at) > p.term { // the last round took too long
+			continue
+		}
 		sleepUntil(at)
-		d := newExpiryRace(a.trial, s.leaseCall, a.term, a.roundTrip)
-		a.track(d.key, func() { d.play(offset) })
+		d := &expiryRace{t: l.t, call: s.leaseCall, key: newKey(l.t)}
+		keys.track(d.key, func() { d.play(p, s) })
 		if d.unanswered {
 			return
 		}
-		if previous != nil && (d.justBefore(previous) || previous.justBefore(d)) {
-			s.callsNearExpiry.Add(1)
-		}
-		previous = d
-		move := step + randomUpTo(a.roundTrip)
-		if d.cameLate() {
-			move = -move
-		}
-		offset += move
-		step /= 2
 	}
 }
 
@@ -144,29 +173,25 @@ type expiryRace struct {
 	t         *trial
 	call      leaseCall
 	key       string
-	term      time.Duration
 	roundTrip time.Duration
 
 	offset   time.Duration // how long after the end of its term the holder meant to call
 	calledAt time.Time     // when the holder's call began
+	callTime time.Duration // how long it took
 	callErr  error         // the result of the holder's call
 	kept     backend.Lease // the lease that the holder's call claims to have kept, if any
 
 	rivalRefusedAt time.Time     // the time of the last refusal
+	rivalWonAt     time.Time     // when the rival's grant arrived
 	rivalGrant     backend.Lease // zero if the rival did not get the key
 
 	unanswered bool // a call had no definite answer
 }
 
-func newExpiryRace(t *trial, call leaseCall, term, roundTrip time.Duration) *expiryRace {
-	return &expiryRace{t: t, call: call, key: newKey(t), term: term, roundTrip: roundTrip}
-}
-
-// play makes the holder's call at the given offset from the end of its term.
-func (d *expiryRace) play(offset time.Duration) {
+// play takes a new key, makes the holder's call at the moment that s aims at, and judges the result.
+func (d *expiryRace) play(p racePlan, s *racingCall) {
 	t := d.t
-	d.offset = offset
-	want := t.newLease(d.term)
+	want := t.newLease(p.term)
 	want.Key, want.Reader = d.key, d.call.reader
 	held, err := attemptOnce(t, t.b, want)
 	if err != nil {
@@ -176,28 +201,41 @@ func (d *expiryRace) play(offset time.Duration) {
 	if t.h.ObservedExpiry {
 		d.askAsRival()
 	}
-	at := held.Start.Add(held.TTL + offset)
-	returned := make(chan struct{})
-	go func() {
-		defer close(returned)
-		sleepUntil(at)
-		d.calledAt = time.Now()
-		d.kept, d.callErr = d.call.send(t, held)
-	}()
-	sleepUntil(at.Add(-d.roundTrip - randomUpTo(d.roundTrip)))
-	d.keepAsking(returned)
-	<-returned
+	aim := <-s.aim
+	d.offset, d.roundTrip = aim.offset, aim.roundTrip
+	d.race(held)
+	if previous := aim.previous; previous != nil && (d.justBefore(previous) || previous.justBefore(d)) {
+		s.callsNearExpiry.Add(1)
+	}
+	aim.adjust(p, d)
+	s.aim <- aim
 
 	defer releaseQuietly(t.ctx, t.b, held)
 	if d.kept.Owner != "" && d.kept.Owner != held.Owner {
 		defer releaseQuietly(t.ctx, t.b, d.kept)
 	}
-	if d.callErr != nil && !backend.IsDefinite(d.callErr) {
-		d.unanswered = true
-	}
 	if d.rivalWon() {
 		defer releaseQuietly(t.ctx, t.peer, d.rivalGrant)
 		d.judge()
+	}
+}
+
+// race makes the holder's call at d.offset from the end of its term, while the rival asks.
+func (d *expiryRace) race(held backend.Lease) {
+	at := held.Start.Add(held.TTL + d.offset)
+	returned := make(chan struct{})
+	go func() {
+		defer close(returned)
+		sleepUntil(at)
+		d.calledAt = time.Now()
+		d.kept, d.callErr = d.call.send(d.t, held)
+		d.callTime = time.Since(d.calledAt)
+	}()
+	sleepUntil(at.Add(-2*d.roundTrip - randomUpTo(d.roundTrip)))
+	d.keepAsking(returned)
+	<-returned
+	if d.callErr != nil && !backend.IsDefinite(d.callErr) {
+		d.unanswered = true
 	}
 }
 
@@ -220,7 +258,7 @@ func (d *expiryRace) keepAsking(returned <-chan struct{}) {
 func (d *expiryRace) askAsRival() {
 	switch got, err := acquireOnce(d.t, d.t.peer, d.key, longTTL); {
 	case err == nil:
-		d.rivalGrant = got
+		d.rivalGrant, d.rivalWonAt = got, time.Now()
 	case errors.Is(err, backend.ErrHeld):
 		d.rivalRefusedAt = time.Now()
 	default:
@@ -230,15 +268,16 @@ func (d *expiryRace) askAsRival() {
 
 func (d *expiryRace) rivalWon() bool { return d.rivalGrant.TTL > 0 }
 
-// cameLate reports whether the lease had expired when the holder's call arrived. The call's result
-// alone may not show that, since a Release without a token always returns nil.
+// cameLate reports whether the lease had expired when the holder's call arrived. A grant to the rival
+// shows that only if it came first, since the call may be a Release that has freed the key.
 func (d *expiryRace) cameLate() bool {
-	return d.callErr != nil || d.rivalWon() && d.rivalGrant.Start.Before(d.calledAt)
+	return d.callErr != nil || d.rivalWon() && d.rivalWonAt.Before(d.calledAt)
 }
 
-// justMissedExpiry reports whether the lease expired shortly before the holder's call arrived.
+// justMissedExpiry reports whether the lease expired shortly before the holder's call arrived. The
+// rival need not have won: a store may refuse the holder a while before it admits anybody else.
 func (d *expiryRace) justMissedExpiry() bool {
-	return d.cameLate() && d.rivalWon() && d.roundTrip > 0 && d.calledAt.Sub(d.rivalRefusedAt) < 2*d.roundTrip
+	return d.cameLate() && !d.unanswered && d.roundTrip > 0 && d.calledAt.Sub(d.rivalRefusedAt) < 2*d.roundTrip
 }
 
 // justBefore reports whether the holder's call arrived at most a round trip before the expiry. The
@@ -278,34 +317,44 @@ func (d *expiryRace) judge() {
 // These set the size of the case expiry/retaken. It uses many keys, so that a store's cleanup job,
 // which needs a round trip per expired key, is still running when a key is acquired again.
 const (
-	reacquireKeyCount = 200
+	maxRetakenKeys    = 200
+	minRetakenKeys    = 10
 	maxReacquirePause = 6 * time.Second  // the longest gap between two leases of a key
-	reacquireRunTime  = 65 * time.Second // long enough to catch a cleaner that runs once a minute
+	virtualWatchTime  = 65 * time.Second // long enough to catch a cleaner that runs once a minute
+	realWatchTime     = 15 * time.Second
+	minWatchTime      = 10 * time.Second // with less, the case is reported as not checked
 )
 
 func expiryRetaken(t *trial) {
 	trip := roundTrip(t)
-	keys := reacquireKeyCount
-	if trip == 0 { // with instant calls, only a cleanup job that sleeps can race with Acquire
-		keys /= 20
+	keys := minRetakenKeys // with instant calls, only a cleanup job that sleeps can race with Acquire
+	if trip > 0 {
+		keys = min(max(int(time.Second/trip), minRetakenKeys), maxRetakenKeys) // less than one call in flight
+	} else {
+		t.seen.WouldPass = "a cleaner that frees a new holder, since calls take no time"
+	}
+	watchTime := virtualWatchTime
+	if !t.virtual {
+		watchTime = realWatchTime + t.h.expectedLate()
 	}
 	var s failedKeyTracker
 	defer s.showFailedKey(t)
-	l := newLoad(t, 0, reacquireRunTime/2)
+	l := newLoad(t, 0, virtualWatchTime/2)
 	began := time.Now()
-	goesOn := func() bool { return time.Since(began) < reacquireRunTime && !l.stopped.Load() && !l.outOfTime() }
 	var watched atomic.Int64 // the time from began to the last successful check
 	var lanes []func()
 	for i := range keys {
 		key := newKey(t)
-		pause := func(atLeast time.Duration) {
-			time.Sleep(atLeast + randomUpTo(maxReacquirePause))
-			if i%3 == 0 {
-				sleepUntilTick(t, trip)
-			}
-		}
 		lanes = append(lanes, func() {
-			for pause(0); goesOn(); pause(t.allowedLate) {
+			for pause := time.Duration(0); !l.stopped.Load() && !l.outOfTime(); pause = t.h.expectedLate() {
+				at := time.Now().Add(pause + randomUpTo(maxReacquirePause))
+				if i%3 == 0 {
+					at = nearNextTick(t, at, trip)
+				}
+				if at.Sub(began) > watchTime {
+					return
+				}
+				sleepUntil(at)
 				s.track(key, func() {
 					if staysLocked(t, key, termFor(t, trip)) {
 						watched.Store(int64(time.Since(began)))
@@ -315,19 +364,18 @@ func expiryRetaken(t *trial) {
 		})
 	}
 	l.runAll(lanes...)
-	t.seen.WouldPass = "a cleaner that frees a new holder, since calls take no time"
-	if trip > 0 {
-		t.seen.WouldPass = fmt.Sprintf("a cleaner that frees a new holder, if it runs less often than every %v, or deletes in one batch between whole seconds",
-			min(time.Duration(watched.Load()), time.Minute).Truncate(time.Second))
+	if time.Duration(watched.Load()) < minWatchTime {
+		t.notChecked(fmt.Sprintf("the store is so slow or busy that keys were taken again for less than %v", minWatchTime))
 	}
+	t.seen.Size.Watched = int(time.Duration(watched.Load()).Seconds())
 }
 
-// sleepUntilTick sleeps until the clients' age is about a whole number of seconds, which is when
-// most cleanup jobs run. A job that deletes expired keys in one batch can race with an Acquire only
-// during one round trip, and a random sleep would almost always miss that moment.
-func sleepUntilTick(t *trial, roundTrip time.Duration) {
-	tick := t.began.Add(time.Since(t.began).Truncate(time.Second) + time.Second)
-	sleepUntil(tick.Add(randomUpTo(4*roundTrip) - roundTrip))
+// nearNextTick returns the time after at when the clients' age is about a whole number of seconds,
+// which is when most cleanup jobs run. A job that deletes expired keys in one batch can race with
+// an Acquire only during one round trip, and a random time would almost always miss that moment.
+func nearNextTick(t *trial, at time.Time, roundTrip time.Duration) time.Time {
+	tick := t.began.Add(at.Sub(t.began).Truncate(time.Second) + time.Second)
+	return tick.Add(randomUpTo(4*roundTrip) - roundTrip)
 }
 
 // staysLocked takes a key, checks it late in its term, and lets it expire. It reports whether a

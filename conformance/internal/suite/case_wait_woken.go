@@ -36,7 +36,7 @@ func waitWoken(t *trial) {
 		// refusal only reads. If so, hand-over times vary like write times, not by a poll interval.
 		slowWrites = slowWrites || slow < 3*cycles[len(cycles)-2]+handOverSlack && slow-hands[0] < 3*(cycles[len(cycles)-1]-cycles[0])+slack
 	}
-	if slowWrites {
+	if slowWrites && !cannotWake(t) {
 		t.notChecked("writes take so long that the time of a hand-over can't tell waking from polling")
 	}
 	why := fmt.Sprintf(onlyPollsFormat, t.seen.HandOver.Round(10*time.Microsecond))
@@ -46,15 +46,20 @@ func waitWoken(t *trial) {
 	t.end(report.Finding{Result: report.NotApplicable, Why: why, Lacks: wakeUpsFeature})
 }
 
+// cannotWake reports whether the backend is known to poll, since its cas.Store has no Watcher.
+func cannotWake(t *trial) bool {
+	store := storeOf(unrecorded(t.b))
+	return store != nil && !storeImplements[cas.Watcher](store) && !t.h.Wakes
+}
+
 // ruleOutPolling ends the case if the quick hand-overs may be due to frequent polling. Timing can't
 // tell fast polling from a wake-up, so it counts a waiter's requests if the harness can.
 func ruleOutPolling(t *trial, handOver time.Duration) {
 	t.Helper()
 	countable := t.h.Faults.missing(needCutOff, t.h.Peer != nil) == report.Finding{}
-	store := storeOf(unrecorded(t.b))
 	switch {
 	case handOver < minPollInterval:
-	case store != nil && !storeImplements[cas.Watcher](store) && !t.h.Wakes:
+	case cannotWake(t):
 		t.end(report.NotOffered(wakeUpsFeature))
 	case countable:
 		if window := min(50*handOver, promptCallLimit); pollsOften(t, window) {

@@ -58,9 +58,9 @@ const (
 	needLister
 	needBatcher
 	needReaders
-	mayUseCutOff // the case uses Faults.CutOff if the harness has it
-	needTimeJump // days pass, in virtual time or by MoveClock
-	needVirtualTime
+	mayUseCutOff       // the case uses Faults.CutOff if the harness has it
+	needTimeJump       // days pass, in virtual time or by MoveClock
+	needTimeToWatch    // in real time the case takes long, so it runs only beside others, and not with -short
 	runInBackground    // mostly sleeps, so on a real clock it runs alongside later groups
 	runExclusively     // loads the store too much for other cases to run
 	runWithinAllowance // an extra check; in real time, such cases share a timeAllowance

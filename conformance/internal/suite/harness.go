@@ -57,7 +57,23 @@ func (h Harness) withDefaults() Harness {
 type measuredPace struct {
 	callTime  time.Duration // the typical duration of one call
 	setupTime time.Duration // the time to make and first use the clients of a case
+	lateness  time.Duration // how long a key was seen to stay locked after its term
 	lacks     needs         // features the backend lacks; cases that need them end at once
+}
+
+// exceedsLate reports whether a key that stayed locked for over after its term shows that
+// Harness.Late is too small. With ObservedExpiry, the term begins one call later.
+func (h Harness) exceedsLate(over time.Duration) bool {
+	return over > h.Late+briefWait+2*h.pace.callTime
+}
+
+// expectedLate returns how late the store is expected to end a term: Harness.Late, unless the store
+// was seen to be later. It only says how long cases wait, and not what they accept.
+func (h Harness) expectedLate() time.Duration {
+	if h.exceedsLate(h.pace.lateness) {
+		return h.pace.lateness + h.Term
+	}
+	return h.Late
 }
 
 func (h Harness) pastDeadline() bool { return !h.deadline.IsZero() && !time.Now().Before(h.deadline) }

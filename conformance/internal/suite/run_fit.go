@@ -51,7 +51,7 @@ func checkExpirySettings(t *trial) {
 	}
 	tryKey(t, t.b, ":unseen", t.shortTTL)
 	tryKey(t, t.b, ":unseen-longer", t.shortTTL)
-	over, ended := measureLateness(t, ":watched", t.shortTTL)
+	over, ended := measureLateness(t, ":watched", t.shortTTL, maxLateness)
 	unseenEnded := peerCanAcquire(t, ":unseen")
 	switch {
 	case !ended && unseenEnded: // a backend bug: refused Acquires prolong the holder's lease
@@ -70,7 +70,7 @@ func checkExpirySettings(t *trial) {
 			t.harnessFailed("set Harness.ObservedExpiry if the store is to have no clock: a lease ends only for a client that has watched it for a term")
 		}
 	}
-	checkLatenessSettings(t, over)
+	checkLatenessSettings(t, max(over, min(t.h.pace.lateness, t.allowedLate+promptCallLimit)))
 }
 
 // multipliesTerms reports whether the delay in expiry grows with the TTL, as when the store reads
@@ -80,7 +80,7 @@ func multipliesTerms(t *trial, watchedOver time.Duration, watchedEnded bool) boo
 	if _, err := t.tryAcquire(t.b, want); err != nil { // the term may end before the answer comes
 		return false
 	}
-	over, ended := awaitExpiry(t, ":shortest", want.TTL)
+	over, ended := awaitExpiry(t, ":shortest", want.TTL, maxLateness)
 	if watchedEnded {
 		return over < watchedOver/4
 	}
@@ -89,16 +89,16 @@ func multipliesTerms(t *trial, watchedOver time.Duration, watchedEnded bool) boo
 
 // checkLatenessSettings advises raising Harness.Term or Harness.Late if a lease expired too late.
 func checkLatenessSettings(t *trial, over time.Duration) {
-	if over <= t.allowedLate+t.shortTTL {
+	if !t.h.exceedsLate(over) {
 		return
 	}
 	seen := fmt.Sprintf("a term of %v ended %v late", t.shortTTL, over.Round(time.Millisecond))
 	enough := (over + t.shortTTL).Truncate(time.Second) + time.Second
 	if over <= t.allowedLate+promptCallLimit { // most cases tolerate this much lateness
-		t.seen.Advice = cmp.Or(t.seen.Advice, fmt.Sprintf("if cases about terms fail, set Harness.Late to %v: %s", enough, seen))
+		t.seen.Advice = cmp.Or(t.seen.Advice, fmt.Sprintf("set Harness.Late to %v, or cases about terms may fail or be repeated: %s", enough, seen))
 		return
 	}
-	if still, ended := measureLateness(t, ":longer", enough); ended && still <= t.allowedLate+t.shortTTL {
+	if still, ended := measureLateness(t, ":longer", enough, maxLateness); ended && still <= t.allowedLate+t.shortTTL {
 		t.harnessFailed("set Harness.Term to %v, which the store ends in time: %s", enough, seen)
 	}
 	t.harnessFailed("set Harness.Late to %v: %s, which is safe", enough, seen)
@@ -106,15 +106,16 @@ func checkLatenessSettings(t *trial, over time.Duration) {
 
 // measureLateness acquires a key, and returns how long the key was seen to stay locked past its
 // TTL. A stall of the machine can make the result too small, but never too large.
-func measureLateness(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
+func measureLateness(t *trial, suffix string, term, limit time.Duration) (over time.Duration, ended bool) {
 	tryKey(t, t.b, suffix, term)
-	return awaitExpiry(t, suffix, term)
+	return awaitExpiry(t, suffix, term, limit)
 }
 
-// awaitExpiry polls a newly acquired key until it is free, and returns how late it expired.
-func awaitExpiry(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
+// awaitExpiry polls a newly acquired key until it is free, and returns how late it expired. It
+// gives up when the key is later than Harness.Late by limit.
+func awaitExpiry(t *trial, suffix string, term, limit time.Duration) (over time.Duration, ended bool) {
 	end := time.Now().Add(term)
-	for over <= maxLateness+t.allowedLate {
+	for over <= limit+t.allowedLate {
 		asked := time.Now()
 		if peerCanAcquire(t, suffix) {
 			return over, true

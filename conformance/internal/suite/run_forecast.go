@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// paceCheck measures the backend's speed. It ignores errors, which the real cases will report.
+// paceCheck measures the backend's speed, and how late it ends terms. It ignores errors, which the real cases will report.
 var paceCheck = check{"pace", report.PromptCancel, "The calls of a hold return.", 0, measurePace}
 
 func measurePace(t *trial) {
@@ -31,10 +31,18 @@ func measurePace(t *trial) {
 	slices.Sort(cycles)
 	median := cycles[1]
 	t.pace = measuredPace{callTime: median / callsInCycle, setupTime: max(firstTwo-2*median, 0), lacks: lackedFeatures(t)}
+	if !t.h.NoExpiry && t.pace.callTime < t.shortTTL/2 {
+		// The first term may happen to end just as the store's timer ticks. The second one begins
+		// at that tick, and so has to wait for the next.
+		for _, suffix := range []string{":first", ":second"} {
+			over, _ := measureLateness(t, suffix, t.shortTTL, promptCallLimit)
+			t.pace.lateness = max(t.pace.lateness, over)
+		}
+	}
 }
 
 func lackedFeatures(t *trial) (lacks needs) {
-	for _, n := range []needs{needTokens, needExpiry, needWaiter, needInspector, needDescriber, needRevoker, needTransferrer, needParker, needLister, needBatcher, needTimeJump, needVirtualTime} {
+	for _, n := range []needs{needTokens, needExpiry, needWaiter, needInspector, needDescriber, needRevoker, needTransferrer, needParker, needLister, needBatcher, needTimeJump, needTimeToWatch} {
 		if !n.met(t) {
 			lacks |= n
 		}
@@ -79,13 +87,13 @@ func virtualTimeForecast(all []check) string {
 
 // estimate returns the expected total duration of the cases, allowing for parallel execution.
 func (h Harness) estimate(all []check, parallel int) (total time.Duration) {
-	var lengthyEnd time.Duration // when the background case ends
+	var lengthyEnd time.Duration // when the background cases end
 	for _, g := range groupsOf(all) {
 		var together, longest time.Duration
 		for _, c := range g.cases {
 			switch d := h.timeOf(c); {
 			case c.needs&runInBackground != 0 && parallel > 1:
-				lengthyEnd = total + d
+				lengthyEnd = max(lengthyEnd, total+d)
 			case h.runsAlone(c):
 				total = max(total, lengthyEnd) + d
 			case c.needs&needCASStore != 0:
@@ -106,8 +114,7 @@ func (h Harness) timeOf(c check) time.Duration {
 		return h.pace.setupTime / 2 // a skipped case hardly uses its clients
 	}
 	if c.id == "expiry/calls" {
-		rounds, period := planRaceRounds(termForRoundTrip(h.Term, h.pace.callTime), h.Late, h.pace.callTime, raceTimeLimit)
-		return h.pace.setupTime + time.Duration(rounds)*period
+		return h.pace.setupTime + planRaces(termForRoundTrip(h.Term, h.pace.callTime), h.expectedLate(), h.pace.callTime, raceTimeLimit).length
 	}
 	calls := 20
 	waits := 30 * time.Millisecond
@@ -116,7 +123,7 @@ func (h Harness) timeOf(c check) time.Duration {
 		waits = 150 * time.Millisecond
 	}
 	if c.needs&needExpiry != 0 {
-		waits += 2*h.Term + h.Late
+		waits += 2*h.Term + h.expectedLate()
 	}
 	waits = max(waits, waitTimeByCase[c.id])
 	calls = max(calls, callCountByCase[c.id])
@@ -154,6 +161,7 @@ var waitTimeByCase = map[string]time.Duration{
 	"store/scan-limit":    5 * time.Second,
 	"term/default":        defaultTerm,
 	"term/lasts":          2 * time.Second,
+	"expiry/retaken":      realWatchTime,
 	"model/leases":        6 * time.Second,
 	"size/waits":          3 * pauseBetweenCalls,
 	"history/lapses":      3 * time.Second,
@@ -169,7 +177,7 @@ var callCountByCase = map[string]int{
 	"store/model":           250,
 	"store/keys":            150,
 	"keys/any-bytes":        240,
-	"keys/apart":            240,
+	"keys/apart":            440,
 	"owners/whole":          380,
 	"input/ttl":             200,
 	"cancel/race":           140,

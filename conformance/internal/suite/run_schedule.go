@@ -33,6 +33,9 @@ func parallelism() int {
 	return max(n, 1)
 }
 
+// isShortRun reports whether go test runs with -short, which leaves out checks that only take time.
+func isShortRun() bool { return testing.Short() }
+
 // runsInBackground reports whether c keeps running while later groups of cases run.
 func (h Harness) runsInBackground(c check) bool {
 	return c.needs&runInBackground != 0 && h.Around == nil && parallelism() > 1

@@ -3,6 +3,7 @@ package suite
 import (
 	"time"
 
+	"github.com/distmutex/distmutex/conformance/internal/report"
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
@@ -19,9 +20,7 @@ func fastClock(t *trial) caseClock {
 	}
 	c := &movedClock{t: t}
 	t.atEnd = append(t.atEnd, c.restore)
-	if !c.expiresLeases(0) {
-		t.notChecked("Faults.MoveClock ends no term, so long terms can pass only in virtual time")
-	}
+	c.requireExpiry()
 	return c
 }
 
@@ -44,6 +43,7 @@ func (c localClock) advanceTo(at time.Time) {
 type movedClock struct {
 	t     *trial
 	ahead time.Duration
+	lag   time.Duration // how long the store takes to notice that a term has ended
 }
 
 func (c *movedClock) now() time.Time { return time.Now().Add(c.ahead) }
@@ -54,6 +54,7 @@ func (c *movedClock) advanceTo(at time.Time) {
 		c.t.faults.moveClock(by)
 		c.ahead += by
 		c.t.faults.awaitRecovery()
+		time.Sleep(c.lag)
 	}
 }
 
@@ -64,16 +65,23 @@ func (c *movedClock) restore() {
 	}
 }
 
-// expiresLeases reports whether advancing the clock expires a lease, giving the store the time
-// sweep to notice. No lease expires if the clock is monotonic, or moves on a minority of nodes.
-func (c *movedClock) expiresLeases(sweep time.Duration) bool {
+// requireExpiry ends the case unless advancing the clock expires a lease. No lease expires if the
+// store uses a monotonic clock, or is a quorum of which only a minority's clocks move.
+func (c *movedClock) requireExpiry() {
 	t := c.t
 	t.faults.awaitRecovery()
-	want := t.newLeaseOf(t.key+":clock", longTTL)
-	held := t.mustAcquire(t.b, want)
+	held := t.mustAcquire(t.b, t.newLeaseOf(t.key+":clock", longTTL))
 	defer t.faults.awaitRecovery()
 	defer c.restore()
 	c.advanceTo(c.now().Add(held.TTL + t.allowedLate + promptCallLimit))
-	ended := stall.Eventually(sweep+10*briefWait, func() bool { return peerCanAcquire(t, ":clock") })
-	return ended && time.Now().Before(held.Until())
+	isFree := func() bool { return peerCanAcquire(t, ":clock") }
+	if !stall.Eventually(10*briefWait, isFree) {
+		c.lag = t.h.expectedLate()
+	}
+	switch {
+	case !stall.Eventually(c.lag, isFree):
+		t.end(report.Finding{Result: report.NotApplicable, Why: "the clock that Faults.MoveClock moves ends no term, so days can't pass"})
+	case !time.Now().Before(held.Until()):
+		t.notChecked("a term ended by itself before the store had noticed Faults.MoveClock")
+	}
 }

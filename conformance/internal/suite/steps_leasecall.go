@@ -62,6 +62,7 @@ func mayShare(t *trial) bool {
 }
 
 func callRelease(t *trial, held backend.Lease) (backend.Lease, error) {
+	held.Token = max(held.Token, 1) // without a token, Release would not say that it came too late
 	return backend.Lease{}, t.b.Release(t.ctx, held)
 }
 

@@ -39,8 +39,8 @@ func (n needs) missing(t *trial) report.Finding {
 		return report.NotOffered(report.ExpiryFeature)
 	case n&needExpiry != 0 && t.h.sawEndlessLease:
 		return report.Unchecked("leases do not end with their terms")
-	case n&needVirtualTime != 0 && !t.virtual:
-		return report.Unchecked("set Harness.Around, if the backend can run in virtual time")
+	case n&needTimeToWatch != 0 && !t.virtual && (isShortRun() || parallelism() == 1):
+		return report.Unchecked("set -parallel to 2 or more and leave out -short, to look for a cleaner that frees a new holder")
 	}
 	if n&needTimeJump != 0 && !t.virtual {
 		n |= needMoveClock

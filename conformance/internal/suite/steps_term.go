@@ -31,7 +31,7 @@ func (t termSteps) runTimed(scenario func(term time.Duration)) {
 		sleepUntilFraction(lateInSecond) // synctest starts on a whole second, hiding rounding bugs
 	}
 	key := t.key
-	t.slack = 0
+	t.slack = t.h.expectedLate() - t.allowedLate
 	var missed string
 	for term := t.shortTTL; term == t.shortTTL || term < t.longTTL; term *= 2 {
 		t.key = key + term.String()
@@ -40,7 +40,10 @@ func (t termSteps) runTimed(scenario func(term time.Duration)) {
 		}
 		judgeHistory(t.trial)
 		t.Logf("with a term of %v: %s", term, missed)
-		t.slack = term
+		if missed == keyFreedLate {
+			t.seen.Advice = "raise Harness.Late: a key was still held after the end of its term, so a case was repeated"
+		}
+		t.slack = max(t.slack, term)
 	}
 	if missed == clientGaveUp || missed == machineStalled && t.stall() >= stall.MinorStall {
 		t.notChecked(missed)
