@@ -294,7 +294,11 @@ func TestFrequentPollsAreNotCreditedAsWaking(t *testing.T) {
 	counted.Wakes = true
 	uncounted := twoStepHarness(twoStepFlaw{poll: 8 * time.Millisecond})
 	uncounted.Faults.CutOff = nil
-	for says, h := range map[string]suite.Harness{"its polls alone explain": counted, "frequent polls may explain": uncounted} {
+	for says, h := range map[string]suite.Harness{
+		"its polls alone explain":    counted,
+		"frequent polls may explain": uncounted,
+		"not offered":                twoStepHarness(twoStepFlaw{poll: 8 * time.Millisecond}),
+	} {
 		if r := recordCase(t, h, "wait/woken"); r.failed || !r.skipped || !strings.Contains(r.String(), says) {
 			t.Errorf("want the case skipped with %q\n%s", says, r)
 		}

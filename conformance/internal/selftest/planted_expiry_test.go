@@ -382,12 +382,39 @@ func TestMethodsThatLackCallsGetFurtherRounds(t *testing.T) {
 		young        time.Duration
 		short, lacks bool
 	}{
-		"erratic for 4 s":              {young: 4 * time.Second},
-		"erratic for 4 s, with -short": {young: 4 * time.Second, short: true, lacks: true},
+		"erratic for 8 s":              {young: 8 * time.Second},
+		"erratic for 8 s, with -short": {young: 8 * time.Second, short: true, lacks: true},
 	} {
 		r := recordInRealTime(t, lateAtFirstHarness(c.young), "expiry/calls", c.short, 2)
 		if r.failed || r.skipped || strings.Contains(r.blindSpot, "too few calls") != c.lacks {
 			t.Errorf("on a store that is %s, this would pass: %q\n%s", name, r.blindSpot, r)
+		}
+	}
+}
+
+// A quorum may have no definite answer to a call that meets the end of a term, or refuse it slowly.
+func TestRoundsGoOnBesideCallsWithoutAQuickAnswer(t *testing.T) {
+	for name, plant := range map[string]func(*faultyBackend){
+		"no answer": func(f *faultyBackend) {
+			began := time.Now()
+			f.renew = func(ctx context.Context, held backend.Lease) error {
+				if time.Since(began) < 700*time.Millisecond {
+					return backend.ErrUnavailable
+				}
+				return f.Backend.Renew(ctx, held)
+			}
+		},
+		"slow refusal": func(f *faultyBackend) {
+			f.onRenewLost(func(_ context.Context, _ backend.Lease, lost error) error {
+				time.Sleep(time.Second)
+				return lost
+			})
+		},
+	} {
+		h := faultyHarness(withLatency(plant))
+		h.New = onlyBasicCalls(h.New)
+		if r := recordInRealTime(t, h, "expiry/calls", false, 2); r.failed || r.skipped || r.blindSpot != "" {
+			t.Errorf("%s: this would pass: %q\n%s", name, r.blindSpot, r)
 		}
 	}
 }
@@ -413,7 +440,7 @@ func TestCallsComeNearTheEndOfATermThatARivalSeesLater(t *testing.T) {
 }
 
 func TestCleanerIsFoundInRealTime(t *testing.T) {
-	careless := faultyHarness(withLatency(cleansEvery(2*time.Second, 1000)))
+	careless := faultyHarness(withLatency(cleansEvery(3*time.Second, 1)))
 	if r := recordInRealTime(t, careless, "expiry/retaken", false, 2); !r.failed {
 		t.Errorf("a cleaner that does not look again passes\n%s", r)
 	}

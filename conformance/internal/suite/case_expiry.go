@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/bits"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,10 +22,12 @@ var expiryChecks = []check{
 
 // These set the size of the load in the case expiry/calls.
 const (
-	raceTerms          = 10               // terms in a row, plus those to find the moment of expiry
-	raceTimeLimit      = 30 * time.Second // only a slow, late or busy store needs it all
-	minCallsNearExpiry = 5                // with fewer, a method is reported as not checked
-	maxRivalAttempts   = 32               // per round
+	raceTerms           = 20               // terms in a row, plus those to find the moment of expiry
+	raceTimeLimit       = 30 * time.Second // only a slow, late or busy store needs it all
+	minRoundsIfLacking  = 60               // a method that lacks calls gets this many, if they fit into caseTimeout
+	minCallsNearExpiry  = 5                // with fewer, a method is reported as not checked
+	maxRivalAttempts    = 32               // per round
+	maxUnansweredRounds = 3                // in a row; the lane then stops, since the store may be overloaded
 )
 
 // racePlan holds the timing with which calls are raced against lease expiry.
@@ -37,7 +40,7 @@ type racePlan struct {
 	limit    time.Duration // for how long a kind that lacks calls near the expiry gets rounds
 }
 
-// planRaces returns a plan that ends within limit. Its length is zero if no round fits.
+// planRaces returns a plan whose length is at most limit, or zero if no round fits.
 func planRaces(term, late, roundTrip, limit time.Duration) racePlan {
 	p := racePlan{roundTrip: roundTrip, term: term, late: late}
 	// Round the interval up, so that every round meets the store's expiry timer at the same phase.
@@ -48,14 +51,17 @@ func planRaces(term, late, roundTrip, limit time.Duration) racePlan {
 	}
 	p.interval = (15 * roundTrip).Truncate(unit) + unit
 	p.period = (p.term + late + 20*roundTrip).Truncate(p.interval) + p.interval
-	p.limit = limit.Truncate(p.period)
-	terms := 1 // instant calls leave no gap for a race
-	if roundTrip > 0 {
-		terms = raceTerms + bits.Len64(uint64(late/roundTrip))
+	terms := raceTerms + bits.Len64(uint64(late/max(roundTrip, 1)))
+	if roundTrip == 0 { // instant calls leave no gap for a race
+		terms = 1
+	} else if isShortRun() {
+		terms -= raceTerms / 2
 	}
-	p.length = min(time.Duration(terms)*p.period, p.limit)
-	if roundTrip == 0 || isShortRun() {
-		p.limit = p.length
+	p.length = min(time.Duration(terms)*p.period, limit.Truncate(p.period))
+	p.limit = p.length
+	if roundTrip > 0 && !isShortRun() {
+		// A late or slow store gets at most a round per second, and may need the case's whole time.
+		p.limit = max(limit, min(minRoundsIfLacking*p.interval, caseTimeout))
 	}
 	return p
 }
@@ -63,11 +69,36 @@ func planRaces(term, late, roundTrip, limit time.Duration) racePlan {
 // racingCall is one kind of call that the case races against the expiry of leases.
 type racingCall struct {
 	leaseCall
-	aim             chan raceAim // holds the aim, unless a round is using it
 	callsNearExpiry atomic.Int64 // calls just before the expiry, which expose a non-atomic write
+
+	mu  sync.Mutex
+	aim raceAim // shared by all rounds
 }
 
 func (s *racingCall) lacksCalls() bool { return s.callsNearExpiry.Load() < minCallsNearExpiry }
+
+// awaitAim returns the aim shortly before its moment comes for a term that ends at termEnd. Until
+// then, the results of earlier rounds may move it.
+func (s *racingCall) awaitAim(p racePlan, termEnd time.Time) raceAim {
+	for ; ; time.Sleep(p.interval / 8) {
+		s.mu.Lock()
+		aim := s.aim
+		s.mu.Unlock()
+		if time.Until(termEnd.Add(aim.offset)) < p.interval/2 {
+			return aim
+		}
+	}
+}
+
+// record counts a round that came near the expiry, and adjusts the aim.
+func (s *racingCall) record(p racePlan, d *expiryRace) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if previous := s.aim.previous; previous != nil && (d.justBefore(previous) || previous.justBefore(d)) {
+		s.callsNearExpiry.Add(1)
+	}
+	s.aim.adjust(p, d)
+}
 
 // raceAim is the search for the moment at which the store ends a term.
 type raceAim struct {
@@ -95,11 +126,11 @@ func (a *raceAim) adjust(p racePlan, d *expiryRace) {
 	if d.cameLate() {
 		move = -move
 	}
-	a.offset += move
+	a.offset = max(a.offset+move, -p.term*3/4) // the grant has to come first
 	a.step /= 2
 	a.previous = d
 	if d.callTime > a.roundTrip {
-		a.roundTrip = min(a.roundTrip*3/2, p.interval/8) // leave the next round its turn
+		a.roundTrip = min(a.roundTrip*3/2, p.interval/8) // awaitAim leaves time for three
 	} else {
 		a.roundTrip = max(a.roundTrip*2/3, p.roundTrip)
 	}
@@ -126,12 +157,11 @@ func expiryCalls(t *trial) {
 	for i, call := range calls {
 		s := &racers[i]
 		s.leaseCall = call
-		s.aim = make(chan raceAim, 1)
 		step := p.late/4 + time.Millisecond/2 // a real timer may be a millisecond late
-		s.aim <- raceAim{offset: p.late / 2, step: step, roundTrip: trip}
+		s.aim = raceAim{offset: p.late / 2, step: step, roundTrip: trip}
 		// Stagger the kinds, so that their calls don't wait for each other.
 		first := begin.Add(p.interval * time.Duration(i) / time.Duration(len(calls)))
-		// A round mostly waits for its term to pass, so several lanes take turns at one search.
+		// A round mostly waits for its term to pass, so several lanes share one search.
 		for delay := time.Duration(0); delay < p.period; delay += p.interval {
 			lanes = append(lanes, func() { p.runLane(l, &keys, s, begin, first.Add(delay)) })
 		}
@@ -151,7 +181,8 @@ func expiryCalls(t *trial) {
 
 // runLane plays a round of s in every period, beginning at first. The case began at begin.
 func (p racePlan) runLane(l *loadLoop, keys *failedKeyTracker, s *racingCall, begin, first time.Time) {
-	for at := first; !l.stopped.Load() && !l.outOfTime(); at = at.Add(p.period) {
+	unanswered := 0
+	for at := first; unanswered < maxUnansweredRounds && !l.stopped.Load() && !l.outOfTime(); at = at.Add(p.period) {
 		roundEnd := at.Add(p.period).Sub(begin)
 		if roundEnd > p.limit+p.interval || roundEnd > p.length+p.interval && !s.lacksCalls() {
 			return
@@ -162,8 +193,8 @@ func (p racePlan) runLane(l *loadLoop, keys *failedKeyTracker, s *racingCall, be
 		sleepUntil(at)
 		d := &expiryRace{t: l.t, call: s.leaseCall, key: newKey(l.t)}
 		keys.track(d.key, func() { d.play(p, s) })
-		if d.unanswered {
-			return
+		if unanswered++; !d.unanswered {
+			unanswered = 0
 		}
 	}
 }
@@ -201,16 +232,19 @@ func (d *expiryRace) play(p racePlan, s *racingCall) {
 	if t.h.ObservedExpiry {
 		d.askAsRival()
 	}
-	aim := <-s.aim
-	d.offset, d.roundTrip = aim.offset, aim.roundTrip
-	d.race(held)
-	if previous := aim.previous; previous != nil && (d.justBefore(previous) || previous.justBefore(d)) {
-		s.callsNearExpiry.Add(1)
-	}
-	aim.adjust(p, d)
-	s.aim <- aim
-
 	defer releaseQuietly(t.ctx, t.b, held)
+	termEnd := held.Start.Add(held.TTL)
+	aim := s.awaitAim(p, termEnd)
+	d.offset, d.roundTrip = aim.offset, aim.roundTrip
+	at := termEnd.Add(d.offset)
+	if time.Since(at) > d.roundTrip {
+		return // the moment has passed, so the result would mislead the search
+	}
+	d.race(held, at)
+	if !d.unanswered {
+		s.record(p, d)
+	}
+
 	if d.kept.Owner != "" && d.kept.Owner != held.Owner {
 		defer releaseQuietly(t.ctx, t.b, d.kept)
 	}
@@ -220,9 +254,8 @@ func (d *expiryRace) play(p racePlan, s *racingCall) {
 	}
 }
 
-// race makes the holder's call at d.offset from the end of its term, while the rival asks.
-func (d *expiryRace) race(held backend.Lease) {
-	at := held.Start.Add(held.TTL + d.offset)
+// race makes the holder's call at the given time, while the rival asks for the key.
+func (d *expiryRace) race(held backend.Lease, at time.Time) {
 	returned := make(chan struct{})
 	go func() {
 		defer close(returned)
@@ -277,7 +310,7 @@ func (d *expiryRace) cameLate() bool {
 // justMissedExpiry reports whether the lease expired shortly before the holder's call arrived. The
 // rival need not have won: a store may refuse the holder a while before it admits anybody else.
 func (d *expiryRace) justMissedExpiry() bool {
-	return d.cameLate() && !d.unanswered && d.roundTrip > 0 && d.calledAt.Sub(d.rivalRefusedAt) < 2*d.roundTrip
+	return d.cameLate() && d.roundTrip > 0 && d.calledAt.Sub(d.rivalRefusedAt) < 2*d.roundTrip
 }
 
 // justBefore reports whether the holder's call arrived at most a round trip before the expiry. The

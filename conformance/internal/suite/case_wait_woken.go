@@ -62,9 +62,14 @@ func ruleOutPolling(t *trial, handOver time.Duration) {
 	case cannotWake(t):
 		t.end(report.NotOffered(wakeUpsFeature))
 	case countable:
-		if window := min(50*handOver, promptCallLimit); pollsOften(t, window) {
-			t.notChecked(fmt.Sprintf("a waiter asks the store more than %d times in %v, so its polls alone explain the quick hand-over", maxWaiterAnswers, window.Round(time.Millisecond)))
+		window := min(50*handOver, promptCallLimit)
+		if !pollsOften(t, window) {
+			return
 		}
+		if !t.h.Wakes {
+			t.end(report.NotOffered(wakeUpsFeature))
+		}
+		t.notChecked(fmt.Sprintf("a waiter asks the store more than %d times in %v, so its polls alone explain the quick hand-over", maxWaiterAnswers, window.Round(time.Millisecond)))
 	case !t.h.Wakes:
 		t.end(wakesUnsetFinding("frequent polls may explain the quick hand-over"))
 	}
