@@ -45,6 +45,20 @@ func TestRingThatIsDownIsUnavailable(t *testing.T) {
 	})
 }
 
+func TestRingWithAWrongPasswordIsNoOutage(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		if err := s.Look().ConfigSet(t.Context(), "requirepass", "hush").Err(); err != nil {
+			t.Fatal(err)
+		}
+		ring := ringOf([]*redistest.Server{s}, 10*time.Millisecond)
+		b := newBackendOwningClient(t, ring)
+		eventually(t, "the ring has given up its server", func() bool { return ring.Len() == 0 })
+		if _, err := b.Acquire(t.Context(), newLease("k", time.Second)); err == nil || errors.Is(err, backend.ErrUnavailable) {
+			t.Errorf("got %v, want a permanent error", err)
+		}
+	})
+}
+
 // One server of three dies. Its keys, including held locks, then belong to another server: that is
 // the weakness of a Ring. The holder gets ErrLost, tokens still rise, and the locks on the other
 // servers are unaffected. When the server comes back empty, it gets its keys again.

@@ -120,6 +120,12 @@ func (c *Client) CredentialsLapsed(err error) bool {
 	return unfetched || expired
 }
 
+// RingNeverWorked reports whether err says that a Ring has no server, and none has ever answered.
+// go-redis gives that error for an outage, but also for a wrong password or for lack of addresses.
+func (c *Client) RingNeverWorked(err error) bool {
+	return !c.credentialsAccepted.Load() && strings.Contains(err.Error(), "all ring shards are down")
+}
+
 func hasCredentialsProvider(client goredis.UniversalClient) bool {
 	switch c := client.(type) {
 	case *goredis.Client:

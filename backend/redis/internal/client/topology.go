@@ -84,12 +84,6 @@ func (c *Client) Single() bool { return c.Topology == Direct }
 // Sharded reports whether the client is known to spread keys over several primaries.
 func (c *Client) Sharded() bool { return c.Topology == Cluster || c.Topology == Ring }
 
-// IsEmptyRing reports whether the client is a Ring that was made without addresses, and has no
-// server. go-redis gives it the same error as a Ring whose servers are down.
-func (c *Client) IsEmptyRing() bool {
-	return c.ring != nil && len(c.ring.Options().Addrs) == 0 && c.ring.Len() == 0
-}
-
 // NoteCluster records that a server has said that it is a node of a cluster.
 func (c *Client) NoteCluster() { c.inCluster.Store(true) }
 
