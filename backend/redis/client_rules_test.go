@@ -51,6 +51,10 @@ var clientKinds = []clientKind{
 	{name: "wrapped client", start: startOneServer, hidesPool: true, client: func(addr string) goredis.UniversalClient {
 		return wrappedClient{longTimeoutClient(addr)}
 	}},
+	{name: "AutoPipeliner", start: startOneServer, client: func(addr string) goredis.UniversalClient {
+		auto, _ := longTimeoutClient(addr).AutoPipeline() // only bad options make it fail
+		return auto
+	}},
 	{name: "Open of sentinels", start: startOneSentinel, url: "redis+sentinel://%s/" + redistest.Watched},
 	{name: "own client of sentinels", start: startOneSentinel, client: func(addr string) goredis.UniversalClient {
 		return goredis.NewFailoverClient(&goredis.FailoverOptions{

@@ -40,7 +40,7 @@ type Client struct {
 	ring    *goredis.Ring          // the client in the Redis field, unwrapped if needed
 
 	soleNode  *Node      // nil unless there is one primary
-	pipelines *pipeliner // the pipeliner of soleNode
+	pipelines *pipeliner // the pipeliner of soleNode, unless the client is wrapped
 	shards    shardNodes
 	survey    shardSurvey
 	inCluster atomic.Bool
@@ -72,6 +72,12 @@ func newClient(c goredis.UniversalClient, owned bool) *Client {
 	if client.single != nil {
 		client.soleNode = client.newNode(client.single)
 		client.pipelines = client.soleNode.pipelines
+	}
+	// The Process of an AutoPipeliner marshals a command to measure it, and an owner among the
+	// arguments counts that as a write. So use pipelines of our own, unless they would span the
+	// nodes of a cluster, or be measured too, as with FullDuplex.
+	if auto, ok := c.(*goredis.AutoPipeliner); ok && client.Below != Opaque && !auto.Config().FullDuplex {
+		client.soleNode = &Node{pipelines: newPipeliner(client, auto)}
 	}
 	return client
 }
@@ -146,12 +152,9 @@ func hasCredentialsProvider(client goredis.UniversalClient) bool {
 func (c *Client) doInOwnPipeline(ctx context.Context, cmds ...goredis.Cmder) error {
 	p := newPipeline(1, c.flusherFor(cmds))
 	p.add(request{ctx: ctx, cmds: cmds})
-	// The Process of an AutoPipeliner marshals a command to measure it, and an owner among the
-	// arguments would count that as a write. Its Pipeline does not.
-	_, pipelined := c.Redis.(*goredis.AutoPipeliner)
 	c.Go(func() {
 		defer p.end()
-		p.send(c.execute, pipelined)
+		p.send(c.execute, false)
 	})
 	return p.wait(ctx)
 }

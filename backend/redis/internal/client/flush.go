@@ -15,7 +15,7 @@ const silentConnTimeout = 750 * time.Millisecond
 
 // connPool names one of the two pools that go-redis has for a server.
 type connPool struct {
-	server    *goredis.Client
+	server    goredis.UniversalClient
 	pipelined bool // the pool serves pipelines; otherwise it is the main pool
 }
 
@@ -69,7 +69,7 @@ func (c *Client) flusherFor(cmds []goredis.Cmder) func() {
 	pipelined := len(cmds) > 1
 	return func() {
 		if n := c.Route(key); n != nil {
-			c.flushIdleConns(connPool{n.pipelines.pool.server, pipelined}, math.MaxInt)
+			c.flushIdleConns(connPool{n.server, pipelined}, math.MaxInt)
 		}
 	}
 }

@@ -21,6 +21,7 @@ type Node struct {
 	// quarantine: see failover_tenure.go in package redis.
 	Tenure atomic.Pointer[string]
 
+	server    *goredis.Client // nil behind an AutoPipeliner
 	pipelines *pipeliner
 
 	// subscriber is used only for a shard, and is nil until it is needed. shards.mu guards it.
@@ -41,7 +42,7 @@ type NativeDelete struct {
 }
 
 // ClosedConns counts the connections to the node that were closed so far.
-func (n *Node) ClosedConns() uint32 { return closedConns(n.pipelines.pool.server) }
+func (n *Node) ClosedConns() uint32 { return closedConns(n.server) }
 
 // shardNodes has the nodes of a cluster or a Ring.
 type shardNodes struct {
@@ -102,7 +103,7 @@ func (c *Client) addShard(server *goredis.Client) *Node {
 }
 
 func (c *Client) newNode(server *goredis.Client) *Node {
-	return &Node{pipelines: newPipeliner(c, server)}
+	return &Node{server: server, pipelines: newPipeliner(c, server)}
 }
 
 // routeAll returns the one node that has the keys of all cmds, or nil.
@@ -145,7 +146,7 @@ func (c *Client) Subscriber(key string, all *wake.Subscriber) (*wake.Subscriber,
 	}
 	c.shards.mu.Lock()
 	defer c.shards.mu.Unlock()
-	server := n.pipelines.pool.server
+	server := n.server
 	if c.shards.closed || c.shards.nodes[server] != n {
 		return nil, goredis.ErrClosed
 	}
