@@ -256,12 +256,12 @@ func (r *faultyLinkRig) checkHangingDial() {
 }
 
 // checkForgottenConnections moves the server's address, after which each old connection is reset at
-// its next use. There are more of them than go-redis has attempts.
+// its next use.
 func (r *faultyLinkRig) checkForgottenConnections() {
 	const connections = 6
 	// Repeat the round after a failure, since a connection that the client is still opening in the
 	// background is not idle, and so stays.
-	eventually(r.T, "one call rids the client of all old connections", func() bool {
+	eventually(r.T, "two attempts rid the client of all old connections", func() bool {
 		oldPath := redistest.NewProxy(r.T, r.direct.Options().Addr)
 		r.link.Lead(oldPath.Addr)
 		r.resetConnections()
@@ -272,7 +272,9 @@ func (r *faultyLinkRig) checkForgottenConnections() {
 		for range connections {
 			oldPath.LoseRequest(1, "")
 		}
-		_, _ = r.stack.Acquire(r.Context(), newLease(rand.Text(), time.Hour))
+		for range 2 { // an Unlock has three attempts
+			_, _ = r.stack.Acquire(r.Context(), newLease(rand.Text(), time.Hour))
+		}
 		return holdsSoon(func() bool { return oldPath.Traffic().Closed >= connections })
 	})
 	r.mustCycle()

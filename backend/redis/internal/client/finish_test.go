@@ -59,7 +59,9 @@ func (s *slowServer) serve(conn net.Conn) {
 		} else if strings.EqualFold(line, "hello") {
 			fmt.Fprint(conn, "-ERR unknown command\r\n")
 		} else if line == "time" {
-			go fmt.Fprint(conn, "*2\r\n:1\r\n:1\r\n")
+			time.AfterFunc(requestTime, func() { fmt.Fprint(conn, "*2\r\n:1\r\n:1\r\n") })
+		} else if line == "quit" {
+			conn.Close()
 		}
 	}
 }

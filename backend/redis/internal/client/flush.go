@@ -42,7 +42,8 @@ func (p connPool) probe(ctx context.Context) bool {
 // drop them. Requests would otherwise try them one by one.
 func (c *Client) flushIdleConns(p connPool, maxConns int) {
 	idle, _ := p.count()
-	if idle == 0 {
+	probes := min(idle, maxConns)
+	if probes <= 0 {
 		return
 	}
 	if _, active := c.poolsBeingFlushed.LoadOrStore(p, nil); active {
@@ -51,7 +52,7 @@ func (c *Client) flushIdleConns(p connPool, maxConns int) {
 	c.Go(func() {
 		defer c.poolsBeingFlushed.Delete(p)
 		var all sync.WaitGroup
-		for range min(idle, maxConns) {
+		for range probes {
 			all.Go(func() { p.probe(c.lifetime) })
 		}
 		all.Wait()

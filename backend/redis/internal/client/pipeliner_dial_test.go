@@ -107,3 +107,18 @@ func TestCallsDoNotWaitForEachOthersHandshakes(t *testing.T) {
 		}
 	})
 }
+
+func TestCallAfterOneHangUpDoesNotWaitForADial(t *testing.T) {
+	inBubble(t, "pipeline", func(t *testing.T, s *slowServer, c *Client) {
+		longestOverlappingCall(t, c, 11*time.Millisecond, time.Second, nil)
+		s.dialTime = time.Minute
+		quit := goredis.NewCmd(t.Context(), "quit")
+		if _ = c.Do(t.Context(), quit); !IsHangUp(quit.Err()) {
+			t.Fatalf("got %v, want a hang-up", quit.Err())
+		}
+		synctest.Wait()
+		if got := longestOverlappingCall(t, c, time.Second, time.Second, nil); got != requestTime {
+			t.Errorf("the next call took %v, want %v", got, requestTime)
+		}
+	})
+}
