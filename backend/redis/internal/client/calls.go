@@ -48,15 +48,13 @@ func (c *Client) Go(f func()) {
 
 // GoUntilClosed is like Go, and gives f a context that has the values of ctx and ends at Close.
 func (c *Client) GoUntilClosed(ctx context.Context, f func(context.Context)) {
-	c.Go(func() { c.runUntilClosed(ctx, f) })
-}
-
-func (c *Client) runUntilClosed(ctx context.Context, f func(context.Context)) {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	defer cancel()
-	stop := context.AfterFunc(c.lifetime, cancel)
-	defer stop()
-	f(ctx)
+	c.Go(func() {
+		ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		defer cancel()
+		stop := context.AfterFunc(c.lifetime, cancel)
+		defer stop()
+		f(ctx)
+	})
 }
 
 // Await runs f and returns its result. If ctx ends first, Await returns an error that Abandoned

@@ -20,6 +20,7 @@ import (
 type slowServer struct {
 	dialTime             time.Duration
 	down                 atomic.Bool // the server refuses connections
+	repaired             atomic.Bool // dials succeed at once, whatever dialTime and down say
 	dials, dialsCutShort atomic.Int32
 	closedConns          atomic.Int32 // connections that the client has closed
 }
@@ -36,6 +37,9 @@ func (s *slowServer) options() *goredis.Options {
 
 func (s *slowServer) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	s.dials.Add(1)
+	if s.repaired.Load() {
+		return s.accept(), nil
+	}
 	select {
 	case <-time.After(s.dialTime):
 	case <-ctx.Done():
@@ -45,9 +49,13 @@ func (s *slowServer) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	if s.down.Load() {
 		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	}
+	return s.accept(), nil
+}
+
+func (s *slowServer) accept() net.Conn {
 	near, far := net.Pipe()
 	go s.serve(far)
-	return near, nil
+	return near
 }
 
 func (s *slowServer) serve(conn net.Conn) {
@@ -61,7 +69,7 @@ func (s *slowServer) serve(conn net.Conn) {
 		} else if line == "time" {
 			time.AfterFunc(requestTime, func() { fmt.Fprint(conn, "*2\r\n:1\r\n:1\r\n") })
 		} else if line == "quit" {
-			conn.Close()
+			time.AfterFunc(requestTime, func() { conn.Close() })
 		}
 	}
 }

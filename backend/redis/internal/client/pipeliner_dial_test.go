@@ -71,21 +71,36 @@ func TestOverlappingCallsDoNotWaitForDials(t *testing.T) {
 	}
 }
 
-// The dials of one waiting request must leave senders for the requests that come once the network
-// is back.
-func TestOneRequestCausesOneDial(t *testing.T) {
-	inBubble(t, "pipeline", func(t *testing.T, s *slowServer, c *Client) {
-		mustConnect(t, c)
-		s.dialTime = time.Minute
-		for _, replyTime := range []time.Duration{time.Minute, requestTime} {
-			go sendSlowRequest(t, context.Background(), c, replyTime)
-			time.Sleep(time.Second)
-			synctest.Wait()
-		}
-		if got := s.dials.Load() - 1; got != 1 {
-			t.Errorf("got %d further dials, want 1", got)
-		}
-	})
+// A request waits behind a silent connection, and its first dials come to nothing.
+func TestWaitingRequestGetsThroughOnceDialsWork(t *testing.T) {
+	for name, c := range map[string]struct {
+		dialTime time.Duration
+		down     bool
+		maxDials int32
+	}{
+		"dials hang": {dialTime: time.Minute, maxDials: 3},
+		"dials fail": {down: true, maxDials: 17},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, "pipeline", func(t *testing.T, s *slowServer, client *Client) {
+				mustConnect(t, client)
+				s.dialTime = c.dialTime
+				s.down.Store(c.down)
+				go sendSlowRequest(t, context.Background(), client, time.Minute)
+				synctest.Wait()
+				go func() {
+					time.Sleep(1550 * time.Millisecond)
+					s.repaired.Store(true)
+				}()
+				if got := longestOverlappingCall(t, client, time.Second, time.Second, nil); got > 3*time.Second {
+					t.Errorf("the call took %v, want 3s at most", got)
+				}
+				if got := s.dials.Load() - 1; got > c.maxDials {
+					t.Errorf("got %d further dials, want %d at most", got, c.maxDials)
+				}
+			})
+		})
+	}
 }
 
 // A connection in its handshake is nothing to wait for. Calls that did wait would reach their
