@@ -28,8 +28,9 @@ type TryLocker interface {
 // bad key, or a closed session. Lock also panics when ctx ends.
 //
 // A program may close its session and exit while other goroutines still lock. So a Lock or TryLock
-// that finds the session closed blocks for five seconds before it panics, even if ctx ends
-// meanwhile. Session.Close does not wait for it.
+// that finds the session closed blocks until Session.Close has returned, and for five seconds more,
+// before it panics, even if ctx ends meanwhile. If m is not a mutex of this package, the five
+// seconds begin at once. Close does not wait for such a call.
 //
 // A fault of the network or of a server causes no panic, and nor does a closed backend. Lock keeps
 // trying until ctx ends, TryLock returns false, and Unlock returns even if the lock was lost or its
@@ -89,9 +90,13 @@ const timeToExit = 5 * time.Second
 func (l *locker) awaitExitIfClosed(err error) {
 	m, leased := l.m.(*Leased)
 	closed := errors.Is(err, ErrClosed) || leased && m.s.closed()
-	if closed && !fail.IsInvalid(err) {
-		time.Sleep(timeToExit)
+	if !closed || fail.IsInvalid(err) {
+		return
 	}
+	if leased {
+		<-m.s.closingCtx.Done() // in an outage, Close can take longer than timeToExit
+	}
+	time.Sleep(timeToExit)
 }
 
 // waitingError explains why the Lock of a Locker is still waiting.

@@ -98,6 +98,27 @@ func TestLockerOnAClosedSessionGivesTheProgramFiveSecondsToExit(t *testing.T) {
 	})
 }
 
+func TestLockerCountsTheTimeToExitFromTheEndOfClose(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnRelease(neverAnswer)
+		s := newSession(t, n, &mutex.Options{Report: func(string, error) {}})
+		mu := mutex.Locker(t.Context(), s.Mutex("k"))
+		mu.Lock()
+		panickedAt := make(chan time.Time, 1)
+		go func() {
+			wantErr(t, recoverError(mu.Lock), mutex.ErrClosed)
+			panickedAt <- time.Now()
+		}()
+
+		wantErr(t, s.Close(contextWithin(t, 7*time.Second)), context.DeadlineExceeded)
+		closedAt := time.Now()
+		if got := (<-panickedAt).Sub(closedAt); got != 5*time.Second {
+			t.Errorf("got a panic %v after Close, want 5s", got)
+		}
+	})
+}
+
 func TestLockerPanicsAtOnceWhenOnlyItsContextEnds(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		begin := time.Now()
