@@ -39,16 +39,19 @@ func (c *lockCall) silence() error {
 	return c.s.acquirer.Silence.Err(&c.local.lock.lastRequest, &c.local.lock.outage)
 }
 
+// errEndedInSilence marks an error that matches backend.ErrUnavailable only because of withSilence.
+var errEndedInSilence = errors.New("the context has ended while the store was silent")
+
 // withSilence adds silence, which may be nil, to the error of a call whose context has ended.
 func withSilence(err, silence error) error {
 	if silence == nil || errors.Is(err, backend.ErrUnavailable) {
 		return err
 	}
-	both := joinInOneLine([]error{err, silence})
-	if errors.Is(err, ErrBacklog) { // its text describes the silence already
-		return fail.WithText(err.Error(), both)
+	text := err.Error()
+	if !errors.Is(err, ErrBacklog) { // the text of ErrBacklog describes the silence already
+		text += ": " + silence.Error()
 	}
-	return both
+	return fail.WithText(text, errors.Join(err, silence, errEndedInSilence))
 }
 
 // localError returns the caller's error for a call that did not get the local lock. The error says

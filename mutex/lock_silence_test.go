@@ -279,6 +279,29 @@ func TestCallBehindAHolderGetsErrHeldWhileNothingIsAnswered(t *testing.T) {
 	})
 }
 
+func TestSemaphoreThatHasSeenHoldersGetsErrHeldWhileNothingIsAnswered(t *testing.T) {
+	for _, holders := range []string{"here", "elsewhere"} {
+		runInBubble(t, func(t *testing.T) {
+			var frozen atomic.Bool
+			store := memory.New(nil)
+			s, other := newSession(t, silenceKeys("", &frozen)(store), nil), newSession(t, store, nil)
+			defer s.Close(t.Context())
+			defer other.Close(t.Context())
+			defer frozen.Store(false)
+			if holders == "here" {
+				wantNoErr(t, errorOf(s.Semaphore("k", 2).Acquire(t.Context(), 2)))
+				frozen.Store(true)
+			} else {
+				wantNoErr(t, errorOf(other.Semaphore("k", 2).Acquire(t.Context(), 2)))
+				time.AfterFunc(100*ms, func() { frozen.Store(true) })
+			}
+			err := errorOf(s.Semaphore("k", 2).Acquire(contextWithin(t, 3*time.Second), 1))
+			wantErr(t, err, context.DeadlineExceeded, mutex.ErrHeld)
+			wantUnavailable(t, err, false)
+		})
+	}
+}
+
 func TestTryAcquireTakesAFreeSlotWhileAnotherShardIsSilent(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/errmask"
 	"github.com/distmutex/distmutex/internal/jitter"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
@@ -518,11 +519,14 @@ func (c *slotCall) checkForLargerSize(ctx context.Context) {
 // explainError adds to err what the call was waiting for when its context ended: held slots, or the
 // answer to a probe.
 func (c *slotCall) explainError(ctx context.Context, err error) error {
-	explained := errors.Is(err, ErrHeld) || errors.Is(err, backend.ErrUnavailable)
 	cause := c.probes.silence
 	if c.contended {
 		cause = ErrHeld
+		if errors.Is(err, errEndedInSilence) { // as in a Lock, a holder outweighs silence
+			err = errmask.Errors(c.withOwnKey(err), backend.ErrUnavailable)
+		}
 	}
+	explained := errors.Is(err, ErrHeld) || errors.Is(err, backend.ErrUnavailable)
 	if ctx.Err() == nil || cause == nil || explained {
 		return err
 	}
