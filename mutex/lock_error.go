@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/errmask"
@@ -36,7 +37,11 @@ func isOutage(err error) bool {
 
 // silence returns an error if the key's request, or every request, has got no answer for a second.
 func (c *lockCall) silence() error {
-	return c.s.acquirer.Silence.Err(&c.local.lock.lastRequest, &c.local.lock.outage)
+	var queuedFor time.Duration
+	if c.local.lock.outage.Backlogged() { // only the limiter counts the withdrawals ahead
+		queuedFor = c.s.leases.Requests.Silence()
+	}
+	return c.s.leases.Silence.Err(&c.local.lock.lastRequest, queuedFor)
 }
 
 // errEndedInSilence marks an error that matches backend.ErrUnavailable only because of withSilence.

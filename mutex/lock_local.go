@@ -14,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/internal/inflight"
 	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
@@ -75,7 +76,7 @@ type localLock struct {
 
 	// These fields need no mutex.
 	outage      acquire.Outage
-	lastRequest acquire.LastRequest
+	lastRequest fail.LastRequest
 }
 
 // localWaiter is a goroutine that waits for a local lock.

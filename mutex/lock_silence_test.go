@@ -173,6 +173,64 @@ func TestCallOfAHoldMatchesErrUnavailableAfterASecondOfSilence(t *testing.T) {
 	}
 }
 
+func TestQueryMatchesErrUnavailableAfterASecondOfSilence(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		var frozen atomic.Bool
+		s := newSession(t, silenceKeys("", &frozen)(memory.New(nil)), &mutex.Options{TTL: time.Minute})
+		defer s.Close(t.Context())
+		h := mustHold(t, s.Mutex("k"))
+		frozen.Store(true)
+		defer frozen.Store(false)
+		for op, query := range map[string]func(context.Context) error{
+			"Inspect": func(ctx context.Context) error { return errorOf(s.Inspect(ctx, "k")) },
+			"Leader":  func(ctx context.Context) error { return errorOf(s.Mutex("k").Leader(ctx)) },
+			"List":    func(ctx context.Context) error { return errorOf(s.List(ctx, "k")) },
+			"Wanted":  func(ctx context.Context) error { return errorOf(h.Wanted(ctx)) },
+			"Revoke":  func(ctx context.Context) error { return s.Revoke(ctx, "k", h.Token()) },
+		} {
+			if err := query(contextWithin(t, 2*time.Second)); !errors.Is(err, backend.ErrUnavailable) || !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("%s: got %v, want ErrUnavailable and the context's error", op, err)
+			}
+		}
+	})
+}
+
+func TestUnansweredReleaseBeginsTheSilence(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		var frozen atomic.Bool
+		s := newSession(t, silenceKeys("", &frozen)(memory.New(nil)), &mutex.Options{TTL: time.Minute})
+		first, second := mustHold(t, s.Mutex("first")), mustHold(t, s.Mutex("second"))
+		frozen.Store(true)
+		wantUnavailable(t, first.Unlock(contextWithin(t, 2*time.Second)), true)
+		wantUnavailable(t, s.Mutex("third").Lock(contextWithin(t, 100*ms)), true)
+		wantUnavailable(t, second.Renew(contextWithin(t, 100*ms)), true)
+		wantUnavailable(t, s.Close(contextWithin(t, 100*ms)), true)
+	})
+}
+
+func TestLargeUnlockDoesNotBlameAStoreThatAnswers(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		s := newSession(t, n, &mutex.Options{TTL: time.Minute})
+		defer s.Close(t.Context())
+		keys := make([]string, 1000)
+		for i := range keys {
+			keys[i] = fmt.Sprint(i)
+		}
+		hs, err := s.All(keys...).Hold(t.Context())
+		wantNoErr(t, err)
+		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-time.After(400 * ms):
+				return n.Inner.Release(ctx, l)
+			}
+		})
+		wantUnavailable(t, hs.Unlock(contextWithin(t, 500*ms)), false)
+	})
+}
+
 func TestLockThatWaitsForTheReleaseOfAnOldLeaseLearnsOfTheSilence(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

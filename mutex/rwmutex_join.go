@@ -91,7 +91,7 @@ func (c *lockCall) joinShared(older *localReaders) *Hold {
 	if c.s.readRuns.isCheckDue(c.key, now) && c.s.checkTurnstile(ctx, c.request) {
 		return nil
 	}
-	seen, err := c.s.inspect(ctx, c.key)
+	seen, err := c.s.inspect(ctx, c.key, new(fail.LastRequest))
 	now = c.s.clock.Elapsed()
 	if err != nil || seen.Waiting < 0 || seen.Token == 0 {
 		known.skipInspectUntil = now + fail.SlowCall

@@ -157,7 +157,7 @@ func (s *Session) checkTurnstile(ctx context.Context, reader request) (locked bo
 	defer cancel()
 	look := s.newLockCall(limited, turnstileRequest(&reader))
 	defer look.recycle()
-	seen, err := s.inspect(limited, look.key)
+	seen, err := s.inspect(limited, look.key, new(fail.LastRequest))
 	locked = err == nil && seen.Held && seen.Readers == 0
 	if errors.Is(err, errors.ErrUnsupported) {
 		h, err := look.run(look.key)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/mutex/internal/acquire"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
@@ -168,11 +167,11 @@ func (p *prober) sendProbe(ctx context.Context, keys []string) (_ []backend.Stam
 	stop := context.AfterFunc(s.openCtx, cancel)
 	defer stop()
 
-	var request acquire.LastRequest
-	s.acquirer.Silence.Begin(&request)
+	var request fail.LastRequest
+	s.leases.Silence.Begin(&request)
 	defer func() { // runs even if the backend panics
-		s.acquirer.Silence.End(&request, keys[0], err)
-		p.silence = s.acquirer.Silence.Err(&request, new(acquire.Outage))
+		s.leases.Silence.End(&request, keys[0], err)
+		p.silence = s.leases.Silence.Err(&request, 0)
 	}()
 	return s.stack.Probe(ctx, keys)
 }

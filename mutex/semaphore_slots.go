@@ -129,7 +129,7 @@ func (c *slotCall) tryAll(ctx context.Context) error {
 			return err
 		}
 		metRivals := len(c.heldSlots) > 0 || c.lostRaceForSlot
-		if !metRivals && c.silence != nil && c.s.acquirer.Silence.Lasts() {
+		if !metRivals && c.silence != nil && c.s.leases.Silence.Err(new(fail.LastRequest), 0) != nil {
 			return c.silence
 		}
 		if !metRivals || n == maxTryRounds {
@@ -459,7 +459,7 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 		switch {
 		case err == nil:
 			c.heldSlots[slots[i]] = h
-		case c.try && errors.Is(err, acquire.ErrNoneAnswered) && ctx.Err() == nil:
+		case c.try && errors.Is(err, fail.ErrNoneAnswered) && ctx.Err() == nil:
 			c.silence = err // go on, since the silence may be that of another shard
 		case (refused || queuesLater) && ctx.Err() == nil: // a refused slot does not fail the call
 		case failure == nil:

@@ -2,13 +2,13 @@ package mutex
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/sleep"
-	"github.com/distmutex/distmutex/mutex/internal/acquire"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
@@ -27,13 +27,22 @@ func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	if s.closed() {
 		return backend.Inspection{}, fail.WithKey("inspect", key, ErrClosed)
 	}
-	seen, err := s.inspect(ctx, key)
-	return seen, fail.WithKey("inspect", key, err)
+	var request fail.LastRequest
+	seen, err := s.inspect(ctx, key, &request)
+	return seen, s.queryError(ctx, "inspect", key, err, &request)
+}
+
+// queryError returns the caller's error for the call op, whose request r has returned err.
+func (s *Session) queryError(ctx context.Context, op, key string, err error, r *fail.LastRequest) error {
+	if err != nil && errors.Is(err, ctx.Err()) {
+		err = withSilence(err, s.leases.Silence.Err(r, 0))
+	}
+	return fail.WithKey(op, key, err)
 }
 
 // inspect calls the backend's Inspect, within the limit on requests in flight that protects
 // renewals.
-func (s *Session) inspect(ctx context.Context, key string) (seen backend.Inspection, err error) {
+func (s *Session) inspect(ctx context.Context, key string, request *fail.LastRequest) (seen backend.Inspection, err error) {
 	if !s.stack.CanInspect() || backend.ValidateKey(key) != nil {
 		// The stack rejects this call without sending a request, so it does not count against the
 		// limit.
@@ -44,9 +53,8 @@ func (s *Session) inspect(ctx context.Context, key string) (seen backend.Inspect
 		return backend.Inspection{}, err
 	}
 	defer slot.Leave()
-	var request acquire.LastRequest
-	s.acquirer.Silence.Begin(&request)
-	defer func() { s.acquirer.Silence.End(&request, key, err) }()
+	s.leases.Silence.Begin(request)
+	defer func() { s.leases.Silence.End(request, key, err) }()
 	seen, err = s.stack.Inspect(ctx, key)
 	if err == nil {
 		slot.Answered()
@@ -83,7 +91,8 @@ func (s *Session) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	if s.closed() {
 		return nil, fail.WithKey("list", prefix, ErrClosed)
 	}
+	request := s.leases.Silence.SentNow()
 	all, err := s.stack.List(ctx, prefix)
-	s.acquirer.Silence.NoteResult(err)
-	return all, fail.WithKey("list", prefix, err)
+	s.leases.Silence.NoteResult(err)
+	return all, s.queryError(ctx, "list", prefix, err, request)
 }

@@ -39,13 +39,14 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 		s.awaitHandOver(ctx, key)
 	}
 	for again := false; ; again = true {
+		request := s.leases.Silence.SentNow()
 		left, err := s.stack.Revoke(ctx, key, token)
-		s.acquirer.Silence.NoteResult(err)
+		s.leases.Silence.NoteResult(err)
 		switch {
 		case again && errors.Is(err, ErrLost):
 			return nil // the revoked hold is gone
 		case err != nil:
-			return fail.WithKey("revoke", key, err)
+			return s.queryError(ctx, "revoke", key, err, request)
 		}
 		// Wait for the revoked term to end, and then revoke again, in case the old holder's lease
 		// has survived. That can happen on a replica that has replaced the server, or on a node on

@@ -22,7 +22,7 @@ import (
 type Attempt struct {
 	client *Client
 	key    string
-	last   *LastRequest
+	last   *fail.LastRequest
 	policy *lease.Policy // only TTL and Reader reach the store
 	waits  bool          // its callers wait for the holder
 
@@ -85,8 +85,9 @@ func (a *Attempt) prepareAcquire(ctx context.Context) error {
 		a.abandon()
 	}
 	if a.state == stateLeased {
+		request := a.client.silence.SentNow()
 		if err := a.unusedLease.Release(ctx); err != nil {
-			return err
+			return a.client.silence.Mark(err, request, 0)
 		}
 		a.takeUnusedLease()
 		a.startOver()

@@ -10,6 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
@@ -35,8 +36,8 @@ func (r *rig) sendBatch(answer error) *acquire.Attempt {
 	cfg := r.cfg
 	cfg.Stack = backend.Resolve(&fixedBatcher{Backend: cfg.Backend, answer: answer})
 	batch, policy := acquire.NewClient(cfg).NewBatch(), &lease.Policy{TTL: ttl}
-	attempt := batch.Add("k", new(acquire.LastRequest), policy)
-	batch.Add("other", new(acquire.LastRequest), policy)
+	attempt := batch.Add("k", new(fail.LastRequest), policy)
+	batch.Add("other", new(fail.LastRequest), policy)
 	ctx := lazy.WithCancel(r.Context())
 	defer ctx.Cancel(nil)
 	batch.Send(r.Context(), ctx)

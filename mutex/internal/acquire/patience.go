@@ -241,7 +241,7 @@ func (p *patience) timeOutError(err error) error {
 // error. Only its node name is used, since the rest of err just says that our own timer cancelled
 // the call.
 func (p *patience) timeOutText(err error) string {
-	text := silenceText(noAnswer, p.client.cfg.Clock.Elapsed()-p.calledAt, p.unavailable)
+	text := fail.SilenceText(fail.NoAnswer, p.client.cfg.Clock.Elapsed()-p.calledAt, p.unavailable)
 	if p.unavailable != nil {
 		return text
 	}

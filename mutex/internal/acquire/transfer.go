@@ -66,7 +66,7 @@ func (c *Call) sendTransfer(ctx context.Context, exported backend.Lease) (backen
 // callTransfer calls the backend's Transfer once.
 func (a *Attempt) callTransfer(ctx context.Context, exported backend.Lease) (_ backend.Lease, err error) {
 	c := a.client
-	c.Silence.Begin(a.last)
-	defer func() { c.Silence.End(a.last, a.key, err) }()
+	c.silence.Begin(a.last)
+	defer func() { c.silence.End(a.last, a.key, err) }()
 	return c.cfg.Stack.Transfer(bypass.WithReport(ctx, c.cfg.Report), exported, a.want.Lease)
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -100,15 +99,6 @@ func Unanswered(ctx context.Context, op, key string, err error) error {
 		return &backend.Error{Op: op, Key: key, Err: fmt.Errorf("%w: %w", ErrUnknown, ctx.Err())}
 	}
 	return &backend.Error{Op: op, Key: key, Err: fmt.Errorf("%w (%v)", ErrUnknown, err)}
-}
-
-// MarkLongSilence makes err match backend.ErrUnavailable if it is the error of a call that got no
-// answer, and SlowCall has passed since the call began. It returns any other error unchanged.
-func MarkLongSilence(err error, begun time.Time) error {
-	if !errors.Is(err, ErrUnknown) || errors.Is(err, backend.ErrLost) || time.Since(begun) < SlowCall {
-		return err
-	}
-	return WithText(err.Error(), errors.Join(err, backend.ErrUnavailable))
 }
 
 // Summarize is like errors.Join, but its message stays short however many errors there are. A

@@ -52,14 +52,28 @@ func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(con
 		err = fail.ErrUnknown // the outcome if the backend panics
 		defer func() { end(err) }()
 	}
-	err = send(sendCtx)
+	outcome := fail.ErrUnknown // in case the backend panics
+	// A lease without a hold may never have reached a server, and a backend may then release it
+	// without asking one.
 	if hasHold {
-		m.pool.cfg.Returned(err)
+		m.pool.Silence.Begin(&m.lastRequest)
+		defer func() { m.pool.Silence.End(&m.lastRequest, m.key, outcome) }()
 	}
+	err = send(sendCtx)
+	outcome = err
 	if !isAnswered(err) && bound.Err() != nil {
 		return fail.Unanswered(ctx, string(op), m.key, err)
 	}
 	return fail.WithKey(string(op), m.key, errmask.Context(err))
+}
+
+// markSilence makes the error of a call that began at begun match backend.ErrUnavailable, if the
+// call has failed because the store is silent.
+func (m *Manager) markSilence(err error, begun time.Time) error {
+	if err == nil {
+		return nil
+	}
+	return m.pool.Silence.Mark(err, &m.lastRequest, time.Since(begun))
 }
 
 // beginCall notes that a call is in progress, and unlocks mu.

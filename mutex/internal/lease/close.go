@@ -40,6 +40,9 @@ func (p *Pool) Close(ctx context.Context) error {
 	defer stop()
 
 	errs := p.closeAll(ctx, bound, managers, min(maxMinHoldWait, longestTTL))
+	for i, m := range managers {
+		errs[i] = m.markSilence(errs[i], begun)
+	}
 	running := p.cfg.Work.Wait(bound)
 	err := fail.Summarize(append(errs, p.listReleaseErrors()...))
 	if running > 0 {

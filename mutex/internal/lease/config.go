@@ -39,10 +39,6 @@ type Config struct {
 	// a function to call with the event's outcome.
 	Observe func(ctx context.Context, e Event) (context.Context, func(error))
 
-	// Returned gets the outcome of each request for a lease that has had a hold. Other leases may
-	// never have reached a server, and a backend may then release them without asking one.
-	Returned func(error)
-
 	// The functions below are called with a manager's mutex locked.
 
 	// Renewed is called when the server has confirmed a renewal.

@@ -133,7 +133,7 @@ func (h *Hold) Describe(ctx context.Context) {
 	by := m.description()
 	var err error
 	m.withoutLock(func() { err = p.cfg.Stack.Describe(ctx, own, by) })
-	p.cfg.Returned(err)
+	p.Silence.NoteResult(err)
 	if errors.Is(err, errors.ErrUnsupported) {
 		p.describeUnsupported.Store(true)
 		m.described = false

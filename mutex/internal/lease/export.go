@@ -33,7 +33,7 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Leas
 		until, err = m.extend(ctx, ctx, r)
 		return err
 	})
-	err = cmp.Or(h.checkStillHeld("export"), fail.MarkLongSilence(err, begun))
+	err = cmp.Or(h.checkStillHeld("export"), m.markSilence(err, begun))
 	if err != nil {
 		return backend.Lease{}, time.Time{}, err
 	}

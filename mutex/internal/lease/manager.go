@@ -51,6 +51,7 @@ type Manager struct {
 	callReturned  chan struct{}      // made when first awaited; closed when the call returns
 	cancelRenewal context.CancelFunc // cancels the call if it is a renewal
 	calling       bool
+	lastRequest   fail.LastRequest // needs no mutex
 
 	// cancelDescription cancels the Describe in progress, which may overlap the call above
 	// (describe.go).

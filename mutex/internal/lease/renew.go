@@ -76,7 +76,7 @@ func (h *Hold) Renew(ctx context.Context) error {
 		}
 		return m.awaitRenewal(ctx)
 	})
-	return cmp.Or(h.checkStillHeld("renew"), fail.MarkLongSilence(err, begun))
+	return cmp.Or(h.checkStillHeld("renew"), m.markSilence(err, begun))
 }
 
 // awaitRenewal waits for a renewal on demand. It joins a requested renewal that has not begun yet,

@@ -63,7 +63,6 @@ func newRig(t *testing.T, policy Policy) *rig {
 			Lost:      func(_ string, why Reason, _ error) error { return lostError{why} },
 		},
 		Report:    func(string, error) {},
-		Returned:  func(error) {},
 		Renewed:   func() {},
 		Released:  func(string) {},
 		EndLinger: func(string, *Manager) bool { return true },

@@ -10,7 +10,6 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/spanbudget"
-	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // UnlockTimeout is the time that a release is allowed even if the caller's context has ended.
@@ -34,9 +33,9 @@ func (h *Hold) Unlock(ctx context.Context, begun time.Time) error {
 	}()
 	h.endWatch()
 	if h.group != nil {
-		return fail.MarkLongSilence(h.group.unlock(ctx, h, begun), begun)
+		return h.group.unlock(ctx, h, begun)
 	}
-	return fail.MarkLongSilence(m.unlock(ctx, h, begun), begun)
+	return m.markSilence(m.unlock(ctx, h, begun), begun)
 }
 
 // unlock implements Unlock for a hold that is not a member of a reader group.

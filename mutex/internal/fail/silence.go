@@ -1,4 +1,4 @@
-package acquire
+package fail
 
 import (
 	"errors"
@@ -12,7 +12,6 @@ import (
 	"github.com/distmutex/distmutex/internal/errmask"
 	"github.com/distmutex/distmutex/internal/errtext"
 	"github.com/distmutex/distmutex/internal/limit"
-	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // silenceRetention is how long the record of unanswered requests is kept after the last request.
@@ -21,14 +20,13 @@ const silenceRetention = time.Second
 
 // ErrNoneAnswered is wrapped by an error of Silence.Err that may rest on the requests of other
 // keys. Short deadlines on a distant server cause it too, so it does not call the server silent.
-var ErrNoneAnswered = fail.WithText("no request was answered in time", backend.ErrUnavailable)
+var ErrNoneAnswered = WithText("no request was answered in time", backend.ErrUnavailable)
 
-// Silence records the requests of all keys since the store last answered any request. An Outage
+// Silence records the requests of all keys since the store last answered any request. An outage
 // can't measure this, since callers with short deadlines give up before their requests fail. The
 // record affects only which error a caller gets, and never how long the caller waits.
 type Silence struct {
-	clock   *clock.Clock
-	limiter *limit.Limiter
+	Clock *clock.Clock
 
 	mu         sync.Mutex
 	inFlight   int
@@ -69,7 +67,7 @@ func (r *LastRequest) waitedInVain(now time.Duration) time.Duration {
 
 // advance updates the record to the present, and returns the time. The caller must hold mu.
 func (s *Silence) advance() (now time.Duration) {
-	now = s.clock.Elapsed()
+	now = s.Clock.Elapsed()
 	switch {
 	case s.inFlight > 0:
 		s.waited += now - s.countedTo
@@ -93,7 +91,7 @@ func (s *Silence) Begin(r *LastRequest) {
 
 // End records that the request r for key has ended with err.
 func (s *Silence) End(r *LastRequest, key string, err error) {
-	if isGrantOrRefusal(err) {
+	if IsGrantOrRefusal(err) {
 		r.SawHolder.Store(true)
 	}
 	s.mu.Lock()
@@ -113,6 +111,12 @@ func (s *Silence) End(r *LastRequest, key string, err error) {
 	}
 }
 
+// SentNow returns a request that has an age, but is no part of the record. It is for a request that
+// may take long on a healthy store, or may be confirmed without one.
+func (s *Silence) SentNow() *LastRequest {
+	return &LastRequest{inFlight: true, sentAt: s.Clock.Elapsed()}
+}
+
 // NoteResult ends the silence if err is the store's answer to a request without Begin and End.
 func (s *Silence) NoteResult(err error) {
 	if isAnswer(err) {
@@ -128,57 +132,63 @@ func (s *Silence) reset(now time.Duration) {
 	s.answeredAt = now
 }
 
+// IsGrantOrRefusal reports whether an Acquire that has returned err has found the key free or held.
+func IsGrantOrRefusal(err error) bool { return err == nil || errors.Is(err, backend.ErrHeld) }
+
 // isAnswer reports whether a request that has returned err was answered by a store in service.
 func isAnswer(err error) bool {
-	if isGrantOrRefusal(err) || errors.Is(err, backend.ErrLost) {
+	if IsGrantOrRefusal(err) || errors.Is(err, backend.ErrLost) {
 		return true
 	}
-	unanswered := errors.Is(err, backend.ErrUnavailable) || errors.Is(err, fail.ErrUnknown) || errmask.IsContext(err)
-	unsent := fail.IsInvalid(err) || errors.Is(err, errors.ErrUnsupported)
+	unanswered := errors.Is(err, backend.ErrUnavailable) || errors.Is(err, ErrUnknown) || errmask.IsContext(err)
+	unsent := IsInvalid(err) || errors.Is(err, errors.ErrUnsupported)
 	return !unanswered && !unsent
 }
 
-// Err returns an error if the request r has gone unanswered for fail.SlowCall, or all requests
+// Err returns an error if the request r has gone unanswered for SlowCall, or all requests
 // have. The error wraps backend.ErrUnavailable. It does not wrap the errors of the requests, since
-// they may belong to other calls. outage is the Outage of r's key.
-func (s *Silence) Err(r *LastRequest, outage *Outage) error {
-	var queuedFor time.Duration
-	if outage.Backlogged() { // the requests ahead may be renewals, which only the limiter counts
-		queuedFor = s.limiter.Silence()
-	}
+// they may belong to other calls. The time callWaited, which the call may have spent behind other
+// requests, counts as silence from the last answer on.
+func (s *Silence) Err(r *LastRequest, callWaited time.Duration) error {
 	s.mu.Lock()
 	now := s.advance()
 	ownWait := r.waitedInVain(now)
-	waited := max(s.waited, min(queuedFor, now-s.answeredAt))
+	waited := max(s.waited, min(callWaited, now-s.answeredAt))
 	failure := s.failure
 	s.mu.Unlock()
 
 	switch {
-	case ownWait >= fail.SlowCall:
-		return fail.WithText(silenceText(noAnswer, ownWait, nil), backend.ErrUnavailable)
-	case waited >= fail.SlowCall:
-		text := silenceText(ErrNoneAnswered.Error(), waited-failure.waited, failure.err)
+	case ownWait >= SlowCall:
+		return WithText(SilenceText(NoAnswer, ownWait, nil), backend.ErrUnavailable)
+	case waited >= SlowCall:
+		text := SilenceText(ErrNoneAnswered.Error(), waited-failure.waited, failure.err)
 		text = errtext.WithoutKey(text, failure.key)
-		return fail.WithText(errtext.WithoutContextEnd(text), ErrNoneAnswered)
+		return WithText(errtext.WithoutContextEnd(text), ErrNoneAnswered)
 	}
 	return nil
 }
 
-// Lasts reports whether all requests have gone unanswered for fail.SlowCall.
-func (s *Silence) Lasts() bool { return s.Err(new(LastRequest), new(Outage)) != nil }
+// Mark makes err match backend.ErrUnavailable if it says that a call got no answer, and Err finds a
+// silence. The text stays as it is.
+func (s *Silence) Mark(err error, r *LastRequest, callWaited time.Duration) error {
+	if !errors.Is(err, ErrUnknown) || errors.Is(err, backend.ErrLost) || s.Err(r, callWaited) == nil {
+		return err
+	}
+	return WithText(err.Error(), errors.Join(err, backend.ErrUnavailable))
+}
 
-// noAnswer begins the message about a single request that has waited in vain.
-const noAnswer = "no answer"
+// NoAnswer begins the message about a single request that has waited in vain.
+const NoAnswer = "no answer"
 
-// silenceText returns the error message for a silence of the given length, in which observed has
+// SilenceText returns the error message for a silence of the given length, in which observed has
 // happened. lastErr is the failure before that silence, or nil. After a long silence the message
 // mentions both the silence and lastErr, since either may be the real problem: the failure may be
 // over, or the client may just be slow to report it again.
-func silenceText(observed string, silence time.Duration, lastErr error) string {
+func SilenceText(observed string, silence time.Duration, lastErr error) string {
 	switch {
 	case lastErr == nil:
 		return fmt.Sprintf("%s for %v", observed, errtext.Round(silence))
-	case silence < fail.SlowCall:
+	case silence < SlowCall:
 		return lastErr.Error()
 	}
 	return fmt.Sprintf("%s for %v; before that: %v", observed, errtext.Round(silence), lastErr)
