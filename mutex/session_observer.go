@@ -70,7 +70,7 @@ type Event struct {
 	Left, Term time.Duration
 
 	// AfterFailure reports that an OpRenew follows a failed renewal of the same lease, with no
-	// success in between.
+	// success in between. A cancelled renewal does not count.
 	AfterFailure bool
 
 	// Link is the context that Observe returned for the OpLock that began this hold. It lets an

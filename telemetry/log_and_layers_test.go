@@ -139,6 +139,32 @@ func TestLogWarnsOfTheFirstFailedRenewalSinceTheLastSuccess(t *testing.T) {
 	})
 }
 
+func TestLogWarnsOfAFailedRenewalAfterACancelledOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, log := newRig(t, nil), &logBuffer{}
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		faults := backend.NewLayer(backend.Hooks{Around: func(callCtx context.Context, c backend.Call) (backend.Reply, error) {
+			switch c.Op {
+			case backend.OpPark:
+				cancel()
+				return backend.Reply{}, ctx.Err()
+			case backend.OpRenew:
+				return backend.Reply{}, errConnReset
+			}
+			return c.Next(callCtx)
+		}})
+		r.startSession(backend.Wrap(memory.New(nil), telemetry.Log(log.logger(slog.LevelWarn)), faults), &mutex.Options{TTL: ttl})
+		r.mustLock()
+		_, _, err := r.m.Current().Export(ctx, ttl)
+		wantErr(t, err, context.Canceled)
+		wantErr(t, r.m.Current().Renew(t.Context()), errConnReset)
+		if strings.Count(log.String(), `WARN msg="lock not renewed"`) != 1 {
+			t.Errorf("want one warning; got\n%s", log)
+		}
+	})
+}
+
 // A session sends events only to the outermost observer. That observer must forward them to the
 // next, even if a layer that is not an observer lies between them.
 func TestStackedObserversBothGetEvents(t *testing.T) {

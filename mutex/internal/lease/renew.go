@@ -172,6 +172,10 @@ func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time
 		}
 	}()
 	r.err = m.call(ctx, bound, opRenew, m.hold, send)
+	cancelled := r.err != nil && !backend.IsDefinite(r.err) && bound.Err() == context.Canceled
+	if !cancelled { // a cancelled renewal is neither a success nor a failure
+		m.lastRenewalFailed = r.err != nil
+	}
 	return r.term.Lease.Start.Add(validityOf(r.lockedDuration())), r.err
 }
 
@@ -196,7 +200,6 @@ func (m *Manager) applyRenewal(r renewal) {
 	if m.state == stateHeld && !m.hold.isStillHeld(now) {
 		return // the hold was lost before the answer came, and must not be revived
 	}
-	m.lastRenewalFailed = r.err != nil
 	if r.err == nil {
 		m.pool.cfg.Renewed()
 		m.warnIfUnparked(r)
