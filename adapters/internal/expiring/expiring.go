@@ -67,7 +67,8 @@ func (s *Source) group(keys []string, expiry time.Duration) *mutex.Group {
 
 func holdWithRetries(ctx context.Context, group *mutex.Group, next Pauses) (*mutex.Holds, error) {
 	holds, refusal := group.TryHold(ctx)
-	if !errors.Is(refusal, mutex.ErrHeld) && !errors.Is(refusal, backend.ErrUnavailable) {
+	mayPass := errors.Is(refusal, mutex.ErrHeld) || errors.Is(refusal, backend.ErrUnavailable)
+	if !mayPass || errors.Is(refusal, ctx.Err()) {
 		return holds, refusal
 	}
 	pause, more := next()

@@ -17,10 +17,8 @@ type Reporter interface{ Report(err error) }
 // health.
 func Attempt(r Reporter, err error) {
 	switch {
-	case errors.Is(err, backend.ErrUnavailable):
-		r.Report(err)
 	case errors.Is(err, context.Canceled):
-	case errors.Is(err, mutex.ErrHeld):
+	case errors.Is(err, mutex.ErrHeld) && !errors.Is(err, backend.ErrUnavailable):
 		r.Report(nil)
 	default:
 		r.Report(err)
