@@ -360,6 +360,21 @@ func TestSemaphoreThatHasSeenHoldersGetsErrHeldWhileNothingIsAnswered(t *testing
 	}
 }
 
+func TestSemaphoreErrorNamesOneCall(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		refuse := backend.NewLayer(backend.Hooks{Around: func(_ context.Context, c backend.Call) (backend.Reply, error) {
+			refused := backend.Unavailable(errors.New("refused"))
+			return backend.Reply{}, &backend.Error{Op: string(c.Op), Key: c.Keys()[0], Node: "db", Err: refused}
+		}})
+		s := newSession(t, refuse(memory.New(nil)), nil)
+		defer s.Close(t.Context())
+		err := errorOf(s.Semaphore("k", 2).TryAcquire(t.Context(), 1))
+		if err == nil || strings.Contains(err.Error(), "k#") {
+			t.Errorf("got %v, want an error that names only the semaphore's key", err)
+		}
+	})
+}
+
 func TestTryAcquireTakesAFreeSlotWhileAnotherShardIsSilent(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

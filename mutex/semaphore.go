@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/errtext"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
@@ -219,6 +220,7 @@ func (m *Semaphore) withOwnKey(err error) error {
 	if e, ok := err.(*backend.Error); ok { //nolint:errorlint // what it wraps stays
 		own := *e
 		own.Key = m.key
+		own.Err = fail.WithText(errtext.WithoutKey(fmt.Sprint(e.Err), e.Key), e.Err)
 		return &own
 	}
 	if errors.Is(err, ErrHeld) {
