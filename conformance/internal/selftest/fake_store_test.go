@@ -49,6 +49,7 @@ type simDefect struct {
 	lateTombstones     bool // a key's first Acquire ignores tombstones
 	waitsForMinority   bool // the store stops answering if a minority of its nodes fails
 	healRevivesLeases  bool
+	doublesTerms       bool // a grant lasts twice its term, which the contract allows
 
 	maxRowAge time.Duration // a row expires this long after its grant
 	client    func(*simConn) backend.Backend
@@ -141,6 +142,9 @@ func (s *simStore) Acquire(ctx context.Context, want backend.Lease) (backend.Lea
 		e.token = max(e.token, want.Token)
 		if end := now.Add(want.TTL); end.After(e.ends) {
 			e.ends = end
+		}
+		if s.defect.doublesTerms {
+			e.ends = e.ends.Add(want.TTL)
 		}
 		want.Token = e.token
 		return nil

@@ -292,7 +292,7 @@ func TestReportListsBugsThatItCouldHaveMissed(t *testing.T) {
 		"waits in its pool": {[]string{warning, "with_1_WARNING"}, nil},
 		"whole":             {[]string{latency}, []string{"Faults", "a restart"}},
 		"whole and remote":  {[]string{"KEPT 1 exclusion", "KEPT 3 ownership"}, gaps},
-		"monotonic":         {[]string{"KEPT 1 exclusion", "KEPT 2 validity"}, gaps},
+		"monotonic":         {[]string{"KEPT 1 exclusion", "KEPT 2 validity", "longest terms checked up to"}, gaps},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -527,6 +527,13 @@ func TestLongTermsAreCheckedOnAStoreThatNoticesItsClockLate(t *testing.T) {
 		if r := recordInRealTime(t, h, "longest/term", false, 2); r.failed != (maxRowAge > 0) || r.skipped {
 			t.Errorf("the store %q failed: %v\n%s", name, r.failed, r)
 		}
+	}
+}
+
+func TestLongTermsAreCheckedOnAStoreThatDoublesTerms(t *testing.T) {
+	h := simHarness(simDefect{maxRowAge: 23 * time.Hour, doublesTerms: true})
+	if r := recordInRealTime(t, h, "longest/term", false, 2); !strings.Contains(r.String(), "promised the key for 24h") {
+		t.Errorf("a store that ends long terms early is not found\n%s", r)
 	}
 }
 

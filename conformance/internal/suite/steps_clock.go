@@ -73,7 +73,7 @@ func (c *movedClock) requireExpiry() {
 	held := t.mustAcquire(t.b, t.newLeaseOf(t.key+":clock", longTTL))
 	defer t.faults.awaitRecovery()
 	defer c.restore()
-	c.advanceTo(c.now().Add(held.TTL + t.allowedLate + promptCallLimit))
+	c.advanceTo(c.now().Add(time.Hour + t.allowedLate)) // the lateness may grow with the term
 	isFree := func() bool { return peerCanAcquire(t, ":clock") }
 	if !stall.Eventually(10*briefWait, isFree) {
 		c.lag = t.h.expectedLate()
