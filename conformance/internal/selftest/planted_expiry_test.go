@@ -459,6 +459,28 @@ func TestCleanerIsFoundInRealTime(t *testing.T) {
 	}
 }
 
+func TestWatchCountsOnlyKeysThatAreTakenAgain(t *testing.T) {
+	long := faultyHarness(withLatency(func(f *faultyBackend) {
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			retaken := f.latestGrant(want.Key).Owner != ""
+			got, err := f.Backend.Acquire(ctx, want)
+			if retaken && err == nil {
+				_ = f.Backend.Release(ctx, got)
+			}
+			return got, err
+		}
+	}))
+	long.Term = 15 * time.Second
+	if r := recordInRealTime(t, long, "expiry/retaken", false, 2); !r.failed {
+		t.Errorf("with a term of 15 s, a store that frees each retaken key passes\n%s", r)
+	}
+	late := faultyHarness((*faultyBackend).addLatency)
+	late.Term, late.Late = 10*time.Second, 80*time.Second
+	if r := recordCase(t, late, "expiry/retaken"); r.failed || !strings.Contains(r.String(), "for less than 10s") {
+		t.Errorf("no key was taken again, so want the case unchecked\n%s", r)
+	}
+}
+
 func TestWatchThatEndsEarlyIsNotChecked(t *testing.T) {
 	h := faultyHarness(func(f *faultyBackend) {
 		began := time.Now()

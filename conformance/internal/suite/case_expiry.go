@@ -366,6 +366,7 @@ func expiryRetaken(t *trial) {
 	} else {
 		t.seen.WouldPass = "a cleaner that frees a new holder, since calls take no time"
 	}
+	term := termFor(t, trip)
 	watchTime := virtualWatchTime
 	if !t.virtual {
 		watchTime = realWatchTime + t.h.expectedLate()
@@ -373,11 +374,11 @@ func expiryRetaken(t *trial) {
 	var s failedKeyTracker
 	defer s.showFailedKey(t)
 	l := newLoad(t, 0, virtualWatchTime/2)
-	began := time.Now()
-	var watched atomic.Int64 // the time from began to the last successful check
+	began := time.Now().Add(term) // no key can be taken again before
+	var watched atomic.Int64      // the time from began to the last successful check of a retaken key
 	var lanes []func()
 	for i := range keys {
-		key := newKey(t)
+		key, leases := newKey(t), 0
 		lanes = append(lanes, func() {
 			for pause := time.Duration(0); !l.stopped.Load() && !l.outOfTime(); pause = t.h.expectedLate() {
 				at := time.Now().Add(pause + randomUpTo(maxReacquirePause))
@@ -389,8 +390,10 @@ func expiryRetaken(t *trial) {
 				}
 				sleepUntil(at)
 				s.track(key, func() {
-					if staysLocked(t, key, termFor(t, trip)) {
-						watched.Store(int64(time.Since(began)))
+					if staysLocked(t, key, term) {
+						if leases++; leases > 1 {
+							watched.Store(int64(time.Since(began)))
+						}
 					}
 				})
 			}
@@ -398,7 +401,7 @@ func expiryRetaken(t *trial) {
 	}
 	l.runAll(lanes...)
 	if time.Duration(watched.Load()) < minWatchTime {
-		t.notChecked(fmt.Sprintf("the store is so slow or busy that keys were taken again for less than %v", minWatchTime))
+		t.notChecked(fmt.Sprintf("the store is so slow, late or busy that keys were taken again for less than %v", minWatchTime))
 	}
 	t.seen.Size.Watched = int(time.Duration(watched.Load()).Seconds())
 }
