@@ -355,6 +355,33 @@ func TestCallsComeNearTheEndOfATermOnALateStore(t *testing.T) {
 	}
 }
 
+// sweepingHarness makes correct backends that free keys once per period.
+func sweepingHarness(period, late time.Duration) suite.Harness {
+	h := faultyHarness(withLatency(func(f *faultyBackend) {
+		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration {
+			return min(time.Until(time.Now().Add(ttl).Truncate(period).Add(period)).Round(time.Millisecond), backend.MaxTTL)
+		})
+	}))
+	h.New, h.Late = onlyBasicCalls(h.New), late
+	return h
+}
+
+func TestCallsComeNearTheEndOfATermOnAStoreThatSweeps(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct{ period, late time.Duration }{
+		{700 * ms, 700 * ms}, {1500 * ms, 1500 * ms}, {2000 * ms, 2000 * ms}, {1000 * ms, 1000 * ms}, {1000 * ms, 1100 * ms}, {1000 * ms, 2000 * ms},
+	} {
+		// The search is random, and now and then ends with too few calls.
+		var r *recorder
+		for try := 0; try < 3 && (r == nil || !r.failed && r.blindSpot != ""); try++ {
+			r = recordCase(t, sweepingHarness(c.period, c.late), "expiry/calls")
+		}
+		if r.failed || r.skipped || r.blindSpot != "" {
+			t.Errorf("with a sweep every %v and a Late of %v, this would pass: %q\n%s", c.period, c.late, r.blindSpot, r)
+		}
+	}
+}
+
 // onlyBasicCalls hides the optional interfaces of the backends that open returns.
 func onlyBasicCalls(open func(testing.TB) backend.Backend) func(testing.TB) backend.Backend {
 	return func(t testing.TB) backend.Backend { return struct{ backend.Backend }{open(t)} }

@@ -43,14 +43,11 @@ type racePlan struct {
 // planRaces returns a plan whose length is at most limit, or zero if no round fits.
 func planRaces(term, late, roundTrip, limit time.Duration) racePlan {
 	p := racePlan{roundTrip: roundTrip, term: term, late: late}
-	// Round the interval up, so that every round meets the store's expiry timer at the same phase.
-	// A store with periodic or whole-second expiry is then equally late in each round.
 	unit := 100 * time.Millisecond
 	if late >= time.Second/2 {
 		unit = time.Second
 	}
-	p.interval = (15 * roundTrip).Truncate(unit) + unit
-	p.period = (p.term + late + 20*roundTrip).Truncate(p.interval) + p.interval
+	p = p.inStepWith(unit)
 	terms := raceTerms + bits.Len64(uint64(late/max(roundTrip, 1)))
 	if roundTrip == 0 { // instant calls leave no gap for a race
 		terms = 1
@@ -66,16 +63,22 @@ func planRaces(term, late, roundTrip, limit time.Duration) racePlan {
 	return p
 }
 
-// racingCall is one kind of call that the case races against the expiry of leases.
+// inStepWith returns p with an interval that is a multiple of unit. A store whose expiry timer ticks
+// once per unit is then equally late in each round.
+func (p racePlan) inStepWith(unit time.Duration) racePlan {
+	p.interval = (15 * p.roundTrip).Truncate(unit) + unit
+	p.period = (p.term + p.late + 20*p.roundTrip).Truncate(p.interval) + p.interval
+	return p
+}
+
+// racingCall is one search for the expiry with one kind of call. A kind's searches share their count.
 type racingCall struct {
 	leaseCall
-	callsNearExpiry atomic.Int64 // calls just before the expiry, which expose a non-atomic write
+	callsNearExpiry *atomic.Int64 // calls just before the expiry, which expose a non-atomic write
 
 	mu  sync.Mutex
 	aim raceAim // shared by all rounds
 }
-
-func (s *racingCall) lacksCalls() bool { return s.callsNearExpiry.Load() < minCallsNearExpiry }
 
 // awaitAim returns the aim shortly before its moment comes for a term that ends at termEnd. Until
 // then, the results of earlier rounds may move it.
@@ -152,26 +155,32 @@ func expiryCalls(t *trial) {
 	calls := leaseCalls(t)
 	l := newLoad(t, 0, raceTimeLimit)
 	begin := time.Now()
-	racers := make([]racingCall, len(calls))
+	plans := []racePlan{p}
+	if p.late > time.Second/2 && p.interval%p.late != 0 { // the store may sweep that often
+		swept := p.inStepWith(p.late)
+		swept.limit -= swept.interval - p.interval // both end at the same time
+		plans = append(plans, swept)
+	}
+	near := make([]atomic.Int64, len(calls))
 	var lanes []func()
-	for i, call := range calls {
-		s := &racers[i]
-		s.leaseCall = call
-		step := p.late/4 + time.Millisecond/2 // a real timer may be a millisecond late
-		s.aim = raceAim{offset: p.late / 2, step: step, roundTrip: trip}
-		// Stagger the kinds, so that their calls don't wait for each other.
-		first := begin.Add(p.interval * time.Duration(i) / time.Duration(len(calls)))
-		// A round mostly waits for its term to pass, so several lanes share one search.
-		for delay := time.Duration(0); delay < p.period; delay += p.interval {
-			lanes = append(lanes, func() { p.runLane(l, &keys, s, begin, first.Add(delay)) })
+	for _, p := range plans {
+		for i, call := range calls {
+			step := p.late/4 + time.Millisecond/2 // a real timer may be a millisecond late
+			s := &racingCall{leaseCall: call, callsNearExpiry: &near[i], aim: raceAim{offset: p.late / 2, step: step, roundTrip: trip}}
+			// Stagger the kinds, so that their calls don't wait for each other.
+			first := begin.Add(p.interval * time.Duration(i) / time.Duration(len(calls)))
+			// A round mostly waits for its term to pass, so several lanes share one search.
+			for delay := time.Duration(0); delay < p.period; delay += p.interval {
+				lanes = append(lanes, func() { p.runLane(l, &keys, s, begin, first.Add(delay)) })
+			}
 		}
 	}
 	l.runAll(lanes...)
 
 	var missed []string
-	for i := range racers {
-		if s := &racers[i]; s.lacksCalls() {
-			missed = append(missed, s.String())
+	for i, call := range calls {
+		if near[i].Load() < minCallsNearExpiry {
+			missed = append(missed, call.String())
 		}
 	}
 	if len(missed) > 0 {
@@ -184,7 +193,7 @@ func (p racePlan) runLane(l *loadLoop, keys *failedKeyTracker, s *racingCall, be
 	unanswered := 0
 	for at := first; unanswered < maxUnansweredRounds && !l.stopped.Load() && !l.outOfTime(); at = at.Add(p.period) {
 		roundEnd := at.Add(p.period).Sub(begin)
-		if roundEnd > p.limit+p.interval || roundEnd > p.length+p.interval && !s.lacksCalls() {
+		if roundEnd > p.limit+p.interval || roundEnd > p.length+p.interval && s.callsNearExpiry.Load() >= minCallsNearExpiry {
 			return
 		}
 		if time.Since(at) > p.term { // the last round took too long
