@@ -16,7 +16,8 @@ const (
 )
 
 const findWhatWouldPass = "To look for what would pass, let each request to a simulated or in-process store take a millisecond. " +
-	"Test a server on an idle machine, without -short. If the store frees keys only in sweeps, let it sweep once a second, and set Harness.Late to 1s."
+	"Test a server on an idle machine, without -short, and with the -timeout that the suite asks for. " +
+	"If the store frees keys only in sweeps, let it sweep once a second, and set Harness.Late to 1s."
 
 const mistakesPerStep = 3
 

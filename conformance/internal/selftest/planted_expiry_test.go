@@ -579,6 +579,24 @@ func TestLongTermsAreCheckedOnAStoreThatNoticesItsClockLate(t *testing.T) {
 	}
 }
 
+func TestRunFindsOutOnceThatAStoreNoticesItsClockLate(t *testing.T) {
+	h := suite.WithStalls(simHarness(simDefect{}), func() time.Duration { return 0 })
+	h.Around, h.Late = nil, 5*time.Second
+	recordRun(t, func(t testing.TB) { h, _ = suite.Forecast(t, h) })
+	move := h.Faults.MoveClock
+	h.Faults.MoveClock = func(t testing.TB, b backend.Backend, by time.Duration) {
+		if by > 0 {
+			time.AfterFunc(h.Late*9/10, func() { move(t, b, by) })
+			return
+		}
+		move(t, b, by)
+	}
+	timeOfCase(t, h, "longest/idle")
+	if took := timeOfCase(t, h, "longest/hold"); took > h.Late*3/2 {
+		t.Errorf("the second case took %v", took)
+	}
+}
+
 func TestLongTermsAreCheckedOnAStoreThatDoublesTerms(t *testing.T) {
 	h := simHarness(simDefect{maxRowAge: 23 * time.Hour, doublesTerms: true})
 	if r := recordInRealTime(t, h, "longest/term", false, 2); !strings.Contains(r.String(), "promised the key for 24h") {

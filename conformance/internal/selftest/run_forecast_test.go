@@ -86,6 +86,39 @@ func TestForecastAccountsForLateExpiry(t *testing.T) {
 	}
 }
 
+func TestLateStoresTakeNoLongerThanAnnounced(t *testing.T) {
+	for _, late := range []time.Duration{2 * time.Second, 5 * time.Second, time.Minute} {
+		// The sweeps are out of step with both searches, so the calls stay too few.
+		h := suite.WithStalls(sweepingHarness(late*937/1000, late), func() time.Duration { return 0 })
+		h.Around = nil
+		recordRun(t, func(tb testing.TB) {
+			disguiseFakeClock()
+			began := time.Now()
+			defer func() {
+				if took := time.Since(began); took > min(late, 5*time.Second)+3*time.Second {
+					t.Errorf("with a Late of %v, the forecast itself took %v", late, took)
+				}
+			}()
+			h, _ = suite.Forecast(tb, h)
+		})
+		if announced, took := suite.TimeOf(h, "expiry/calls"), timeOfCase(t, h, "expiry/calls"); took > announced*5/4+time.Second {
+			t.Errorf("with a Late of %v, announced %v, took %v", late, announced, took)
+		}
+	}
+}
+
+func TestFurtherRoundsLeaveTimeForTheOtherCasesOfALateStore(t *testing.T) {
+	h := suite.WithStalls(sweepingHarness(5*time.Second, 5*time.Second), func() time.Duration { return 0 })
+	recordRun(t, func(tb testing.TB) {
+		disguiseFakeClock()
+		began := time.Now()
+		suite.Check(tb, suite.WithDeadline(h, began.Add(170*time.Second)), "expiry/calls")
+		if took := time.Since(began); took > 35*time.Second {
+			t.Errorf("the case took %v", took)
+		}
+	})
+}
+
 func timeOfCase(t *testing.T, h suite.Harness, id string) time.Duration {
 	took, _ := runAndTimeCase(t, h, id)
 	return took

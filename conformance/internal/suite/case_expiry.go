@@ -149,6 +149,9 @@ func expiryCalls(t *trial) {
 	if p.length == 0 {
 		t.notChecked("the store is too slow for calls at the end of a term")
 	}
+	if p.late > promptCallLimit && !t.h.deadline.IsZero() && time.Until(t.h.deadline) < 3*caseTimeout {
+		p.limit = min(p.limit, limit) // on so late a store, the other cases need the time that is left
+	}
 	var keys failedKeyTracker
 	defer keys.showFailedKey(t)
 

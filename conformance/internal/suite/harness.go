@@ -37,6 +37,7 @@ type Harness struct {
 	watchdog  *watchdog     // watches the current case
 
 	allowance    *timeAllowance // shared by the whole run
+	clockLag     *time.Duration // shared too; not zero once the store has followed its moved clock late
 	allowanceEnd time.Time      // zero unless a runWithinAllowance case runs in real time
 }
 
@@ -50,6 +51,7 @@ func (h Harness) withDefaults() Harness {
 	h.Term = cmp.Or(h.Term, shortTTL)
 	h.watchdog = new(watchdog)
 	h.allowance = cmp.Or(h.allowance, new(timeAllowance))
+	h.clockLag = cmp.Or(h.clockLag, new(time.Duration))
 	return h
 }
 

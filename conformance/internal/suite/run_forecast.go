@@ -31,11 +31,11 @@ func measurePace(t *trial) {
 	slices.Sort(cycles)
 	median := cycles[1]
 	t.pace = measuredPace{callTime: median / callsInCycle, setupTime: max(firstTwo-2*median, 0), lacks: lackedFeatures(t)}
-	if !t.h.NoExpiry && t.pace.callTime < t.shortTTL/2 {
+	if !t.h.NoExpiry && t.pace.callTime < t.shortTTL/2 && t.shortTTL+t.allowedLate < wakeUpTimeout {
 		// The first term may happen to end just as the store's timer ticks. The second one begins
 		// at that tick, and so has to wait for the next.
-		for _, suffix := range []string{":first", ":second"} {
-			over, _ := measureLateness(t, suffix, t.shortTTL, promptCallLimit)
+		for i, began := 0, time.Now(); i < 2 && time.Since(began) < promptCallLimit; i++ {
+			over, _ := measureLateness(t, fmt.Sprint(":", i), t.shortTTL, promptCallLimit)
 			t.pace.lateness = max(t.pace.lateness, over)
 		}
 	}
@@ -114,7 +114,11 @@ func (h Harness) timeOf(c check) time.Duration {
 		return h.pace.setupTime / 2 // a skipped case hardly uses its clients
 	}
 	if c.id == "expiry/calls" {
-		return h.pace.setupTime + planRaces(termForRoundTrip(h.Term, h.pace.callTime), h.expectedLate(), h.pace.callTime, raceTimeLimit).length
+		p := planRaces(termForRoundTrip(h.Term, h.pace.callTime), h.expectedLate(), h.pace.callTime, raceTimeLimit)
+		if p.late > time.Second { // such a store often needs the further rounds
+			p.length = p.limit
+		}
+		return h.pace.setupTime + p.length
 	}
 	calls := 20
 	waits := 30 * time.Millisecond
@@ -124,6 +128,9 @@ func (h Harness) timeOf(c check) time.Duration {
 	}
 	if c.needs&needExpiry != 0 {
 		waits += 2*h.Term + h.expectedLate()
+	}
+	if c.needs&needTimeJump != 0 { // the store may notice each move of its clock late
+		waits += h.expectedLate()
 	}
 	waits = max(waits, waitTimeByCase[c.id])
 	calls = max(calls, callCountByCase[c.id])

@@ -20,7 +20,10 @@ func fastClock(t *trial) caseClock {
 	}
 	c := &movedClock{t: t}
 	t.atEnd = append(t.atEnd, c.restore)
-	c.requireExpiry()
+	if c.lag = *t.h.clockLag; c.lag == 0 {
+		c.requireExpiry()
+		*t.h.clockLag = c.lag
+	}
 	return c
 }
 
