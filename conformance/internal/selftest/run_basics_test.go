@@ -228,3 +228,21 @@ func TestSimplestFailureComesFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestKeyThatBlocksLongerKeysIsLeftToTheCaseAboutKeys(t *testing.T) {
+	h := faultyHarness(func(f *faultyBackend) {
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			for i := range want.Key {
+				if seen, _ := f.Backend.Inspect(ctx, want.Key[:i]); seen.Held {
+					return backend.Lease{}, backend.ErrHeld
+				}
+			}
+			return f.Backend.Acquire(ctx, want)
+		}
+	})
+	for id, fails := range map[string]bool{"acquire/grant": false, "acquire/start": false, "exclusion/somebody": false, "keys/apart": true} {
+		if r := recordCase(t, h, id); r.failed != fails {
+			t.Errorf("case %s failed: %v, want %v\n%s", id, r.failed, fails, r)
+		}
+	}
+}

@@ -20,8 +20,9 @@ var acquireChecks = []check{
 }
 
 func acquireGrant(t *trial) {
+	key := t.key
 	for _, ttl := range []time.Duration{longTTL, 7777 * time.Millisecond, time.Second} {
-		t.key += "'" // use a new key; the case release/frees tests reusing a key
+		t.key = key + ":" + ttl.String() // other cases test reusing a key, and one that begins with another
 		want := t.newLease(ttl)
 		got := t.mustAcquire(t.b, want)
 		if got.Key != want.Key || got.Owner != want.Owner {
@@ -37,6 +38,8 @@ func acquireGrant(t *trial) {
 }
 
 func acquireStart(t *trial) {
+	sibling := t.key + ":none"
+	t.key += ":given"
 	want := t.newLease(longTTL)
 	for range 2 {
 		time.Sleep(20 * time.Millisecond)
@@ -47,8 +50,7 @@ func acquireStart(t *trial) {
 			t.Fatalf("the grant's Start is %v after the Start that the caller gave, want it unchanged", got.Start.Sub(want.Start))
 		}
 	}
-	want = t.newLease(longTTL)
-	want.Key += "'"
+	want = t.newLeaseOf(sibling, longTTL)
 	want.Start = time.Time{}
 	before := time.Now()
 	got := t.mustAcquire(t.b, want)

@@ -49,8 +49,9 @@ const maxCollisions = 6
 
 // exclusionSomebody checks that one of several racing callers wins, if all retry after ErrSplit.
 func exclusionSomebody(t *trial) {
-	for range scaledRounds(t, 10) {
-		t.key += "'"
+	key := t.key
+	for round := range scaledRounds(t, 10) {
+		t.key = key + string(rune('a'+round))
 		var won atomic.Bool
 		t.runCallers(8, func(_ int, b backend.Backend) {
 			for n := range maxCollisions {
