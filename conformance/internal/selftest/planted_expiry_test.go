@@ -283,7 +283,7 @@ func TestReportListsBugsThatItCouldHaveMissed(t *testing.T) {
 	const (
 		tooFew  = "a read and then a write in Release, Renew, Acquire, "
 		warning = "WARNING 300 calls of Wait kept their client's Renew from the store"
-		latency = "let each request to a simulated or in-process store take a millisecond"
+		latency = "let each request to a simulated or in-process store take a random time"
 	)
 	gaps := []string{"IN PART", "NOT CHECKED", "next step", "would pass", "WARNING"}
 	for name, want := range map[string]struct{ says, omits []string }{

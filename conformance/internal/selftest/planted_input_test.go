@@ -90,6 +90,8 @@ var inputFaults = []plantedFault{
 	{fault: "the owner in the error", id: "errors/text", plant: showsOwner(func(o []byte) string { return string(o) })},
 	{fault: "the owner in hex", id: "errors/text", plant: showsOwner(func(o []byte) string { return fmt.Sprintf("%X", o) })},
 	{fault: "the owner as bytes", id: "errors/text", plant: showsOwner(func(o []byte) string { return fmt.Sprint(o) })},
+	{fault: "the owner in spaced hex", id: "errors/text", plant: showsOwner(func(o []byte) string { return fmt.Sprintf("% x", o) })},
+	{fault: "the owner in Go syntax", id: "errors/text", plant: showsOwner(func(o []byte) string { return fmt.Sprintf("%#v", o) })},
 	{fault: "the owner in base32", id: "errors/text", plant: showsOwner(base32.StdEncoding.EncodeToString)},
 	{fault: "the owner within a record in base64", id: "errors/text", plant: showsOwner(func(o []byte) string {
 		return base64.RawURLEncoding.EncodeToString(fmt.Appendf(nil, `{"owner":%q}`, o))

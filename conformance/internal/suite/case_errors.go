@@ -110,6 +110,8 @@ func encodingIn(text, owner string) string {
 		owner:                               "text",
 		hex.EncodeToString(raw):             "hex",
 		strings.Trim(fmt.Sprint(raw), "[]"): "a list of bytes",
+		fmt.Sprintf("% x", raw):             "hex",
+		strings.ReplaceAll(fmt.Sprintf("% #x", raw), " ", ", "): "a list of bytes",
 	}
 	// These encodings work on groups of bytes. In a longer value, the owner may begin anywhere in
 	// a group. Fifteen bytes make whole groups for both.
