@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -325,10 +327,15 @@ func TestQuorumSurvivesClosedConnections(t *testing.T) {
 	for _, settings := range []string{"", "&max_retries=3"} {
 		t.Run(settings, func(t *testing.T) {
 			behindProxies(t, settings, func(t *testing.T, q backend.Backend, ps []*redistest.Proxy, _ []*redistest.Server) {
+				// A child process that another test is starting has copies of the proxies' sockets,
+				// and delays their resets. So wait until a connection of our own is reset too.
+				witnesses := dialEach(t, ps)
 				for round := range 20 {
-					for _, p := range ps {
+					for i, p := range ps {
 						p.Cut()
+						_, _ = witnesses[i].Read(make([]byte, 1))
 					}
+					witnesses = dialEach(t, ps)
 					time.Sleep(5 * time.Millisecond)
 					// Each round uses a new key, since cutting the connections may have kept the
 					// previous round's release from reaching the third node.
@@ -339,6 +346,24 @@ func TestQuorumSurvivesClosedConnections(t *testing.T) {
 			})
 		})
 	}
+}
+
+// dialEach returns an idle connection through each proxy.
+func dialEach(t *testing.T, ps []*redistest.Proxy) (conns []net.Conn) {
+	for _, p := range ps {
+		conn, err := net.Dial("tcp", p.Addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { conn.Close() })
+		// Wait for a reply, since Cut misses a connection that the proxy has yet to accept.
+		_, _ = io.WriteString(conn, "*1\r\n$4\r\nPING\r\n")
+		if _, err := io.ReadFull(conn, make([]byte, len("+PONG\r\n"))); err != nil {
+			t.Fatal(err)
+		}
+		conns = append(conns, conn)
+	}
+	return conns
 }
 
 // Release reports a lost lock, even if the connections were closed in the meantime.
