@@ -24,6 +24,7 @@ import (
 type checkedConn struct {
 	net.Conn
 	lastRead          time.Time // zero if nothing was read yet
+	serverFull        bool      // the server has sent fullServerReply
 	certificateWanted bool      // the server asked for a certificate, and the client has none
 }
 
@@ -71,8 +72,11 @@ func (c *checkedConn) Read(p []byte) (int, error) {
 		err = c.explain(err)
 	}
 	if c.lastRead.IsZero() && bytes.HasPrefix(p[:n], []byte(fullServerReply)) {
-		// go-redis would take this reply for a refusal of HELLO, go on, and report only that the
-		// server has hung up. It unwraps the error once.
+		c.serverFull = true
+	}
+	if c.serverFull {
+		// go-redis would take the reply for a refusal of HELLO, go on, and report only that the
+		// server has hung up. It may ignore the error of one read, and unwraps the error once.
 		return 0, fmt.Errorf("%w", &net.OpError{Op: "dial", Net: c.RemoteAddr().Network(), Addr: c.RemoteAddr(), Err: errMaxClients})
 	}
 	if n > 0 {
