@@ -45,7 +45,10 @@ func TestFailedPrimaryIsAnOutage(t *testing.T) {
 				return strings.Contains(s.Look().ClusterNodes(t.Context()).Val(), ",fail ")
 			})
 		}
-		for op, call := range callsByVerb(newClusterBackend(t, c), newLease(key, time.Second)) {
+		b := newClusterBackend(t, c)
+		for op := range callsByVerb(b, backend.Lease{}) {
+			// Each call needs a new owner: the backend refuses an owner whose release may still arrive.
+			call := callsByVerb(b, newLease(key, time.Second))[op]
 			if err := call(t.Context()); !errors.Is(err, backend.ErrUnavailable) {
 				t.Errorf("%s: got %v, want ErrUnavailable", op, err)
 			}
