@@ -118,6 +118,11 @@ func (r *Report) printLimits(p *page) {
 		if !slices.Contains(r.Lacks, "Parker") {
 			longest += ", " + checkedUpTo("parks", r.LongestPark)
 		}
+		for _, o := range r.outcomes {
+			if o.ID == "longest/term" && o.Result == NotApplicable {
+				longest += "; " + o.Why
+			}
+		}
 		p.writeFact("longest", longest)
 	}
 	p.writeFact("not offered", strings.Join(r.Lacks, ", "))
