@@ -468,8 +468,11 @@ func TestCallsComeNearTheEndOfATermThatARivalSeesLater(t *testing.T) {
 
 func TestCleanerIsFoundInRealTime(t *testing.T) {
 	careless := faultyHarness(withLatency(cleansEvery(3*time.Second, 1)))
-	if r := recordInRealTime(t, careless, "expiry/retaken", false, 2); !r.failed {
-		t.Errorf("a cleaner that does not look again passes\n%s", r)
+	for _, late := range []time.Duration{0, 4 * time.Second} {
+		careless.Late = late
+		if r := recordInRealTime(t, careless, "expiry/retaken", false, 2); !r.failed {
+			t.Errorf("with a Late of %v, a cleaner that does not look again passes\n%s", late, r)
+		}
 	}
 	for _, latency := range []time.Duration{time.Millisecond, 100 * time.Millisecond} {
 		if r := recordInRealTime(t, slowHarness(latency, 1), "expiry/retaken", false, 2); r.failed || r.skipped || r.blindSpot != "" {
@@ -501,7 +504,9 @@ func TestWatchCountsOnlyKeysThatAreTakenAgain(t *testing.T) {
 	if r := recordInRealTime(t, long, "expiry/retaken", false, 2); !r.failed {
 		t.Errorf("with a term of 15 s, a store that frees each retaken key passes\n%s", r)
 	}
-	late := faultyHarness((*faultyBackend).addLatency)
+	late := faultyHarness(withLatency(func(f *faultyBackend) {
+		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration { return ttl + 80*time.Second })
+	}))
 	late.Term, late.Late = 10*time.Second, 80*time.Second
 	if r := recordCase(t, late, "expiry/retaken"); r.failed || !strings.Contains(r.String(), "for less than 10s") {
 		t.Errorf("no key was taken again, so want the case unchecked\n%s", r)

@@ -364,7 +364,7 @@ func (d *expiryRace) judge() {
 const (
 	maxRetakenKeys    = 200
 	minRetakenKeys    = 10
-	maxReacquirePause = 6 * time.Second  // the longest gap between two leases of a key
+	maxReacquirePause = 6 * time.Second  // the longest pause before an attempt on a key
 	virtualWatchTime  = 65 * time.Second // long enough to catch a cleaner that runs once a minute
 	realWatchTime     = 15 * time.Second
 	minWatchTime      = 10 * time.Second // with less, the case is reported as not checked
@@ -392,8 +392,8 @@ func expiryRetaken(t *trial) {
 	for i := range keys {
 		key, leases := newKey(t), 0
 		lanes = append(lanes, func() {
-			for pause := time.Duration(0); !l.stopped.Load() && !l.outOfTime(); pause = t.h.expectedLate() {
-				at := time.Now().Add(pause + randomUpTo(maxReacquirePause))
+			for !l.stopped.Load() && !l.outOfTime() {
+				at := time.Now().Add(randomUpTo(maxReacquirePause))
 				if i%3 == 0 {
 					at = nearNextTick(t, at, trip)
 				}
