@@ -566,20 +566,30 @@ func TestCallsThatTakeNoTimeAreNotCancelledInFlight(t *testing.T) {
 	}
 }
 
-func TestLongTermsAreCheckedOnAStoreThatNoticesItsClockLate(t *testing.T) {
-	for name, maxRowAge := range map[string]time.Duration{"sound": 0, "ends long terms early": 23 * time.Hour} {
-		h := simHarness(simDefect{maxRowAge: maxRowAge})
-		h.Late = 2 * time.Second
-		move := h.Faults.MoveClock
-		h.Faults.MoveClock = func(t testing.TB, b backend.Backend, by time.Duration) {
-			if by > 0 { // delay the move, as if the store noticed at its next sweep
-				time.AfterFunc(h.Late*9/10, func() { move(t, b, by) })
-				return
-			}
+// withClockLag makes h's store notice each advance of its clock late, as if at its next sweep. It
+// notices the first advance after firstLag, and the others shortly before h.Late.
+func withClockLag(h suite.Harness, firstLag time.Duration) suite.Harness {
+	move, lag := h.Faults.MoveClock, firstLag
+	h.Faults.MoveClock = func(t testing.TB, b backend.Backend, by time.Duration) {
+		if by > 0 && lag > 0 {
+			time.AfterFunc(lag, func() { move(t, b, by) })
+		} else {
 			move(t, b, by)
 		}
-		if r := recordInRealTime(t, h, "longest/term", false, 2); r.failed != (maxRowAge > 0) || r.skipped {
-			t.Errorf("the store %q failed: %v\n%s", name, r.failed, r)
+		lag = h.Late * 9 / 10
+	}
+	return h
+}
+
+func TestLongTermsAreCheckedOnAStoreThatNoticesItsClockLate(t *testing.T) {
+	const ms = time.Millisecond
+	for name, maxRowAge := range map[string]time.Duration{"sound": 0, "ends long terms early": 23 * time.Hour} {
+		for _, c := range []struct{ late, firstLag time.Duration }{{2000 * ms, 1800 * ms}, {2000 * ms, 0}, {300 * ms, 270 * ms}} {
+			h := simHarness(simDefect{maxRowAge: maxRowAge})
+			h.Late = c.late
+			if r := recordInRealTime(t, withClockLag(h, c.firstLag), "longest/term", false, 2); r.failed != (maxRowAge > 0) || r.skipped {
+				t.Errorf("with a Late of %v and a first lag of %v, the store %q failed: %v\n%s", c.late, c.firstLag, name, r.failed, r)
+			}
 		}
 	}
 }
@@ -588,14 +598,7 @@ func TestRunFindsOutOnceThatAStoreNoticesItsClockLate(t *testing.T) {
 	h := suite.WithStalls(simHarness(simDefect{}), func() time.Duration { return 0 })
 	h.Around, h.Late = nil, 5*time.Second
 	recordRun(t, func(t testing.TB) { h, _ = suite.Forecast(t, h) })
-	move := h.Faults.MoveClock
-	h.Faults.MoveClock = func(t testing.TB, b backend.Backend, by time.Duration) {
-		if by > 0 {
-			time.AfterFunc(h.Late*9/10, func() { move(t, b, by) })
-			return
-		}
-		move(t, b, by)
-	}
+	h = withClockLag(h, h.Late*9/10)
 	timeOfCase(t, h, "longest/idle")
 	if took := timeOfCase(t, h, "longest/hold"); took > h.Late*3/2 {
 		t.Errorf("the second case took %v", took)

@@ -1,6 +1,7 @@
 package suite
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/distmutex/distmutex/conformance/internal/report"
@@ -18,10 +19,10 @@ func fastClock(t *trial) caseClock {
 	if t.virtual {
 		return localClock{t}
 	}
-	c := &movedClock{t: t}
+	c := &movedClock{t: t, lag: *t.h.clockLag}
 	t.atEnd = append(t.atEnd, c.restore)
-	if c.lag = *t.h.clockLag; c.lag == 0 {
-		c.requireExpiry()
+	for try := 0; try < 2 && c.lag == 0; try++ { // a sweep may come just in time for one try
+		c.requireExpiry(fmt.Sprint(":clock", try))
 		*t.h.clockLag = c.lag
 	}
 	return c
@@ -70,19 +71,19 @@ func (c *movedClock) restore() {
 
 // requireExpiry ends the case unless advancing the clock expires a lease. No lease expires if the
 // store uses a monotonic clock, or is a quorum of which only a minority's clocks move.
-func (c *movedClock) requireExpiry() {
+func (c *movedClock) requireExpiry(keySuffix string) {
 	t := c.t
 	t.faults.awaitRecovery()
-	held := t.mustAcquire(t.b, t.newLeaseOf(t.key+":clock", longTTL))
+	held := t.mustAcquire(t.b, t.newLeaseOf(t.key+keySuffix, longTTL))
 	defer t.faults.awaitRecovery()
 	defer c.restore()
 	c.advanceTo(c.now().Add(time.Hour + t.allowedLate)) // the lateness may grow with the term
-	isFree := func() bool { return peerCanAcquire(t, ":clock") }
-	if !stall.Eventually(10*briefWait, isFree) {
-		c.lag = t.h.expectedLate()
+	isFree := func() bool { return peerCanAcquire(t, keySuffix) }
+	if !isFree() {
+		c.lag = t.h.expectedLate() + briefWait
 	}
 	switch {
-	case !stall.Eventually(c.lag, isFree):
+	case !stall.Eventually(c.lag+10*briefWait, isFree):
 		t.end(report.Finding{Result: report.NotApplicable, Why: "the clock that Faults.MoveClock moves ends no term, so days can't pass"})
 	case !time.Now().Before(held.Until()):
 		t.notChecked("a term ended by itself before the store had noticed Faults.MoveClock")
