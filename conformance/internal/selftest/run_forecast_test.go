@@ -86,6 +86,26 @@ func TestForecastAccountsForLateExpiry(t *testing.T) {
 	}
 }
 
+func TestKeyThatBlocksLongerKeysIsNotTakenForLateness(t *testing.T) {
+	h := faultyHarness(func(f *faultyBackend) {
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			parent := want.Key[:max(strings.LastIndex(want.Key, ":"), 0)]
+			if seen, _ := f.Backend.Inspect(ctx, parent); seen.Held {
+				return backend.Lease{}, backend.ErrHeld
+			}
+			return f.Backend.Acquire(ctx, want)
+		}
+	})
+	var got, want time.Duration
+	recordRun(t, func(t testing.TB) {
+		_, got = suite.Forecast(t, h)
+		_, want = suite.Forecast(t, faultyHarness(nil))
+	})
+	if got != want {
+		t.Errorf("announced %v, want %v, as for any store that ends terms on time", got, want)
+	}
+}
+
 func TestLateStoresTakeNoLongerThanAnnounced(t *testing.T) {
 	for _, late := range []time.Duration{2 * time.Second, 5 * time.Second, time.Minute} {
 		// The sweeps are out of step with both searches, so the calls stay too few.

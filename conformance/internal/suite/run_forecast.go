@@ -52,7 +52,9 @@ func lackedFeatures(t *trial) (lacks needs) {
 			lacks |= n
 		}
 	}
-	if got, _ := t.tryAcquire(t.b, t.readers.newAttempt(longTTL)); !got.Shared {
+	reader := t.readers.newAttempt(longTTL)
+	reader.Key += ":read" // a faulty store may let t.key block longer keys, which would look like lateness
+	if got, _ := t.tryAcquire(t.b, reader); !got.Shared {
 		lacks |= needReaders
 	}
 	return lacks
