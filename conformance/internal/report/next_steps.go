@@ -15,7 +15,8 @@ const (
 	addServerFaults  nextStep = "Write these faults, or list them in Faults.NotApplicable:"
 )
 
-const findWhatWouldPass = "To look for what would pass, let each request to a simulated or in-process store take a random time of about a millisecond. " +
+const findWhatWouldPass = "To look for what would pass, let each request to a simulated or in-process store take a random time of about a millisecond, " +
+	"and fail if its context ends meanwhile. " +
 	"Test a server on an idle machine, without -short, and with the -timeout that the suite asks for. " +
 	"If the store frees keys only in sweeps, let it sweep once a second, and set Harness.Late to 1s."
 
