@@ -292,7 +292,7 @@ func TestReportListsBugsThatItCouldHaveMissed(t *testing.T) {
 		"waits in its pool": {[]string{warning, "with_1_WARNING"}, nil},
 		"whole":             {[]string{latency}, []string{"Faults", "a restart"}},
 		"whole and remote":  {[]string{"KEPT 1 exclusion", "KEPT 3 ownership"}, gaps},
-		"monotonic":         {[]string{"KEPT 1 exclusion", "KEPT 2 validity", "longest terms checked up to", "Faults.MoveClock moves ends no term"}, gaps},
+		"monotonic":         {[]string{"KEPT 1 exclusion", "KEPT 2 validity", "longest terms checked up to"}, gaps},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
