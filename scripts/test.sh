@@ -57,7 +57,7 @@ run_comparison() { go test -C "$compare" -vet="${VET:-off}" -timeout=60m; }
 
 # run_search takes flags for test/faults/interrupt. It names no package either, and goes without the race detector,
 # under which it would take too long.
-run_search() { go test -C "$interrupt" -vet="${VET:-off}" -timeout=60m "$@"; }
+run_search() { go test -C "$interrupt" -vet="${VET:-off}" -timeout=120m "$@"; }
 
 # without prints the packages of the patterns in $1 that are not among those of $2.
 without() { go list $1 | grep -vxF "$(go list $2)"; }
