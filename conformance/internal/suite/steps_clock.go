@@ -21,7 +21,11 @@ func fastClock(t *trial) caseClock {
 	}
 	c := &movedClock{t: t, lag: *t.h.clockLag}
 	t.atEnd = append(t.atEnd, c.restore)
-	for try := 0; try < 2 && c.lag == 0; try++ { // a sweep may come just in time for one try
+	tries := 2 // a sweep may come just in time for one try
+	if t.needs&runWithinAllowance != 0 {
+		tries = 1 // time is short, and longest/term has tried before
+	}
+	for try := 0; try < tries && c.lag == 0; try++ {
 		c.requireExpiry(fmt.Sprint(":clock", try))
 		*t.h.clockLag = c.lag
 	}
