@@ -140,6 +140,7 @@ case $level in
     ;;
   long-progress)
     fetch_all
+    at_a_time=1 # the loads in virtual time would take the cores that the real servers need
     run_long $progress
     ;;
   long-compare)
