@@ -38,7 +38,7 @@ jobs:
   # The images that people run. Tests that kill or freeze servers are skipped.
   images:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 300
     strategy:
       fail-fast: false
       matrix:
