@@ -5,7 +5,9 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -239,6 +241,69 @@ func TestOwnerIsRefusedWhileItsCleanUpMayArrive(t *testing.T) {
 		down.Store(nil)
 		eventually(t, "the clean-up is sent again", func() bool { return len(lockKeys(t, direct)) == 0 && b.OwnerStates() == 0 })
 	})
+}
+
+// The clean-up release of a refused attempt can't be sent. The owner stays refused for as long as
+// the backend tries again, also after the rest of the owner's state has expired.
+func TestOwnerIsRefusedWhileItsCleanUpIsUnsent(t *testing.T) {
+	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
+		client := defaultClient(t, p.Addr)
+		releases := &unsentScriptsHook{withArg: redis.WakeChannel("k")}
+		client.AddHook(releases)
+		b := newBackend(t, client)
+		warmUp(t, b)
+		direct.Set(t.Context(), "k", "another", time.Minute)
+		want := newLease("k", 20*time.Second)
+		releases.on.Store(true)
+		p.LoseReply(1, "eval")
+		if _, err := b.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
+			t.Fatalf("got %v, want ErrHeld", err)
+		}
+		direct.Del(t.Context(), "k")
+		for _, when := range []string{"at once", "without the owner's state"} {
+			if _, err := b.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
+				t.Fatalf("%s: got %v, want ErrHeld, since the clean-up is still to come", when, err)
+			}
+			b.ForgetOwners()
+		}
+		releases.on.Store(false)
+		eventually(t, "the clean-up is sent", func() bool { return direct.Exists(t.Context(), redis.TombsKey("k")).Val() == 1 })
+	})
+}
+
+// unsentScriptsHook fails the scripts that have a certain argument, as a failed dial does.
+type unsentScriptsHook struct {
+	withArg string
+	on      atomic.Bool
+}
+
+func (h *unsentScriptsHook) fails(cmd goredis.Cmder) bool {
+	if !h.on.Load() || !slices.Contains(cmd.Args(), any(h.withArg)) {
+		return false
+	}
+	cmd.SetErr(&net.OpError{Op: "dial", Err: syscall.ECONNREFUSED})
+	return true
+}
+
+func (*unsentScriptsHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+
+func (h *unsentScriptsHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+	return func(ctx context.Context, cmd goredis.Cmder) error {
+		if h.fails(cmd) {
+			return cmd.Err()
+		}
+		return next(ctx, cmd)
+	}
+}
+
+func (h *unsentScriptsHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error {
+		rest := slices.DeleteFunc(slices.Clone(cmds), h.fails)
+		if len(rest) == 0 {
+			return cmds[0].Err()
+		}
+		return next(ctx, rest)
+	}
 }
 
 // If a caller never releases, the backend keeps the owner's state in memory for at most MaxTTL.

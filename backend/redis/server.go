@@ -41,7 +41,7 @@ type server struct {
 
 func newServer(c *client.Client, o Options) *server {
 	s := &server{Client: c, maxTTL: o.MaxTTL, keepCounter: o.keepCounter(), turnLife: turnLife, unsharded: o.Unsharded, gapsForWriters: o.Gaps, hasScripts: !o.Plain}
-	s.owners = ownerTracker{client: c, maxTTL: o.MaxTTL, states: make(map[ownerID]*ownerState)}
+	s.owners = ownerTracker{client: c, maxTTL: o.MaxTTL, states: make(map[ownerID]*ownerState), undos: make(map[ownerID]int)}
 	s.clockReachArg = s.clockReach().Microseconds()
 	s.contended.life = contentionLife
 	s.subscribers.client = c

@@ -17,6 +17,9 @@ type ownerTracker struct {
 
 	mu     sync.Mutex
 	states map[ownerID]*ownerState
+
+	// undos counts each owner's running releaseInBackground calls, which can outlast its state.
+	undos map[ownerID]int
 }
 
 type ownerID struct{ key, owner string }
@@ -41,7 +44,7 @@ type ownerState struct {
 func (o *ownerTracker) lateGrantWindow(l backend.Lease) time.Duration { return l.TTL + o.maxTTL }
 
 // do waits until all earlier requests of l's owner have ended, and then runs call. It skips call if
-// ctx has ended, or if the owner has sent a release that got no reply.
+// ctx has ended, or if a release of the owner may still reach the server.
 func (o *ownerTracker) do(ctx context.Context, l backend.Lease, call func() (reply, error)) (reply, error) {
 	if ctx.Err() != nil {
 		return reply{}, ctx.Err()
@@ -59,12 +62,33 @@ func (o *ownerTracker) do(ctx context.Context, l backend.Lease, call func() (rep
 	if err := client.WaitFor(ctx, state.abandonedDone); err != nil {
 		return reply{}, err
 	}
-	if o.state(l).strayRelease {
+	if o.releaseMayArrive(l) {
 		return reply{outcome: ownerReleased}, nil
 	}
 	r, err := call()
 	o.noteAbandoned(l, err)
 	return r, err
+}
+
+// releaseMayArrive reports whether a release of the owner got no reply, or has yet to be sent.
+// Either would free a new grant to that owner.
+func (o *ownerTracker) releaseMayArrive(l backend.Lease) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	id := ownerIDOf(l)
+	s := o.states[id]
+	return o.undos[id] > 0 || s != nil && s.strayRelease
+}
+
+// addUndos adds delta to the number of the owner's releases that run in the background.
+func (o *ownerTracker) addUndos(l backend.Lease, delta int) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	id := ownerIDOf(l)
+	o.undos[id] += delta
+	if o.undos[id] == 0 {
+		delete(o.undos, id)
+	}
 }
 
 // noteAbandoned checks err for a request that the owner's last call left in flight. If there is

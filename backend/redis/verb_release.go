@@ -148,7 +148,8 @@ func (s scripted) releaseByScript(ctx context.Context, held backend.Lease, value
 
 // releaseInBackground releases a lease that no caller will release. While the server is unavailable
 // it keeps trying, even past the end of the term: a frozen server that wakes up grants an old
-// request for a whole new term. It gives up at Close, or after failedReleaseLife.
+// request for a whole new term. It gives up at Close, or after failedReleaseLife. Until it has
+// ended, the owner is refused.
 func (b *Backend) releaseInBackground(l backend.Lease) {
 	if b.server.Begin() != nil {
 		return
@@ -157,8 +158,10 @@ func (b *Backend) releaseInBackground(l backend.Lease) {
 	done := make(chan struct{})
 	last := owners.state(l).abandonedDone
 	owners.update(l, func(s *ownerState) { s.abandonedDone = done })
+	owners.addUndos(l, 1)
 	go func() {
 		defer b.server.Done()
+		defer owners.addUndos(l, -1)
 		_, err := b.waitThenRelease(context.Background(), l, last)
 		close(done) // the owner's later calls don't wait for the retries
 		giveUp := time.Now().Add(failedReleaseLife)
