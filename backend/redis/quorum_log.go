@@ -2,6 +2,7 @@ package redis
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -129,5 +130,19 @@ func (l *nodeLog) close() {
 		if n.minuteTimer != nil {
 			n.minuteTimer.Stop()
 		}
+	}
+}
+
+// warnIfFull logs, at most once a minute, that a node of a quorum is out of memory or disk. Nothing
+// else shows that: the other nodes grant the locks, and the node answers too many other requests to
+// be set aside.
+func (b *Backend) warnIfFull(ctx context.Context, err error) {
+	if !b.inQuorum || !errors.Is(err, backend.ErrFull) {
+		return
+	}
+	last := b.warnedFullAt.Load()
+	isDue := last == nil || time.Since(*last) >= time.Minute
+	if isDue && b.warnedFullAt.CompareAndSwap(last, new(time.Now())) {
+		b.log.WarnContext(ctx, "distmutex: a lock server is full, and grants no locks", "server", b.Name(), "error", err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -253,6 +254,34 @@ func TestSilentServerIsLoggedWithoutAnError(t *testing.T) {
 		close(speak)
 		if got := log.String(); !strings.Contains(got, "does not answer") || strings.Contains(got, "<nil>") {
 			t.Errorf("the log has %s", got)
+		}
+	})
+}
+
+func TestFullNodeIsLoggedOnce(t *testing.T) {
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
+		for _, c := range []struct{ inBatch, unsharded bool }{{}, {inBatch: true}, {inBatch: true, unsharded: true}} {
+			var log logBuffer
+			q := newUndeclaredQuorum(t, redistest.Addrs(s), &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil)), Unsharded: c.unsharded})
+			mustDeclareNew(t, q)
+			newKey := func() backend.Lease { return newLease(fmt.Sprint(rand.Uint64()), 20*time.Second) }
+			if !awaitLockOnAll(mustAcquire(t, q, newKey()), s) {
+				t.Fatal("a node lacks the first lock")
+			}
+			s[0].Look().ConfigSet(t.Context(), "maxmemory", "1")
+			for range 5 {
+				if !c.inBatch {
+					mustAcquire(t, q, newKey())
+				} else if _, err := q.AcquireBatch(t.Context(), []backend.Lease{newKey(), newKey()}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			mustClose(t, q)
+			s[0].Look().ConfigSet(t.Context(), "maxmemory", "0")
+			warning := regexp.MustCompile("a lock server is full.*" + s[0].Addr + ".*OOM")
+			if n := len(warning.FindAllString(log.String(), -1)); n != 1 {
+				t.Errorf("%+v: got %d warnings, want 1: %s", c, n, log.String())
+			}
 		}
 	})
 }

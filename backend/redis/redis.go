@@ -163,7 +163,7 @@ type Options struct {
 	Unsharded bool
 
 	// Logger gets the few problems that no call returns: a server that may evict
-	// locks, a subscription that fails, a node of a quorum that is set aside or in use
+	// locks, a subscription that fails, a node of a quorum that is full, set aside or in use
 	// again. Nil means slog.Default().
 	//
 	// With a program's own client, sentinels or a cluster, go-redis itself writes lines to stderr
@@ -231,6 +231,8 @@ type Backend struct {
 
 	// fitnessChecked is set when the Backend begins to check whether the server may lose locks.
 	fitnessChecked atomic.Bool
+
+	warnedFullAt atomic.Pointer[time.Time] // when warnIfFull last logged; nil before that
 
 	warnedNoExpiry atomic.Bool // a key without an expiry has been logged
 	closing        atomic.Bool

@@ -43,6 +43,7 @@ func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *
 			failed.Err = classifyError(explained)
 		}
 		failed.Unsent = value.unsent(err)
+		b.warnIfFull(ctx, failed.Err)
 		return backend.Lease{}, b.explainQuarantine(failed)
 	case r.quarantineErr != nil:
 		return backend.Lease{}, b.wrapError(ctx, "acquire", want.Key, r.quarantineErr)
