@@ -31,8 +31,9 @@ type health struct {
 	// maxSilence is the silence after which even a distant node is set aside.
 	maxSilence time.Duration
 
-	onNode  func(backend.NodeState)
-	isGuard bool
+	onNode       func(backend.NodeState)
+	isGuard      bool
+	isIdentifier bool
 
 	mu           sync.Mutex
 	inFlight     int
@@ -78,6 +79,11 @@ func (h *health) isSetAsideLocked(now time.Time) bool {
 // since a request may first have to open a connection and load a script.
 func (h *health) silenceLeftLocked(now time.Time) time.Duration {
 	limit := min(max(h.minSilence, 4*h.latency), h.maxSilence)
+	if h.isIdentifier && h.answeredAt.IsZero() {
+		// The first votes begin while checkServers still asks this node. They may need it, so don't
+		// take it for silent before its distance is known.
+		limit = h.maxSilence
+	}
 	if h.silentSince.IsZero() {
 		return limit
 	}

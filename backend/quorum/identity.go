@@ -119,7 +119,8 @@ func (b *ballot) dropSelfCausedRefusals() {
 }
 
 // checkServers refuses a quorum in which two nodes reach one server, before anything else is sent.
-// The first call waits for all nodes. A node that does not answer then is verified later.
+// The first call waits for a majority, and briefly for the rest. A node that has not answered by
+// then is verified before it votes.
 func (q *Backend) checkServers(ctx context.Context) error {
 	if q.serversChecked.Load() {
 		return nil
@@ -138,14 +139,15 @@ func (q *Backend) checkServers(ctx context.Context) error {
 }
 
 func (q *Backend) verifyAll(ctx context.Context) error {
-	var all sync.WaitGroup
+	s := newSurvey[struct{}](q, "check", "")
 	for _, n := range q.nodes {
-		all.Go(func() {
-			// A node that does not answer now is verified later.
-			_ = n.forceAdmit("check", "").verifyIdentity(ctx)
+		q.spawn(func() {
+			err := n.forceAdmit("check", "").verifyIdentity(ctx)
+			s.cast(n.index, struct{}{}, err)
 		})
 	}
-	all.Wait()
+	_ = s.collect(ctx, s.agreed) // ctx never ends
+	s.collectFor(ctx, q.silenceLimit(), waitForAllVotes)
 	for _, n := range q.nodes {
 		if err := q.checkDuplicate(n); err != nil {
 			return err

@@ -132,3 +132,46 @@ func TestOnNodeReportsIdentityFailure(t *testing.T) {
 		}
 	})
 }
+
+// slowlyIdentified is a remoteNode that takes a round trip to name its server.
+type slowlyIdentified struct{ *remoteNode }
+
+func (r slowlyIdentified) Identity(ctx context.Context) (string, error) {
+	return callRemote(ctx, r.remoteNode, func(context.Context, *memory.Backend) (string, error) { return r.id, nil })
+}
+
+func TestFirstLockBesideASickNode(t *testing.T) {
+	const grace, slow = time.Second / 8, 400 * ms
+	for name, c := range map[string]struct {
+		prepare  func(nodes []*remoteNode)
+		wantTook time.Duration
+	}{
+		"it does not wait for a frozen node": {func(nodes []*remoteNode) { nodes[0].freeze() }, grace + 2*ms},
+		"it uses a slow node against an orphan": {func(nodes []*remoteNode) {
+			nodes[0].setDelay(slow)
+			_, _ = nodes[1].store.Acquire(context.Background(), leaseFor("orphan"))
+		}, grace + ms + 2*slow},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				nodes := newRemoteNodes(3)
+				var members []backend.Backend
+				for _, n := range nodes {
+					n.setDelay(ms)
+					members = append(members, slowlyIdentified{n})
+				}
+				c.prepare(nodes)
+				q, err := quorum.New(members, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer q.Close(t.Context())
+				begun := time.Now()
+				mustAcquire(t, q, "first")
+				if took := time.Since(begun); took > c.wantTook {
+					t.Errorf("the first lock took %v, want at most %v", took, c.wantTook)
+				}
+			})
+		})
+	}
+}

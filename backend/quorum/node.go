@@ -60,11 +60,12 @@ func newNode(q *Backend, index int, b backend.Backend) *node {
 	n.waiter = n.stack.Waiter()
 
 	n.health = health{
-		name:       n.name,
-		minSilence: q.silenceLimit(),
-		maxSilence: q.opts.NodeTimeout,
-		onNode:     q.opts.OnNode,
-		isGuard:    n.guard != nil,
+		name:         n.name,
+		minSilence:   q.silenceLimit(),
+		maxSilence:   q.opts.NodeTimeout,
+		onNode:       q.opts.OnNode,
+		isGuard:      n.guard != nil,
+		isIdentifier: n.server.identifier != nil,
 	}
 	return n
 }

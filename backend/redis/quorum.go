@@ -30,7 +30,9 @@ type Quorum struct {
 //
 // It returns a *backend.InvalidError if there is no client, a client is nil, two clients have the
 // same address, or Plain is set without Unguarded. If two addresses lead to the same server, the
-// first Acquire fails before it writes anything.
+// first Acquire fails before it writes anything, provided that both answer within an eighth of
+// NodeTimeout after a majority has. Otherwise one of the two counts as a node that is down, so the
+// server never has two votes.
 func NewQuorum(clients []goredis.UniversalClient, o *Options) (*Quorum, error) {
 	senders := make([]*client.Client, len(clients))
 	for i, c := range clients {
