@@ -9,6 +9,9 @@ import "sync"
 // All nodes see attempts and releases in nearly the same order, so contending clients seldom split
 // the vote. A holder's requests do not wait for those of other owners: there may be many on a slow
 // node, and a renewal would come too late.
+//
+// Some releases are sent before their turn, since they come faster than a distant node can answer
+// them one at a time. Later requests still wait for them, and for all requests ahead of them.
 type requestOrder struct {
 	nodes   int
 	mu      sync.Mutex
@@ -82,6 +85,8 @@ type queuedRequest struct {
 	node     int
 	ahead    [3]chan struct{} // closed when the earlier requests are done; nil where there is none
 	finished chan struct{}    // closed when this request is done
+
+	awaited []chan struct{} // the part of ahead that has to be done before this request is sent
 }
 
 // enqueueRequest puts a request behind all earlier requests to the node. If isHolder is set, the
@@ -100,6 +105,7 @@ func (c *call) enqueueRequest(node int, isHolder bool) *queuedRequest {
 		r.ahead = [3]chan struct{}{*own, all.other, all.holder}
 		all.other = r.finished
 	}
+	r.awaited = r.ahead[:]
 	*own = r.finished
 	c.ref()
 	return r
@@ -108,17 +114,28 @@ func (c *call) enqueueRequest(node int, isHolder bool) *queuedRequest {
 // wasFirstInQueue reports whether no earlier request was running when this one was queued.
 func (r *queuedRequest) wasFirstInQueue() bool { return r.ahead == [3]chan struct{}{} }
 
-// wait returns when the earlier requests are done. The node's time-out limits each of them.
-func (r *queuedRequest) wait() {
-	for _, before := range r.ahead {
+// overtakeOtherOwners lets the request be sent as soon as its owner's earlier requests are done.
+func (r *queuedRequest) overtakeOtherOwners() { r.awaited = r.ahead[:1] }
+
+// overtakeAll lets the request be sent at once. None of its owner's earlier requests may be in
+// flight, or be sent later.
+func (r *queuedRequest) overtakeAll() { r.awaited = nil }
+
+// wait returns when the request may be sent.
+func (r *queuedRequest) wait() { awaitDone(r.awaited) }
+
+// awaitDone returns when the requests are done. The node's time-out limits each of them.
+func awaitDone(requests []chan struct{}) {
+	for _, before := range requests {
 		if before != nil {
 			<-before
 		}
 	}
 }
 
-// done lets the requests behind this one go ahead.
+// done lets the requests behind this one go ahead, once those that it has overtaken are done too.
 func (r *queuedRequest) done() {
+	awaitDone(r.ahead[len(r.awaited):])
 	close(r.finished)
 	c := r.call
 	c.order.mu.Lock()

@@ -21,6 +21,9 @@ type ownerState struct {
 	released bool   // Release was called, so nothing else is sent
 	ticket   string // the ticket of the queue entry that Wait made
 
+	releases    int  // how many times the owner was released
+	transferred bool // Transfer was called with this owner as the new holder
+
 	askedAt time.Time     // when the lease was first requested; zero if it never was
 	granted bool          // the caller was told of a grant
 	token   backend.Token // the token that the caller was granted
@@ -58,6 +61,7 @@ type ownerState struct {
 // node may have granted the lease in an earlier call that these fields don't cover.
 type ownerOnNode struct {
 	requests   int  // how many requests, other than releases, may have reached the node
+	waits      int  // how many of those requests were Waits
 	unanswered int  // the number of requests sent since the node's last answer
 	holds      bool // the node's last answer was that the owner has the lease
 
@@ -235,6 +239,7 @@ func (c *call) noteTransfer(to backend.Lease) backend.Token {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
+	s.transferred = true
 	s.askedAt = cmp.Or(s.askedAt, to.Start)
 	s.keepUntil(to.Start.Add(to.TTL))
 	if s.granted && time.Now().Before(s.leaseEnds) {
@@ -447,13 +452,34 @@ func (c *call) undoSend(node int) {
 	n.unanswered = max(n.unanswered-1, 0) // noteAnswer may have reset the count
 }
 
-// noteRequestSent counts a Wait or Transfer request to the node. Unlike trySend, it does not check
-// whether the owner was released. The request may queue the owner or grant it the lease, so a
-// Release has to go to that node too.
+// noteRequestSent counts a Transfer request to the node. Unlike trySend, it does not check whether
+// the owner was released.
 func (c *call) noteRequestSent(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.nodes[node].countRequest()
+}
+
+// noteWaitSent counts a Wait request to the node. The request may queue the owner or grant it the
+// lease, so a Release has to go to that node too.
+func (c *call) noteWaitSent(node int) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	n := &c.owner.nodes[node]
+	n.countRequest()
+	n.waits++
+}
+
+// releaseEndsOnlyWaits reports whether the node needs the release that noteRelease has just
+// recorded, but gets no other request of the owner apart from Waits, which have returned.
+func (c *call) releaseEndsOnlyWaits(node int) bool {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	s := c.owner
+	n := &s.nodes[node]
+	// A release drops the owner's queued requests, except for transfers and other releases.
+	dropsAllQueued := s.releases == 1 && !s.transferred
+	return dropsAllQueued && n.requests == n.waits && !s.isUntouched(node)
 }
 
 // noteAnswer records that the node has answered. Earlier requests have then taken effect, or never
@@ -485,6 +511,7 @@ func (c *call) noteRelease(l backend.Lease) (untouched []int) {
 	defer c.order.mu.Unlock()
 	s := c.owner
 	s.released = true
+	s.releases++
 	s.cancelRepairs()
 	s.askedAt = cmp.Or(s.askedAt, l.Start)
 	for i := range s.nodes {

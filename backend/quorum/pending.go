@@ -194,6 +194,7 @@ func (p *pendingReleases) send() {
 		var failed atomic.Bool
 		for _, r := range batch {
 			request := r.call.enqueueRequest(p.node.index, false)
+			request.overtakeOtherOwners()
 			all.Go(func() {
 				defer request.done()
 				request.wait()

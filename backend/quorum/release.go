@@ -102,7 +102,12 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			v.cast(i, releaseResult{}, nr.handleMissedRelease(ctx, l, c, err))
 			continue
 		}
-		q.sendInOrder(c.enqueueRequest(i, false), func() {
+		request := c.enqueueRequest(i, false)
+		if c.releaseEndsOnlyWaits(i) {
+			// Each turn on a busy key leaves a distant node such a release.
+			request.overtakeAll()
+		}
+		q.sendInOrder(request, func() {
 			var err error
 			var found releaseResult
 			switch before := c.ownerStateOn(i); {

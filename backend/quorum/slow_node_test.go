@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
@@ -275,4 +276,62 @@ func TestReleaseWaitsForNodesThatHoldTheKey(t *testing.T) {
 			time.Sleep(ms)
 		}
 	})
+}
+
+// grantingWaiter is a node whose Wait grants a free key at once, whatever the node's delay is.
+type grantingWaiter struct{ *remoteNode }
+
+func (w grantingWaiter) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	got, err := w.store.Acquire(ctx, want)
+	if err != nil {
+		return backend.Lease{}, nil
+	}
+	return got, nil
+}
+
+// Each turn of a waiter leaves the slow node a release. A vote that needs that node has to come
+// after those releases, but must not wait for them one by one.
+func TestReleasesDoNotPileUpForASlowNode(t *testing.T) {
+	const slow = 100 * ms
+	for name, isResent := range map[string]bool{"sent once": false, "sent again": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				nodes := newRemoteNodes(3)
+				var members []backend.Backend
+				for i, delay := range []time.Duration{ms, ms, slow} {
+					nodes[i].setDelay(delay)
+					members = append(members, grantingWaiter{nodes[i]})
+				}
+				q, err := quorum.New(members, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer q.Close(t.Context())
+				nodes[2].setDown(isResent)
+				for turn := range 200 {
+					want := leaseFor(fmt.Sprint(turn))
+					hint, err := q.Wait(t.Context(), want)
+					if err != nil {
+						t.Fatal(err)
+					}
+					want.Ticket = hint.Ticket
+					held, err := q.Acquire(t.Context(), want)
+					if err = errors.Join(err, q.Release(t.Context(), held)); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if isResent {
+					nodes[2].setDown(false)
+					time.Sleep(20 * slow)
+				}
+
+				nodes[0].setDown(true)
+				begun := time.Now()
+				mustAcquire(t, q, "last")
+				if took := time.Since(begun); took > 4*slow {
+					t.Errorf("the vote took %v, want a few round trips of %v", took, slow)
+				}
+			})
+		})
+	}
 }
