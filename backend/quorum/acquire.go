@@ -17,6 +17,7 @@ import (
 //	  advance        runs after each vote, until a majority has one token or can't (verdict.go)
 //	    raiseTokens  asks again where a node granted less than the largest token, with that token
 //	                 as the floor (not for a shared lease, which needs only a majority)
+//	    breakTie     asks the refusing nodes again if the quick nodes are split (tie.go)
 //	  end            returns the grant, or releases what was granted and says why (leftover.go)
 //	repair           soon after a grant, gives the lease to the nodes that lack it (repair.go)
 //
@@ -73,12 +74,14 @@ func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *
 	}
 	// Decide whether this can be the owner's first call. An expired lease, a ticket and a nonzero
 	// token are all signs of an earlier call.
-	isNew := !want.Ended(time.Now()) && !waited && want.Token == 0
+	now := time.Now()
+	isNew := !want.Ended(now) && !waited && want.Token == 0
 	before, again := c.noteAcquire(want, isNew)
 
 	b := &ballot{q: q, ctx: ctx, call: c, want: want, ticket: ticket, votes: newVotes[backend.Lease](q, "acquire", want.Key)}
 	b.tally = &b.votes.tally
 	b.proposed = backend.Token(want.Start.UnixMicro())
+	b.tie.askedAt = now
 	if inBatch != nil {
 		// Let every vote wake the one goroutine that collects the votes for the whole batch.
 		b.votes.wakeUp = inBatch.wakeUp

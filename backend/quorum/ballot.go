@@ -25,6 +25,8 @@ type ballot struct {
 	// held is the granted lease. It is set before the round is closed as successful.
 	held backend.Lease
 
+	tie tieBreak
+
 	anyNodeMissed atomic.Bool // a node has failed or refused; any goroutine may set it
 	acquireTally
 }
@@ -51,9 +53,14 @@ func (b *ballot) advance() bool {
 	if b.count(isFailed) > 0 {
 		b.dropSelfCausedRefusals()
 		now := time.Now()
-		b.aside = b.q.nodesWhere(func(n *node) bool {
-			return b.replies[n.index].has(isReplyPending) && n.health.stateAt(now).aside
-		})
+		// A tied vote goes on counting on a node that stalls, since only that node can outvote an
+		// orphan.
+		if !b.tie.hasBegun() {
+			b.aside = b.q.nodesWhere(func(n *node) bool {
+				return b.replies[n.index].has(isReplyPending) && n.health.stateAt(now).aside
+			})
+		}
+		b.breakTie(now)
 	}
 	return b.verdict() != undecided
 }

@@ -80,7 +80,9 @@ type batch struct {
 func (s *batch) collect(ctx context.Context, results []backend.Result) {
 	ended := s.await(ctx, func() bool {
 		for i, b := range s.ballots {
-			if b == nil || !b.votes.hasUnread() {
+			// A tied ballot also acts when its pause is over, without a new vote.
+			mayAdvance := b != nil && (b.votes.hasUnread() || b.tie.hasBegun())
+			if !mayAdvance {
 				continue
 			}
 			if b.votes.drain(b.advance) {

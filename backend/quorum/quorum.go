@@ -6,8 +6,8 @@
 // once, and a call returns as soon as a majority has agreed, or no longer can. The remaining
 // requests finish in the background, and reach each node in order.
 //
-// Only calls that begin, end or look for a park wait briefly for the remaining nodes: see
-// [Backend.Park] and [Backend.Inspect].
+// Only the first Acquire, and calls that begin, end or look for a park, wait briefly for the
+// remaining nodes: see [Backend.Park] and [Backend.Inspect].
 package quorum
 
 // To read the code, begin with the outline in acquire.go. All verbs copy their arguments, since
@@ -20,6 +20,7 @@ package quorum
 //	floor        the least token that an Acquire asks for (backend.Lease.Token)
 //	repair       giving a lease that a majority holds to a node that lacks it (repair.go)
 //	park         a lease that stays locked without renewals (backend.Parker)
+//	orphan       a lease that a node still has although its owner has left
 //	leftover     a park that only a minority of the nodes has (leftover.go)
 
 import (
@@ -81,6 +82,8 @@ type Backend struct {
 	createdAt time.Time
 	opts      Options
 
+	breaksTies bool // every node may be asked again after a refusal: see passiveNode
+
 	order    requestOrder
 	repairs  repairScheduler
 	inFlight inflight.Counter          // calls other than Wait, and requests to nodes
@@ -133,6 +136,7 @@ func New(nodes []backend.Backend, o *Options) (*Backend, error) {
 		q.nodes = append(q.nodes, newNode(q, i, b))
 	}
 	q.maxTTL = q.majorityMaxTTL()
+	q.breaksTies = len(q.nodesWhere((*node).isPassive)) == len(nodes)
 	return q, nil
 }
 

@@ -132,7 +132,7 @@ func isRefusalByReaders(r *acquireReply) bool { return r.has(isHeld) && r.value.
 // lease needs only a majority of grants, whose tokens may differ.
 type acquireTally struct {
 	*tally[backend.Lease]
-	aside []int // the nodes that are set aside
+	aside []int // the nodes whose outstanding replies the attempt does not count on
 
 	// grantedBefore is true if this call is a repeat, and an earlier call has already returned the
 	// lease to the caller.
@@ -185,6 +185,23 @@ func (s *acquireTally) verdict() verdict {
 		return refused
 	}
 	return splitVote
+}
+
+// isTied reports whether a majority has answered, but with both grants and refusals, so that the
+// remaining nodes would decide.
+func (s *acquireTally) isTied() bool {
+	isSplit := s.choice == tokenNotChosen && s.count(isOK) > 0 && s.count(isOK|isHeld) >= s.need
+	return isSplit && s.verdict() == undecided
+}
+
+// seesYoungerRival reports whether a node has refused with the token of an attempt that began no
+// earlier than this one. It ignores a token that is ahead of the clock, or each new attempt would
+// give way to the same orphan.
+func (s *acquireTally) seesYoungerRival(now time.Time) bool {
+	newest := backend.Token(now.UnixMicro())
+	return slices.ContainsFunc(s.replies, func(r acquireReply) bool {
+		return r.has(isHeld) && s.proposed <= r.value.Token && r.value.Token <= newest
+	})
 }
 
 // hasMajority reports whether the attempt has succeeded.

@@ -90,6 +90,10 @@ func (b *Backend) Queues() bool {
 	return yes
 }
 
+// LeavesUndoToQuorum is plumbing for package quorum. It reports whether b is a node of NewQuorum or
+// OpenQuorum. Such a node never releases a refused attempt by itself, so its quorum may ask again.
+func (b *Backend) LeavesUndoToQuorum() bool { return b.inQuorum }
+
 // Shares is plumbing for package quorum, and always returns false.
 //
 // Deprecated: nothing calls it.

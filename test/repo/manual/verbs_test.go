@@ -11,7 +11,7 @@ import (
 
 // methodsWithoutExamples lists the methods that need no example: methods of error types, getters,
 // and methods that only the framework calls.
-var methodsWithoutExamples = []string{"Error", "String", "GoString", "LogValue", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "Shares", "Batches", "Quarantined", "Deployment"}
+var methodsWithoutExamples = []string{"Error", "String", "GoString", "LogValue", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "LeavesUndoToQuorum", "Shares", "Batches", "Quarantined", "Deployment"}
 
 // sharedExamples maps an API name to the example that covers it, if that example has a different
 // name. Such names are constructors with several examples, types whose methods only forward a call

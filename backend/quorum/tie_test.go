@@ -1,0 +1,104 @@
+package quorum_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+)
+
+// tieNode is a node that says whether it may be asked again, and offers batches.
+type tieNode struct {
+	backend.Backend
+	isPassive bool
+}
+
+func (n tieNode) LeavesUndoToQuorum() bool   { return n.isPassive }
+func (tieNode) Batches(backend.Backend) bool { return true }
+
+func (n tieNode) AcquireBatch(ctx context.Context, wants []backend.Lease) (results []backend.Result, _ error) {
+	for _, want := range wants {
+		got, err := n.Acquire(ctx, want)
+		results = append(results, backend.Result{Lease: got, Err: err})
+	}
+	return results, nil
+}
+
+func (tieNode) Probe(context.Context, []string) ([]backend.Stamp, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// In each case node 0 grants at once, node 1 has a rival's lease, and node 2 is slow.
+func TestTieOfTheQuickNodes(t *testing.T) {
+	const quick, slow = 2 * ms, 600 * ms
+	for name, c := range map[string]struct {
+		rivalBegins time.Duration // counted from the start of the attempt
+		rivalStays  time.Duration
+		floor       backend.Token
+		nodeUndoes  bool
+		inBatch     bool
+
+		wantErr       error
+		wantsSlowNode bool
+	}{
+		"an older rival leaves":         {rivalBegins: -ms, rivalStays: 10 * ms},
+		"it leaves a batch":             {rivalBegins: -ms, rivalStays: 10 * ms, inBatch: true},
+		"a younger rival leaves":        {rivalBegins: ms, rivalStays: 3 * ms},
+		"a younger rival stays":         {rivalBegins: ms, rivalStays: time.Second, wantErr: backend.ErrSplit},
+		"a rival of the same age stays": {rivalStays: time.Second, wantErr: backend.ErrSplit},
+		"an orphan":                     {rivalBegins: -ms, rivalStays: time.Second, wantsSlowNode: true},
+		"an orphan from a fast clock":   {rivalBegins: time.Second, rivalStays: time.Second, wantsSlowNode: true},
+		"the caller has a token":        {rivalBegins: ms, rivalStays: time.Second, floor: 1, wantsSlowNode: true},
+		"a node may undo its refusal":   {rivalBegins: -ms, rivalStays: 10 * ms, nodeUndoes: true, wantsSlowNode: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				want := leaseFor("caller")
+				want.Token = c.floor
+				servers := newCluster(0, backend.Token(want.Start.Add(c.rivalBegins).UnixMicro()), 0)
+				servers[1].setHolder("rival", c.rivalStays)
+				var nodes []backend.Backend
+				var asked [3]int
+				for i, delay := range []time.Duration{quick, quick, slow} {
+					servers[i].timeBasedTokens = true
+					servers[i].reportsHolderToken = true
+					link := newLink(t, servers[i], func(string, backend.Lease) messageFate {
+						asked[i]++
+						return messageFate{requestDelay: delay}
+					})
+					nodes = append(nodes, tieNode{link, i != 1 || !c.nodeUndoes})
+				}
+				q, err := quorum.New(nodes, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+
+				if c.inBatch {
+					results, _ := q.AcquireBatch(t.Context(), []backend.Lease{want})
+					err = results[0].Err
+				} else {
+					_, err = q.Acquire(t.Context(), want)
+				}
+				if !errors.Is(err, c.wantErr) {
+					t.Errorf("got %v, want %v", err, c.wantErr)
+				}
+				if took := time.Since(want.Start); c.wantsSlowNode && took != slow || !c.wantsSlowNode && took > 10*quick {
+					t.Errorf("the vote took %v; want that it waits for the slow node: %t", took, c.wantsSlowNode)
+				}
+				if err := q.Close(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				if asked[1] > 15 {
+					t.Errorf("the refusing node got %d requests, want growing pauses", asked[1])
+				}
+				if err != nil && servers[0].holder()+servers[2].holder() != "" {
+					t.Errorf("the failed attempt has left %q", servers.owners())
+				}
+			})
+		})
+	}
+}
