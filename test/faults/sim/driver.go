@@ -118,15 +118,23 @@ func (d *driver) acquireResult(o owner, want backend.Lease, sent time.Duration, 
 		return backend.Lease{}, d.wrapError(opAcquire, want, err)
 	}
 	if r.status == statusNo {
-		if d.doubts(o) {
+		refusal := backend.ErrHeld
+		switch {
+		case !d.doubts(o):
+		case d.LeavesUndoToQuorum():
+			refusal = backend.Repeated(refusal)
+		default:
 			d.retireOwner(o)
 			go d.releaseRefusedAttempt(o)
 		}
-		return backend.Lease{Token: r.token, TTL: r.timeLeft, Shared: r.shared}, d.wrapError(opAcquire, want, backend.ErrHeld)
+		return backend.Lease{Token: r.token, TTL: r.timeLeft, Shared: r.shared}, d.wrapError(opAcquire, want, refusal)
 	}
 	want.Token, want.First, want.Shared = r.token, r.first, r.shared
 	return want, nil
 }
+
+// LeavesUndoToQuorum tells package quorum whether it may ask again after a refusal.
+func (d *driver) LeavesUndoToQuorum() bool { return d.w.plan.Passive }
 
 // retireOwner retires an owner on this node: from now on, the driver sends only releases for it.
 func (d *driver) retireOwner(o owner) {

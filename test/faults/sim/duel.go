@@ -20,6 +20,8 @@ func Duel(seed int64) Plan {
 		Source:  r.percent(15),
 	}
 
+	p.drawPassiveNodes()
+
 	// beat is the shorter of the two TTLs, and the duel's unit of time. Like the TTLs on a real
 	// server, beat is well below maxFloorDistance. Otherwise a request could be delayed by more
 	// than maxFloorDistance, and so get a different token. The quorum would then ask the other

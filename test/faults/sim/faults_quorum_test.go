@@ -81,6 +81,16 @@ var releaseFaults = []plantedFault{
 	{name: "only what was granted is released", law: sim.Quiet, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "return !needsNoRelease(b.replies[n.index].err)", "return b.replies[n.index].has(isOK)"},
 	}},
+	{name: "a node that a tie asks again still counts as refusing", law: sim.Quiet, maxSeeds: 1000, edits: []edit{
+		{quorumPkg.in("askAgain"), "b.replies[i] = acquireReply{replyKind: isAwaited}", ""},
+	}},
+	{name: "a tie undoes a repeated request before it asks again", law: sim.Protocol, maxSeeds: 1000, edits: []edit{
+		{quorumPkg.in("askAgain"), "if r.has(isHeld) {", `if r.has(isHeld) {
+	if backend.SentAgain(r.err) {
+		_ = b.q.nodes[i].forceAdmit("release", b.want.Key).release(b.ctx, b.want, b.call)
+	}
+`},
+	}},
 	{name: "a release overtakes its acquire", law: sim.Quiet, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "<-before", ""},
 	}},

@@ -46,6 +46,12 @@ func (p *Plan) drawQueues() {
 	p.Queues = r.percent(70)
 }
 
+// drawPassiveNodes decides at random who undoes a refused attempt.
+func (p *Plan) drawPassiveNodes() {
+	r := newRandStream(p.Seed, 60)
+	p.Passive = r.percent(50)
+}
+
 // drawMultiKeyPrograms draws the programs that take several locks at once.
 func (p *Plan) drawMultiKeyPrograms() {
 	r := newRandStream(p.Seed, 13)
@@ -138,11 +144,11 @@ func (p *Plan) drawCounterShortening() {
 }
 
 // Single returns a copy of the plan with only the programs that take one lock at a time. It also
-// turns off Park, and the shortening of a token counter's lifetime on release.
+// turns off Park, passive nodes, and the shortening of a token counter's lifetime on release.
 func (p Plan) Single() Plan {
 	q := p.clone()
 	q.Several, q.Every, q.Gifts, q.Revokes, q.Parks = false, 0, false, false, false
-	q.Shortens, q.Readers = false, false
+	q.Shortens, q.Readers, q.Passive = false, false, false
 	q.Faults = slices.DeleteFunc(q.Faults, func(f Fault) bool { return f.Key == SharedKey })
 	for i := range q.Clients {
 		c := &q.Clients[i]

@@ -74,6 +74,10 @@ type Plan struct {
 	// redis.Options.CounterLife does.
 	Shortens bool
 
+	// Passive makes the nodes leave the release of a refused attempt to the quorum, as those of
+	// redis.NewQuorum do. The quorum then breaks ties by asking again.
+	Passive bool
+
 	Waiters  bool          // nodes notify waiters of releases
 	Queues   bool          // nodes keep a queue of waiters, if Waiters and Clocks are set too
 	Identify bool          // nodes report their identity
@@ -180,6 +184,7 @@ func Make(seed int64) Plan {
 	p.drawSleepsAndCounters()
 	p.drawLinger()
 	p.drawQueues()
+	p.drawPassiveNodes()
 	p.drawMultiKeyPrograms()
 	p.drawJobs()
 	p.drawExports()

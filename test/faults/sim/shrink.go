@@ -87,8 +87,8 @@ var (
 // String returns a readable description of the plan.
 func (p *Plan) String() string {
 	var s strings.Builder
-	fmt.Fprintf(&s, "seed %d, %s%s: %d nodes, term %v, node time-out %v, up to %v one way, %d%% late, %d%% twice, queues %t, parks %t, batches %t, shortened counters %t\n",
-		p.Seed, modeNames[p.Mode], wildFaultNames[p.Wild], len(p.Nodes), p.TTL, roundToMicros(p.NodeTimeout), p.Latency, p.Slow, p.Twice, p.Queues, p.Parks, p.Batches, p.Shortens)
+	fmt.Fprintf(&s, "seed %d, %s%s: %d nodes, term %v, node time-out %v, up to %v one way, %d%% late, %d%% twice, queues %t, parks %t, batches %t, shortened counters %t, passive nodes %t\n",
+		p.Seed, modeNames[p.Mode], wildFaultNames[p.Wild], len(p.Nodes), p.TTL, roundToMicros(p.NodeTimeout), p.Latency, p.Slow, p.Twice, p.Queues, p.Parks, p.Batches, p.Shortens, p.Passive)
 	for i, n := range p.Nodes {
 		fmt.Fprintf(&s, "  n%d: clock %v off and %d ppm fast, shares %t\n", i, roundToMicros(n.Offset), n.Rate, n.Shares)
 	}
