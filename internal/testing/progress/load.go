@@ -46,7 +46,7 @@ type caller struct {
 	onlyTries bool
 
 	pace     pace
-	interval time.Duration // the time between calls, for paceStream
+	interval time.Duration // the time between calls, for paceStream and paceTicks
 	start    time.Duration // the delay before the first call
 	deadline time.Duration // each call's time-out; zero for none
 	holdTime time.Duration
@@ -70,6 +70,7 @@ const (
 	paceOnce   pace = iota
 	paceLoop        // calls again when the last call has ended, as a worker does
 	paceStream      // calls at fixed intervals, concurrently, as a web server does
+	paceTicks       // is like paceStream, but all processes call at the same moments, as cron jobs do
 )
 
 const (
@@ -228,6 +229,29 @@ func Loads() []Load {
 		warmUp: time.Second, length: 30 * time.Second,
 		bounds: Figures{Idle: 1, Share: 1, Requests: maxIdleRequestRate},
 	}}
+}
+
+// SimultaneousCalls returns a load that often splits the votes of a quorum.
+func SimultaneousCalls() Load {
+	job := caller{pace: paceTicks, interval: 500 * ms, holdTime: 5 * ms, deadline: 400 * ms}
+	return Load{
+		Name:   "simultaneous calls",
+		groups: []processGroup{groupOf(4, job)},
+		warmUp: 1250 * ms, length: 10 * time.Second,
+		bounds: Figures{Idle: 0.1, Share: minStreamSuccessRate, Requests: maxBusyRequestRate},
+	}
+}
+
+// AfterManyTurns returns a load of short holds, which is measured after the lock has been busy for
+// the given time. From then on, it allows a few tenths of a second for each hand-over.
+func AfterManyTurns(busy time.Duration) Load {
+	worker := caller{pace: paceLoop, holdTime: 10 * ms}
+	return Load{
+		Name:   "after many turns",
+		groups: []processGroup{groupOf(2, worker)},
+		warmUp: busy, length: 8 * time.Second,
+		bounds: Figures{Idle: 0.99, Share: nonStarvingShare, Requests: maxBusyRequestRate},
+	}
 }
 
 func groupOf(n int, callers ...caller) processGroup {

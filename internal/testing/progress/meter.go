@@ -180,7 +180,7 @@ func (m *meter) worstShare() float64 {
 			loopTurns += a.acquisitions
 		// Count a one-time caller only if its call failed. Otherwise it may just be waiting for its
 		// turn.
-		case a.pace == paceStream, a.failures > 0:
+		case a.pace == paceStream, a.pace == paceTicks, a.failures > 0:
 			worst = min(worst, ratio(a.acquisitions, a.acquisitions+a.failures))
 		}
 	}

@@ -125,7 +125,10 @@ func (c *client) start(ctx context.Context) {
 
 // runCaller makes the calls of one caller.
 func (c *client) runCaller(ctx context.Context, caller caller, a *callerStats) {
-	if !sleep.For(ctx, caller.start+rand.N(startSpread)) {
+	if caller.pace != paceTicks {
+		caller.start += rand.N(startSpread)
+	}
+	if !sleep.For(ctx, caller.start) {
 		return
 	}
 	switch caller.pace {
@@ -135,7 +138,7 @@ func (c *client) runCaller(ctx context.Context, caller caller, a *callerStats) {
 		for sleep.For(ctx, loopPause) {
 			c.call(ctx, caller, a)
 		}
-	case paceStream:
+	case paceStream, paceTicks:
 		for sleep.For(ctx, caller.interval) {
 			c.goroutines.Go(func() { c.call(ctx, caller, a) })
 		}

@@ -33,15 +33,17 @@ func onRedis(o redis.Options) storeStarter {
 }
 
 // redisQuorum runs the real quorum backend against three miniredis servers. Each server has restart
-// detection, and keeps a queue of waiters.
-func redisQuorum(t *testing.T) progress.Open {
-	servers := []*miniredis.Miniredis{startRedis(t), startRedis(t), startRedis(t)}
-	return func(p *progress.Process) (backend.Backend, error) {
-		var clients []goredis.UniversalClient
-		for i, m := range servers {
-			clients = append(clients, redisClient(t, p, m, i))
+// detection, and keeps a queue of waiters. If layer is not nil, it wraps each node.
+func redisQuorum(layer backend.Middleware) storeStarter {
+	return func(t *testing.T) progress.Open {
+		servers := []*miniredis.Miniredis{startRedis(t), startRedis(t), startRedis(t)}
+		return func(p *progress.Process) (backend.Backend, error) {
+			var clients []goredis.UniversalClient
+			for i, m := range servers {
+				clients = append(clients, redisClient(t, p, m, i))
+			}
+			return redis.NewQuorum(clients, &redis.Options{Logger: slog.New(slog.DiscardHandler), Node: layer})
 		}
-		return redis.NewQuorum(clients, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 	}
 }
 
@@ -71,7 +73,7 @@ func startRedis(t *testing.T) *miniredis.Miniredis {
 func redisClient(t *testing.T, p *progress.Process, m *miniredis.Miniredis, node int) *goredis.Client {
 	dial, connections := p.RemoteDialer(m.Dial)
 	client := goredis.NewClient(&goredis.Options{
-		Addr:     "127.0.0." + strconv.Itoa(node+1) + ":0", // never dialled
+		Addr:     nodeAddr(node),
 		Dialer:   func(context.Context, string, string) (net.Conn, error) { return dial() },
 		PoolSize: connections,
 
@@ -84,3 +86,6 @@ func redisClient(t *testing.T, p *progress.Process, m *miniredis.Miniredis, node
 	t.Cleanup(func() { client.Close() })
 	return client
 }
+
+// nodeAddr returns an address that names a node, and is never dialled.
+func nodeAddr(node int) string { return "127.0.0." + strconv.Itoa(node+1) + ":0" }

@@ -67,7 +67,7 @@ func allSystems() (all []system) {
 	}
 	// Add the Redis quorum without a fenced variant, to save time: its three servers make it the
 	// slowest system.
-	all = append(all, system{"redis quorum", redisQuorum, orderedAndSharing, effort.Long})
+	all = append(all, system{"redis quorum", redisQuorum(nil), orderedAndSharing, effort.Long})
 	return slices.Concat(all, degradedQuorums, moveSystems)
 }
 
