@@ -41,7 +41,7 @@ func simHarness(d simDefect) suite.Harness {
 	return suite.Harness{
 		Around: synctest.Test,
 		New: func(t testing.TB) backend.Backend {
-			return connectSim(t, &simStore{rows: make(map[string]simRow), tombstones: make(map[string]bool), rowLockedUntil: make(map[string]time.Time), defect: d})
+			return connectSim(t, &simStore{rows: make(map[string]simRow), tombstones: make(map[string]string), rowLockedUntil: make(map[string]time.Time), defect: d})
 		},
 		Peer: func(t testing.TB, b backend.Backend) backend.Backend { return connectSim(t, connOf(b).store) },
 		Faults: suite.Faults{

@@ -15,7 +15,7 @@ import (
 type simStore struct {
 	mu             sync.Mutex
 	rows           map[string]simRow
-	tombstones     map[string]bool      // the owners that were released
+	tombstones     map[string]string    // the key of each owner that was released
 	rowLockedUntil map[string]time.Time // row locks that clients hold during a call
 	skew           time.Duration
 	down           bool
@@ -47,6 +47,8 @@ type simDefect struct {
 	noTombstones       bool
 	fewTombstones      bool // only a Release that finds no grant leaves a tombstone
 	lateTombstones     bool // a key's first Acquire ignores tombstones
+	oneTombstone       bool // a Release erases the other tombstones of its key
+	briefTombstones    bool // a grant erases the tombstones of its key
 	waitsForMinority   bool // the store stops answering if a minority of its nodes fails
 	healRevivesLeases  bool
 	doublesTerms       bool // a grant lasts twice its term, which the contract allows
@@ -122,7 +124,7 @@ func (s *simStore) waitIfBlocked(ctx context.Context, key string) bool {
 func (s *simStore) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	err := s.updateRow(ctx, "acquire", want, func(e *simRow, now time.Time) error {
 		switch {
-		case s.tombstones[want.Owner] && !(s.defect.lateTombstones && e.token == 0):
+		case s.tombstones[want.Owner] != "" && !(s.defect.lateTombstones && e.token == 0):
 			return backend.ErrHeld
 		case e.owner == "":
 			next := max(e.token+1, backend.Token(now.UnixMicro()))
@@ -134,6 +136,9 @@ func (s *simStore) Acquire(ctx context.Context, want backend.Lease) (backend.Lea
 			}
 			if s.defect.clockTokens {
 				next = backend.Token(now.UnixMicro())
+			}
+			if s.defect.briefTombstones {
+				s.eraseTombstones(want.Key)
 			}
 			*e = simRow{want.Owner, next, now, now}
 		case e.owner != want.Owner || s.defect.refusesRepeat:
@@ -170,8 +175,11 @@ func (s *simStore) Renew(ctx context.Context, held backend.Lease) error {
 
 func (s *simStore) Release(ctx context.Context, held backend.Lease) error {
 	return s.updateRow(ctx, "release", held, func(e *simRow, now time.Time) error {
+		if s.defect.oneTombstone {
+			s.eraseTombstones(held.Key)
+		}
 		if !s.defect.noTombstones && !(s.defect.fewTombstones && e.owner == held.Owner) {
-			s.tombstones[held.Owner] = true
+			s.tombstones[held.Owner] = held.Key
 		}
 		switch {
 		case e.owner == held.Owner, s.defect.ignoresOwner:
@@ -181,6 +189,10 @@ func (s *simStore) Release(ctx context.Context, held backend.Lease) error {
 		}
 		return nil
 	})
+}
+
+func (s *simStore) eraseTombstones(key string) {
+	maps.DeleteFunc(s.tombstones, func(_, k string) bool { return k == key })
 }
 
 // crash and the methods below implement the harness's faults.

@@ -45,7 +45,22 @@ func ignoresTokenlessRelease(f *faultyBackend) {
 	}
 }
 
+// strangerProlongs makes a Release renew another owner's lease, if matches is true for its token.
+func strangerProlongs(matches func(backend.Token) bool) func(*faultyBackend) {
+	return func(f *faultyBackend) {
+		f.release = func(ctx context.Context, l backend.Lease) error {
+			if holder := f.latestGrant(l.Key); holder.Owner != l.Owner && matches(l.Token) {
+				holder.Start = time.Now()
+				_ = f.Backend.Renew(ctx, holder)
+			}
+			return f.Backend.Release(ctx, l)
+		}
+	}
+}
+
 var renewAndReleaseFaults = []plantedFault{
+	{fault: "a stranger's Release with a token that prolongs", id: "term/ends", plant: strangerProlongs(func(t backend.Token) bool { return t != 0 })},
+	{fault: "a stranger's Release without a token that prolongs", id: "term/ends", plant: strangerProlongs(func(t backend.Token) bool { return t == 0 })},
 	{fault: "a Renew that is believed, not done", id: "renew/extends", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error {

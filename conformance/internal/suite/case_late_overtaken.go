@@ -15,6 +15,7 @@ type lateAcquire struct {
 	what          string
 	want          backend.Lease
 	repeat        bool // the Acquire is sent again, and granted, before the Release
+	usedByRival   bool // another owner acquires and releases the key before the Acquire arrives
 	releasedFirst bool // the Release returned nil before the Acquire arrived
 	deliver       func() bool
 }
@@ -25,7 +26,7 @@ func lateOvertaken(t *trial) {
 	key := t.key
 	all := []*lateAcquire{
 		{what: "a key that nobody had held"}, {what: "a key that others had held"},
-		{what: "a key that its owner got by a repeated call", repeat: true},
+		{what: "a key that its owner got by a repeated call, and that another owner used after the Release", repeat: true, usedByRival: true},
 	}
 	var wg sync.WaitGroup
 	for i, s := range all {
@@ -51,6 +52,10 @@ func lateOvertaken(t *trial) {
 	}
 	wg.Wait()
 	for _, s := range all {
+		if s.usedByRival && s.releasedFirst {
+			t.key = s.want.Key
+			t.mustRelease(t.peer, t.mustAcquireWhenFree(t.peer))
+		}
 		if !s.deliver() {
 			t.harnessFailed("Faults.Delay has kept no request back")
 		}
@@ -64,7 +69,8 @@ func lateOvertaken(t *trial) {
 		t.key = s.want.Key
 		if _, err := t.cycleWhenFree(); err != nil {
 			t.Fatalf("a Release returned nil, then an Acquire of its owner arrived late, for %s: now the key is not free (%v). "+
-				"A Release has to leave a mark of its owner, which every Acquire looks at in the step in which it takes the key", s.what, err)
+				"Every Release has to leave a mark of its owner, which every Acquire looks at in the step in which it takes the key. "+
+				"Each owner needs its own mark, which no later grant or Release erases", s.what, err)
 		}
 	}
 	if !slices.ContainsFunc(all, func(s *lateAcquire) bool { return s.releasedFirst }) {

@@ -1,6 +1,7 @@
 package suite
 
 import (
+	"errors"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -8,7 +9,7 @@ import (
 
 var termChecks = []check{
 	{"term/lasts", lawValidity, "A lease lasts to the end of its validity, though nobody renews it.", needExpiry, termLasts},
-	{"term/ends", lawNoOrphans, "A lease that nobody renews or releases ends by itself at the end of its term, however often others ask for it.", needExpiry, termEnds},
+	{"term/ends", lawNoOrphans, "A lease that its holder abandons ends by itself at the end of its term, however often others try to acquire or release its key.", needExpiry, termEnds},
 	{"term/shortest", lawValidity, "The shortest valid term is granted, and ends.", needExpiry, termShortest},
 	{"term/again", lawNoOrphans, "A key whose lease ran out can be held again, by the same client too.", needExpiry, termAgain},
 	{"term/default", lawValidity, "A lease with the default term of a session lasts to the end of its validity, whichever call began that term.", needExpiry | runInBackground, termDefault},
@@ -30,9 +31,40 @@ func termLasts(t *trial) {
 }
 
 func termEnds(t *trial) {
+	key := t.key
 	t.terms.withShortLease(func(_ backend.Lease, term time.Duration) {
 		t.terms.wantExpiry(term)
 	})
+	judgeHistory(t)
+	t.key = key + ":strangers"
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
+		wantExpiryDespiteReleases(t, held, term)
+	})
+}
+
+// wantExpiryDespiteReleases checks that held expires while other owners keep calling Release.
+func wantExpiryDespiteReleases(t *trial, held backend.Lease, term time.Duration) {
+	t.Helper()
+	limit := wakeUpTimeout + t.allowedLate
+	for deadline := time.Now().Add(term + limit); ; time.Sleep(term / 4) {
+		want := t.newLease(longTTL)
+		got, err := t.tryAcquire(t.peer, want)
+		switch {
+		case err == nil:
+			t.mustRelease(t.peer, got)
+			return
+		case !errors.Is(err, backend.ErrHeld):
+			t.Fatalf("Acquire: %v, want a grant or ErrHeld", err)
+		case want.Start.After(deadline):
+			t.timingFatalf("while other owners call Release, a term of %v still goes on %v after its end. "+
+				"A Release by anybody but the holder must not move the lease's expiry, even to keep a mark", term, limit)
+		}
+		for _, token := range []backend.Token{0, held.Token} {
+			stranger := t.newLease(longTTL)
+			stranger.Token = token
+			_ = t.peer.Release(t.ctx, stranger) // the release/… cases judge the answer
+		}
+	}
 }
 
 func termShortest(t *trial) {
