@@ -174,6 +174,9 @@ func (c *Call) requestText() string {
 	if c.isAcquireOrWait() && c.asked.Token > 0 {
 		s += fmt.Sprintf(", from %d", c.asked.Token)
 	}
+	if c.verb == "release" && c.asked.Token == 0 {
+		s += " without a token"
+	}
 	return s
 }
 

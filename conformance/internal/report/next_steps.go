@@ -1,7 +1,9 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 )
@@ -56,4 +58,43 @@ func (r *Report) printNextSteps(p *page) {
 	if len(distinctTexts(r.outcomes, blindSpotOf)) > 0 {
 		p.writeFact("next step", findWhatWouldPass)
 	}
+}
+
+// vagueness says how little a failed case tells about the cause.
+type vagueness int
+
+const (
+	fixedCalls  vagueness = iota
+	shrunkCalls           // random calls, cut down to those that still fail
+	manyCalls             // hundreds of calls, often concurrent
+)
+
+// vagueCases has the vagueness of a case, or of all cases of a group, unless it is fixedCalls.
+var vagueCases = map[string]vagueness{
+	"model":                shrunkCalls,
+	"store/model":          shrunkCalls,
+	"exclusion/contention": manyCalls,
+	"exclusion/abandoned":  manyCalls,
+	"exclusion/many-keys":  manyCalls,
+	"history":              manyCalls,
+	"busy":                 manyCalls,
+	"churn":                manyCalls,
+	"size":                 manyCalls,
+	"progress":             manyCalls,
+}
+
+// clearestFailure returns the id of the failed case that says most about the cause: the first of
+// the least vague. At least one case must have failed.
+func (r *Report) clearestFailure() string {
+	var failed []string
+	for _, o := range r.outcomes {
+		if o.Result == Broken {
+			failed = append(failed, o.ID)
+		}
+	}
+	if slices.Contains(failed, "renew/longer") { // term/default runs earlier, but relies on that rule
+		failed = slices.DeleteFunc(failed, func(id string) bool { return id == "term/default" })
+	}
+	rank := func(id string) vagueness { return cmp.Or(vagueCases[id], vagueCases[path.Dir(id)]) }
+	return slices.MinFunc(failed, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
 }

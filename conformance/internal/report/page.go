@@ -56,8 +56,8 @@ func (r *Report) String() string {
 	for _, s := range r.Warnings {
 		p.writeFact("WARNING", s)
 	}
-	if i := slices.IndexFunc(r.outcomes, func(o *Outcome) bool { return o.Result == Broken }); r.Broken > 1 {
-		p.writeFact("begin with", r.outcomes[i].ID+", the simplest case that failed: the others may follow from it")
+	if r.Broken > 1 {
+		p.writeFact("begin with", r.clearestFailure()+": the other failures may follow from it")
 	}
 	if r.Broken == 0 && r.Held > 0 {
 		p.writeFact("next step", r.Advice)

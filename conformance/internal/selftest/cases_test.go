@@ -94,6 +94,8 @@ func TestFailuresSayWhatIsWrong(t *testing.T) {
 				return acquire(ctx, l)
 			}
 		}), "owners/whole", `by the owner "#\xff"`},
+		"a store with a longest lease":         {simHarness(simDefect{maxRowAge: time.Hour}), "longest/term", "the store has a longest lease"},
+		"a Renew that ignores its TTL":         {faultyHarness(renewKeepsFirstTerm), "term/default", "Renew sets the expiry from the TTL"},
 		"a Hold that does nothing":             {idle, "late/grant", "Faults.Hold does nothing"},
 		"a Hold that does nothing to a Renew":  {idle, "late/renew", "Faults.Hold does nothing"},
 		"a Pause that does nothing":            {idle, "pause/prompt", "Faults.Pause does nothing"},

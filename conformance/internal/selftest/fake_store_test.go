@@ -258,7 +258,6 @@ func (s *simStore) pause() (resume func()) {
 }
 
 func (s *simStore) forget() {
-	time.Sleep(time.Millisecond) // advance the clock from which new tokens start
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clear(s.rows)

@@ -30,6 +30,15 @@ func renewRecreatesKey(f *faultyBackend) {
 	})
 }
 
+// renewKeepsFirstTerm makes Renew ignore a TTL that is longer than the grant's.
+func renewKeepsFirstTerm(f *faultyBackend) {
+	renew := f.renew
+	f.renew = func(ctx context.Context, l backend.Lease) error {
+		l.TTL = min(l.TTL, f.latestGrant(l.Key).TTL)
+		return renew(ctx, l)
+	}
+}
+
 func lostError(op string, l backend.Lease) error {
 	return &backend.Error{Op: op, Key: l.Key, Err: backend.ErrLost}
 }
@@ -70,13 +79,7 @@ var renewAndReleaseFaults = []plantedFault{
 			return renew(ctx, l)
 		}
 	}},
-	{fault: "a Renew that keeps to the first term", id: "renew/longer", plant: func(f *faultyBackend) {
-		renew := f.renew
-		f.renew = func(ctx context.Context, l backend.Lease) error {
-			l.TTL = min(l.TTL, f.latestGrant(l.Key).TTL)
-			return renew(ctx, l)
-		}
-	}},
+	{fault: "a Renew that keeps to the first term", id: "renew/longer", plant: renewKeepsFirstTerm},
 	{fault: "a Renew that works once", id: "renew/repeat", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error {

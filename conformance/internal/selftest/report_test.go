@@ -27,29 +27,31 @@ const guestEnv = "DISTMUTEX_CONFORMANCE_GUEST"
 
 // guestHarnesses imitate users' harnesses. Some fail, so TestGuest runs each in a child process.
 var guestHarnesses = map[string]suite.Harness{
-	"sound":          {New: newMemory},
-	"exempt":         {New: newUnfenced, Unfenced: true, NoExpiry: true},
-	"hides receipts": {New: newReceiptDroppingBackend},
-	"modest":         {New: newMemory, Unfenced: true},
-	"broken":         faultyHarness(ignoresTokenlessRelease),
-	"busy":           {New: newMemory, Progress: true},
-	"idle":           {New: newSlowGrantBackend, Progress: true},
-	"stranger":       {New: newMemory, Progress: true, Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return newMemory(t) }},
-	"its own peer":   {New: newMemory, Peer: func(_ testing.TB, b backend.Backend) backend.Backend { return b }},
-	"other store":    {New: emptyStore{}.open, Peer: emptyStore{}.peer},
-	"times 30":       withScaledTerms(30),
-	"times 1000":     withScaledTerms(1000),
-	"prolongs":       faultyHarness(refusalRenewsHolder),
-	"stalls":         stallingHarness(),
-	"bad cleanup":    {New: failingCleanup},
-	"cut off":        {New: newMemory},
-	"frank":          {New: faultyHarness(neverExpires).New, NoExpiry: true},
-	"whole":          fullHarness(),
-	"polls":          {New: func(testing.TB) backend.Backend { return newHintOnlyWaiter(300 * time.Millisecond) }},
-	"no server":      {New: func(t testing.TB) backend.Backend { t.Fatal("connection refused"); return nil }},
-	"skips some":     {New: newSkippingIf(func(id string) bool { return strings.Contains(id, "/tokens/") })},
-	"panics":         {New: func(testing.TB) backend.Backend { panic("oops") }},
-	"skips all":      {New: newSkippingIf(func(string) bool { return true })},
+	"sound":           {New: newMemory},
+	"exempt":          {New: newUnfenced, Unfenced: true, NoExpiry: true},
+	"hides receipts":  {New: newReceiptDroppingBackend},
+	"modest":          {New: newMemory, Unfenced: true},
+	"broken":          faultyHarness(ignoresTokenlessRelease),
+	"busy":            {New: newMemory, Progress: true},
+	"idle":            {New: newSlowGrantBackend, Progress: true},
+	"stranger":        {New: newMemory, Progress: true, Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return newMemory(t) }},
+	"its own peer":    {New: newMemory, Peer: func(_ testing.TB, b backend.Backend) backend.Backend { return b }},
+	"other store":     {New: emptyStore{}.open, Peer: emptyStore{}.peer},
+	"times 30":        withScaledTerms(30),
+	"times 1000":      withScaledTerms(1000),
+	"prolongs":        faultyHarness(refusalRenewsHolder),
+	"short renewals":  faultyHarness(renewKeepsFirstTerm),
+	"refuses repeats": simHarness(simDefect{refusesRepeat: true}),
+	"stalls":          stallingHarness(),
+	"bad cleanup":     {New: failingCleanup},
+	"cut off":         {New: newMemory},
+	"frank":           {New: faultyHarness(neverExpires).New, NoExpiry: true},
+	"whole":           fullHarness(),
+	"polls":           {New: func(testing.TB) backend.Backend { return newHintOnlyWaiter(300 * time.Millisecond) }},
+	"no server":       {New: func(t testing.TB) backend.Backend { t.Fatal("connection refused"); return nil }},
+	"skips some":      {New: newSkippingIf(func(id string) bool { return strings.Contains(id, "/tokens/") })},
+	"panics":          {New: func(testing.TB) backend.Backend { panic("oops") }},
+	"skips all":       {New: newSkippingIf(func(string) bool { return true })},
 }
 
 // neverExpires makes leases last until they are released.
@@ -377,6 +379,18 @@ func TestReportSaysWhetherTwoClientsWereChecked(t *testing.T) {
 	for name, want := range map[string]bool{"sound": true, "its own peer": true, "whole": false} {
 		if out, passed := runCasesInChild(t, "/^exclusion$/^one-holder$", name); !passed || strings.Contains(out, one) != want {
 			t.Errorf("%s passed: %v; it should ask for a peer: %v\n%s", name, passed, want, out)
+		}
+	}
+}
+
+func TestReportBeginsWithTheClearestFailure(t *testing.T) {
+	for name, c := range map[string]struct{ run, earlier, want string }{
+		"short renewals":  {"/^(term|renew)$/^(default|longer)$", "term/default", "renew/longer"},
+		"refuses repeats": {"/^(history|lost)$/^(orders|lossy|long|acquire)$", "history/", "lost/acquire"},
+	} {
+		out, _ := runCasesInChild(t, c.run, name)
+		if !strings.Contains(out, "broken rule "+c.earlier) || !containsWords(out, "begin with "+c.want) {
+			t.Errorf("%s: want %s to fail, and the report to begin with %s\n%s", name, c.earlier, c.want, out)
 		}
 	}
 }

@@ -23,7 +23,7 @@ func TestHintIsGivenOnlyForTheCheckOfItsCase(t *testing.T) {
 		"acquire/start", "acquire/repeat", "exclusion/one-holder", "renew/foreign", "renew/repeat", "tokens/over-release",
 		"cancel/dead-context", "cancel/renew", "release/foreign", "release/repeat", "release/after-renewal", "expiry/calls", "expiry/retaken",
 		"churn/cancels", "cancel/abandoned", "share/after-writer", "share/writer-leaves", "keys/collisions", "edge/token",
-		"errors/kinds", "errors/text", "lost/unavailable",
+		"errors/kinds", "errors/text", "lost/unavailable", "renew/longer", "renew/ends", "crash/holds", "crash/tokens", "forget/tokens",
 	} {
 		if r := recordCase(t, failsToPrepare, id); hasHint(r) {
 			t.Errorf("%s gives a hint on an Acquire that always fails\n%s", id, r)

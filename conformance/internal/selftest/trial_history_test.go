@@ -15,7 +15,7 @@ func TestHistoryShowsTheCallThatDidTheHarm(t *testing.T) {
 	t.Setenv("DISTMUTEX_CONFORMANCE_DIR", "") // keeps the line about a picture out of the output
 	for id, harm := range map[string]string{
 		"release/foreign": `client B +release +nil +A\n.*client C`,
-		"cancel/race":     `client (\S+) +acquire for 20s +unknown \(deadline\) *\n.*client \S+ +release +nil *\n.*acquire for 20s +held by another *$`,
+		"cancel/race":     `client (\S+) +acquire for 20s +unknown \(deadline\) *\n.*client \S+ +release without a token +nil *\n.*acquire for 20s +held by another *$`,
 	} {
 		all := allPlantedFaults()
 		p := all[slices.IndexFunc(all, func(p plantedFault) bool { return p.id == id })]

@@ -205,6 +205,7 @@ func (t *faultSteps) crash() (restart func()) {
 func (t *faultSteps) forget() {
 	t.history.EndHolds("the store loses its data", "", "")
 	t.h.Faults.Forget(t.TB, unrecorded(t.b))
+	time.Sleep(time.Millisecond) // new tokens begin at the clock, so even a simulated restart must take time
 	t.awaitRecovery()
 }
 

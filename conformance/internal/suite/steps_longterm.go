@@ -18,6 +18,15 @@ type promisedExpiry struct {
 	until  time.Time
 }
 
+// earlyEndAdvice names the likely cause of a broken promise. The key of Acquire is probed first, so
+// a limit of the store shows there, before any other call that sets a TTL is blamed.
+func (p promisedExpiry) earlyEndAdvice() string {
+	if p.call == "Acquire" || p.call == "Park" {
+		return "Check whether the store has a longest lease (see backend.TTLLimiter), or lets records expire"
+	}
+	return "Check that " + p.call + " sets the expiry from the TTL that it is given"
+}
+
 // beginTerms locks one key per method that sets a TTL, and returns each key's promised expiry.
 func beginTerms(t *trial, term time.Duration) (all []promisedExpiry) {
 	term = min(term, backend.MaxTTLOf(t.b))
@@ -126,9 +135,8 @@ func wantPromisesKept(t *trial, c caseClock, all []promisedExpiry) (longest time
 			t.undo(t.peer, want)
 		case left <= 0:
 		case err == nil:
-			t.provenFatalf("%s promised the key for %v, but another owner got it %v before the end of its validity. "+
-				"Check whether the store has a longest lease (see backend.TTLLimiter), or lets records expire",
-				p.call, p.length, left.Round(time.Millisecond))
+			t.provenFatalf("%s promised the key for %v, but another owner got it %v before the end of its validity. %s",
+				p.call, p.length, left.Round(time.Millisecond), p.earlyEndAdvice())
 		case !errors.Is(err, backend.ErrHeld):
 			t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
 		}

@@ -21,6 +21,10 @@ const wrapErrorAdvice = "return every error through backend.WrapError, which nam
 
 const returnWantAdvice = "Acquire has to return its argument want with only TTL and Token changed, so that Key, Owner and Start stay"
 
+const durableAdvice = "make a grant or renewal durable before it is answered: the store has to confirm a write only when a crash can't undo it"
+
+const renewTermAdvice = "Renew has to make the lease last for held.TTL from now, whatever the previous term was"
+
 // hints has the hint of a case, or of all cases of a group.
 var hints = map[string]hint{
 	"acquire/grant": {`^granted key`, returnWantAdvice},
@@ -33,6 +37,8 @@ var hints = map[string]hint{
 	"renew/foreign":        {`want ErrLost$`, "unless held.Owner holds the key, Renew has to change nothing and return an error that wraps backend.ErrLost"},
 	"renew/repeat": {`^Renew by the holder: .*lease lost`, "a Renew may write the very values that the store has. " +
 		"If the store then says \"0 rows changed\", that is no loss: count the rows that match"},
+	"renew/longer":        {`granted with token`, renewTermAdvice},
+	"renew/ends":          {`^a term of`, "if term/ends passes: " + renewTermAdvice},
 	"tokens/over-release": {`^token \d+, want more`, "keep a key's last token when its lease ends, or take all tokens from one counter"},
 	"cancel/dead-context": {`, want context`, "check ctx.Err() before doing anything, and " + wrapErrorAdvice},
 	"cancel/renew": {`^Renew after the context .*lease lost`, "a context limits only its call. " +
@@ -48,6 +54,11 @@ var hints = map[string]hint{
 	"share/after-writer": {`^a waiter .* did not get it`, "if wait/release passes: a reader at the head of the queue has to get the key " +
 		"while other readers hold it, without waiting for their Release"},
 	"share/writer-leaves": {`^a waiter .* did not get it`, "if share/after-writer fails too, the writer is not to blame"},
+
+	"crash/holds":  {`^during the crash|granted with token|^Renew .*lease lost`, durableAdvice},
+	"crash/tokens": {`^token \d+, want more`, durableAdvice},
+	"forget/tokens": {`^token \d+, want more`, "begin a new key's tokens at the server's clock, in microseconds since 1970, " +
+		"so that they are above the tokens that the store has lost"},
 
 	"keys/collisions": {`These keys collide`, "if the store needs short names, use all of SHA-256, or store the key too and compare it"},
 	"edge/token":      {`last token was MaxToken`, "if a free key's last token is backend.MaxToken, Acquire has to return an error"},

@@ -140,6 +140,8 @@ func (c *call) requestText() string {
 	}
 	if c.lease.Token != 0 {
 		text += fmt.Sprintf(", with token %d", c.lease.Token)
+	} else if c.verb == releaseVerb {
+		text += ", without a token"
 	}
 	if c.lease.Start.IsZero() {
 		text += ", without Start"
