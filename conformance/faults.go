@@ -72,11 +72,16 @@ type Faults struct {
 	// the backend claims to tolerate while its tokens keep increasing. To make the longest terms
 	// and parks expire, the suite moves the clock ahead by up to 32 days, and back again. If leases
 	// don't follow that clock, as in a quorum or on a monotonic clock, those cases don't apply.
+	// The report says so, since a backend that goes by its clients' clocks looks the same.
+	//
+	// One way to write it is to keep an offset in the test's store, which the backend's scripts or
+	// statements add whenever they read the server's clock.
 	MoveClock func(t testing.TB, b backend.Backend, by time.Duration)
 
 	// NotApplicable names faults that can't happen to the backend, such as "Minority" for a single
-	// server. The report does not count their cases as missed. "LoseReply" also covers
-	// LoseReplyAfter and Disconnect, "Delay" also covers DelayAfter, and "Hold" also covers Slow.
+	// server. The report names them, and does not count their cases as missed. "LoseReply" also
+	// covers LoseReplyAfter and Disconnect, "Delay" also covers DelayAfter, and "Hold" also covers
+	// Slow.
 	NotApplicable []string
 
 	// LoseReplyAfter is like LoseReply, for calls that send several requests: b gets the given

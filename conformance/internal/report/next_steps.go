@@ -14,7 +14,7 @@ type nextStep string
 const (
 	addPeer          nextStep = "Set Harness.Peer to a second client."
 	addNetworkFaults nextStep = "Use package faultnet, or without TCP write these faults:"
-	addServerFaults  nextStep = "Write these faults, or list them in Faults.NotApplicable:"
+	addServerFaults  nextStep = "Write these faults, and list one in Faults.NotApplicable only if it can't happen to the store:"
 )
 
 const findWhatWouldPass = "To look for what would pass, let each request to a simulated or in-process store take a random time of about a millisecond, " +

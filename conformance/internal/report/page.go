@@ -113,6 +113,14 @@ func (r *Report) printLimits(p *page) {
 		}
 		return o.Why
 	}), "; "))
+	if len(r.Impossible) > 0 {
+		p.writeFact("can't happen", strings.Join(r.Impossible, ", ")+" (waived by the harness, so not tested)")
+	}
+	if r.hasOutcome(func(o *Outcome) bool { return o.Seen.IgnoresClock }) {
+		p.writeFact("clock", "Leases did not follow the clock that Faults.MoveClock sets. "+
+			"If the backend goes by its clients' clocks, a lock can have two holders. "+
+			"A quorum or a monotonic clock looks the same, and is safe.")
+	}
 	if r.Verdict == verdictKept && !slices.Contains(r.Lacks, ExpiryFeature) {
 		longest := checkedUpTo("terms", r.LongestTerm)
 		if !slices.Contains(r.Lacks, "Parker") {
@@ -153,7 +161,6 @@ func (r *Report) appendix() string {
 	}
 	p.writeFact("size", r.Size.String())
 	p.writeFact("faults", cmp.Or(strings.Join(r.Faults, ", "), "none"))
-	p.writeFact("can't happen", strings.Join(r.Impossible, ", "))
 	if d := time.Duration(r.HandOver * float64(time.Second)); d > 0 {
 		p.writeFact("hand-over", d.Round(time.Microsecond).String()+" from a Release to a waiter")
 	}

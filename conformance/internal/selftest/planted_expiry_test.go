@@ -291,7 +291,7 @@ func TestReportListsBugsThatItCouldHaveMissed(t *testing.T) {
 		"remote":            {nil, []string{"a write in Release", "a cleaner", "WARNING"}},
 		"waits in its pool": {[]string{warning, "with_1_WARNING"}, nil},
 		"whole":             {[]string{latency}, []string{"Faults", "a restart"}},
-		"whole and remote":  {[]string{"KEPT 1 exclusion", "KEPT 3 ownership"}, gaps},
+		"whole and remote":  {[]string{"KEPT 1 exclusion", "KEPT 3 ownership"}, append(gaps, "did not follow")},
 		"monotonic":         {[]string{"KEPT 1 exclusion", "KEPT 2 validity", "longest terms checked up to"}, gaps},
 	} {
 		t.Run(name, func(t *testing.T) {

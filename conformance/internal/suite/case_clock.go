@@ -18,6 +18,10 @@ func clockTokens(t *trial) {
 }
 
 func clockBack(t *trial) {
+	if t.virtual { // in real time, fastClock makes this probe
+		c := &movedClock{t: t}
+		_ = c.probeExpiry(":clock") // only for the report's note, since no result breaks a rule
+	}
 	t.faults.awaitRecovery()
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.faults.moveClock(-time.Hour)

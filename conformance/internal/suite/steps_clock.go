@@ -73,9 +73,17 @@ func (c *movedClock) restore() {
 	}
 }
 
-// requireExpiry ends the case unless advancing the clock expires a lease. No lease expires if the
-// store uses a monotonic clock, or is a quorum of which only a minority's clocks move.
+// requireExpiry ends the case unless advancing the clock expires a lease.
 func (c *movedClock) requireExpiry(keySuffix string) {
+	if f := c.probeExpiry(keySuffix); f != (report.Finding{}) {
+		c.t.end(f)
+	}
+}
+
+// probeExpiry returns the zero finding if advancing the clock expires a lease. If the lease goes
+// on, it notes that for the report: the backend goes by its clients' clocks or a monotonic clock,
+// or is a quorum of which only a minority's clocks move.
+func (c *movedClock) probeExpiry(keySuffix string) report.Finding {
 	t := c.t
 	t.faults.awaitRecovery()
 	held := t.mustAcquire(t.b, t.newLeaseOf(t.key+keySuffix, longTTL))
@@ -88,8 +96,10 @@ func (c *movedClock) requireExpiry(keySuffix string) {
 	}
 	switch {
 	case !stall.Eventually(c.lag+10*briefWait, isFree):
-		t.end(report.Finding{Result: report.NotApplicable, Why: "the clock that Faults.MoveClock moves ends no term, so days can't pass"})
+		t.seen.IgnoresClock = true
+		return report.Finding{Result: report.NotApplicable, Why: "the clock that Faults.MoveClock moves ends no term, so days can't pass"}
 	case !time.Now().Before(held.Until()):
-		t.notChecked("a term ended by itself before the store had noticed Faults.MoveClock")
+		return report.Unchecked("a term ended by itself before the store had noticed Faults.MoveClock")
 	}
+	return report.Finding{}
 }
