@@ -109,3 +109,14 @@ func TestFailuresSayWhatIsWrong(t *testing.T) {
 		})
 	}
 }
+
+func TestVeryLateStoreHasTimeForBothExpiries(t *testing.T) {
+	const late = time.Minute
+	h := faultyHarness(func(f *faultyBackend) {
+		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration { return ttl + late })
+	})
+	h.Late = late
+	if r := recordCase(t, h, "term/ends"); r.failed || r.skipped {
+		t.Errorf("want term/ends to pass\n%s", r)
+	}
+}

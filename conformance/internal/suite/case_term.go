@@ -36,6 +36,9 @@ func termEnds(t *trial) {
 		t.terms.wantExpiry(term)
 	})
 	judgeHistory(t)
+
+	t.cancel()
+	t.startTimeout() // a late store may need most of the time-out for each expiry
 	t.key = key + ":strangers"
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		wantExpiryDespiteReleases(t, held, term)
