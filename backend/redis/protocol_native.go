@@ -74,9 +74,9 @@ func (s *server) deleteNatively(ctx context.Context, held backend.Lease, owner *
 		return false, nil
 	}
 	// If a connection was closed since the detection, another server may answer, so have the next
-	// script detect the command again. It is safe to try the old command meanwhile: a server that
-	// lacks it changes nothing.
-	if known.ClosedConns != node.ClosedConns() {
+	// script detect the command again. But keep a known command until it is refused, since a failed
+	// dial also counts as a closed connection. A server that lacks the command changes nothing.
+	if known.Name == "" && known.ClosedConns != node.ClosedConns() {
 		node.Native.CompareAndSwap(known, nil)
 	}
 	var del redactedCmd

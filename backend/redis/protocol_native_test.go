@@ -190,6 +190,35 @@ func TestNativeCommandIsDetectedAgainAfterAReconnect(t *testing.T) {
 	}
 }
 
+// Without the native command, a release of Plain needs a transaction on a connection of its own,
+// which a full server refuses.
+func TestPlainKeepsItsNativeCommandAfterAFailedDial(t *testing.T) {
+	t.Parallel()
+	redistest.NeedsReal(t, redistest.Redis8)
+	s := redistest.Start(t, redistest.Redis8, 1)[0]
+	c, ctx := defaultClient(t, s.Addr), t.Context()
+	b, err := redis.New(c, &redis.Options{Plain: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close(ctx)
+	first, err1 := b.Acquire(ctx, newLease("first", 20*time.Second))
+	second, err2 := b.Acquire(ctx, newLease("second", 20*time.Second))
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Look().ConfigSet(ctx, "maxclients", "1").Err(); err != nil {
+		t.Fatal(err)
+	}
+	before := b.ClosedConns()
+	// The backend has used only the pool for pipelines, so Ping has to dial.
+	if c.Ping(ctx).Err() == nil || b.ClosedConns() == before {
+		t.Fatal("no dial has failed")
+	}
+	mustRelease(t, b, first)
+	mustRelease(t, b, second)
+}
+
 // The Redis user may lose and regain the permission for a command at any time. Renew and Release
 // must keep working.
 func TestHoldSurvivesLosingTheRightToACommand(t *testing.T) {
