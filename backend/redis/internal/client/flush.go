@@ -19,13 +19,28 @@ type connPool struct {
 	pipelined bool // the pool serves pipelines; otherwise it is the main pool
 }
 
-// count returns how many connections of the pool are idle, and how many it has in all.
+// count returns how many connections of the pool are idle, and how many it has in all. While the
+// pool for pipelines is full and busy, go-redis sends further pipelines through the main pool, so
+// the main pool's connections count too.
 func (p connPool) count() (idle, total int) {
 	stats := p.server.PoolStats()
-	if p.pipelined && stats.PipelineStats != nil {
-		stats = (*goredis.PoolStats)(stats.PipelineStats)
+	switch own := stats.PipelineStats; {
+	case !p.pipelined || own == nil:
+		return int(stats.IdleConns), int(stats.TotalConns)
+	case own.IdleConns == 0 && int(own.TotalConns) >= p.pipelinePoolSize():
+		return int(stats.IdleConns), int(stats.TotalConns + own.TotalConns)
+	default:
+		return int(own.IdleConns), int(own.TotalConns)
 	}
-	return int(stats.IdleConns), int(stats.TotalConns)
+}
+
+// pipelinePoolSize returns the capacity of the pool for pipelines. It assumes the default for an
+// AutoPipeliner, which does not show its options.
+func (p connPool) pipelinePoolSize() int {
+	if c, ok := p.server.(*goredis.Client); ok && c.Options().PipelinePoolSize > 0 {
+		return c.Options().PipelinePoolSize
+	}
+	return goredis.DefaultPipelinePoolSize
 }
 
 // probe sends a command that has no effect, and reports whether it succeeded. The command occupies

@@ -81,7 +81,7 @@ func callWhileBusy(t *testing.T, s *redistest.Server, b *barrierHook, n int, ctx
 	redis.AddHook(b)
 	c := client.New(redis)
 	var all sync.WaitGroup
-	const connections = 6 // including the spare senders
+	const connections = 8 // including the spare and the reserve senders
 	for range connections {
 		all.Go(func() {
 			if err := incr(t, c, t.Context(), "first"); err != nil {

@@ -137,3 +137,43 @@ func TestCallAfterOneHangUpDoesNotWaitForADial(t *testing.T) {
 		}
 	})
 }
+
+func TestRequestBehindASilentConnectionGetsThroughASlowDial(t *testing.T) {
+	inBubble(t, "pipeline", func(t *testing.T, s *slowServer, c *Client) {
+		mustConnect(t, c)
+		s.dialTime = 1300 * time.Millisecond
+		go sendSlowRequest(t, context.Background(), c, time.Minute)
+		synctest.Wait()
+		want := s.dialTime + 2*requestTime // the probe, and the request itself
+		if got := longestOverlappingCall(t, c, time.Second, time.Second, nil); got > want {
+			t.Errorf("the call took %v, want %v at most", got, want)
+		}
+	})
+}
+
+func TestCallsUseTheMainPoolWhileThePoolForPipelinesIsStuck(t *testing.T) {
+	for option, size := range map[int]int{0: goredis.DefaultPipelinePoolSize, 3: 3} {
+		synctest.Test(t, func(t *testing.T) {
+			o := new(slowServer).options()
+			o.PipelinePoolSize = option
+			redis := goredis.NewClient(o)
+			defer time.Sleep(time.Hour) // let the server send its last replies
+			defer redis.Close()
+			c := New(redis)
+			mustConnect(t, c)
+			go sendSlowRequest(t, context.Background(), c, time.Minute)
+			synctest.Wait()
+			for range size - 1 { // the program's own pipelines
+				pipe := redis.Pipeline()
+				pipe.Do(t.Context(), "after", "1m")
+				go pipe.Exec(t.Context())
+				synctest.Wait()
+			}
+
+			mustConnect(t, c)
+			if got := longestOverlappingCall(t, c, 2*requestTime, 10*requestTime, nil); got != requestTime {
+				t.Errorf("a pool of %d: a call took %v, want %v", size, got, requestTime)
+			}
+		})
+	}
+}

@@ -85,6 +85,20 @@ func TestCallsGoOnWhileAllPipelinesInFlightAreDead(t *testing.T) {
 	})
 }
 
+func TestCallsGoOnAfterAFlushAlthoughTheSpareSendersAreStuckToo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		took := measureBurstLatencies(t, 100, func(n int32) time.Duration {
+			if n <= 7 { // the four usual senders, both spares and the first of the reserve
+				return time.Minute
+			}
+			return roundTrip
+		})
+		if got := took[len(took)-1]; got < 750*time.Millisecond || got > 2*time.Second {
+			t.Errorf("the last call took %v, want it answered soon after the flush at 750ms", got)
+		}
+	})
+}
+
 func TestRequestIsSentAtOnceWhileThereIsRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		got := measureBurstLatencies(t, 5, func(int32) time.Duration { return roundTrip })
