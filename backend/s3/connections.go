@@ -31,9 +31,9 @@ const (
 	// connection.
 	abandonedRequestTimeout = time.Second
 
-	// maxOverdue limits the requests that go on after their callers' deadlines. Deadlines also pass
-	// when the store is overloaded, and many such requests would then make the next callers miss
-	// their deadlines too.
+	// maxOverdue is how many requests a second may go on after their callers' deadlines. Deadlines
+	// also pass when the store is overloaded. If each such request made room for another when it
+	// ends, the store would serve hardly any caller that still waits.
 	maxOverdue = 2
 )
 
@@ -148,7 +148,7 @@ func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot, sent *atomic
 	case <-ctx.Done():
 	}
 	rest := abandonedRequestTimeout - time.Since(*sent.Load())
-	if rest > 0 && (ctx.Err() == context.Canceled || c.admitOverdue(own)) {
+	if rest > 0 && (ctx.Err() == context.Canceled || c.admitOverdue()) {
 		time.AfterFunc(rest, cancel)
 	} else {
 		cancel()
@@ -167,11 +167,11 @@ func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot, sent *atomic
 }
 
 // admitOverdue reports whether there is room for another overdue request. If so, the request counts
-// until its context ends.
-func (c *connectionGuard) admitOverdue(request context.Context) bool {
+// for abandonedRequestTimeout, even if it ends sooner.
+func (c *connectionGuard) admitOverdue() bool {
 	select {
 	case c.overdue <- struct{}{}:
-		context.AfterFunc(request, func() { <-c.overdue })
+		time.AfterFunc(abandonedRequestTimeout, func() { <-c.overdue })
 		return true
 	default:
 		return false

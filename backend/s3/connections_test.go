@@ -17,6 +17,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend/s3"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex"
 )
 
 // pipeListener accepts the connections that are sent to it.
@@ -111,6 +112,50 @@ func TestFewRequestsOutlastTheirDeadlines(t *testing.T) {
 				t.Errorf("got %d requests after the deadline, want 2", got)
 			}
 			time.Sleep(time.Second)
+		}
+	})
+}
+
+// The store serves one request at a time, and drops a queued request whose client hangs up. The
+// calls need more requests than it can serve, so the oldest request is always about to be overdue.
+func TestBusyStoreStillServesCallersThatWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const serviceTime = 10 * time.Millisecond
+		f := newFakeBucket()
+		b := f.mustOpen(t, nil)
+		defer b.Close(t.Context())
+		busy := make(chan struct{}, 1)
+		f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
+			select {
+			case busy <- struct{}{}:
+			case <-r.Context().Done():
+				return nil, r.Context().Err()
+			}
+			defer func() { <-busy }()
+			time.Sleep(serviceTime)
+			return serve(), nil
+		}
+		s, err := mutex.NewSession(b, &mutex.Options{TTL: 2 * time.Second, MaxInFlight: 5})
+		wantErrorIs(t, err, nil)
+		defer s.Close(t.Context())
+
+		const calls = 1000
+		var granted atomic.Int32
+		var callers sync.WaitGroup
+		for i := range calls {
+			callers.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), 10*serviceTime)
+				defer cancel()
+				_ = s.Mutex(fmt.Sprint("k", i)).Do(ctx, func(context.Context) error {
+					granted.Add(1)
+					return nil
+				})
+			})
+			time.Sleep(2 * serviceTime)
+		}
+		callers.Wait()
+		if got, want := granted.Load(), int32(calls/25); got < want {
+			t.Errorf("%d of %d calls got their locks, want %d at least", got, calls, want)
 		}
 	})
 }
