@@ -147,6 +147,30 @@ func TestEveryKindOfCallMatchesErrUnavailableAfterASecondOfSilence(t *testing.T)
 	}
 }
 
+func TestQueryWithAnEndedContextNeitherReportsNorProlongsASilence(t *testing.T) {
+	for name, query := range map[string]func(context.Context, *mutex.Session) error{
+		"Inspect": func(ctx context.Context, s *mutex.Session) error { return errorOf(s.Inspect(ctx, "k")) },
+		"Leader":  func(ctx context.Context, s *mutex.Session) error { return errorOf(s.Mutex("k").Leader(ctx)) },
+		"List":    func(ctx context.Context, s *mutex.Session) error { return errorOf(s.List(ctx, "k")) },
+		"Revoke":  func(ctx context.Context, s *mutex.Session) error { return s.Revoke(ctx, "k", 1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				s, _ := newSessionWithSilentShard(t, memory.New(nil))
+				ctx := contextWithin(t, 2*time.Second)
+				wantUnavailable(t, errorOf(s.Inspect(ctx, "silent")), true)
+				for range 3 {
+					time.Sleep(500 * ms)
+					err := query(ctx, s)
+					wantErr(t, err, context.DeadlineExceeded)
+					wantUnavailable(t, err, false)
+				}
+				wantUnavailable(t, errorOf(s.Inspect(contextWithin(t, ms), "silent")), false)
+			})
+		})
+	}
+}
+
 func errorOf[T any](_ T, err error) error { return err }
 
 func TestCallOfAHoldMatchesErrUnavailableAfterASecondOfSilence(t *testing.T) {

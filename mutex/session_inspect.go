@@ -27,25 +27,30 @@ func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	if s.closed() {
 		return backend.Inspection{}, fail.WithKey("inspect", key, ErrClosed)
 	}
+	explain := s.queryExplainer(ctx, "inspect", key)
 	var request fail.LastRequest
 	seen, err := s.inspect(ctx, key, &request)
-	return seen, s.queryError(ctx, "inspect", key, err, &request)
+	return seen, explain(err, &request)
 }
 
-// queryError returns the caller's error for the call op, whose request r has returned err.
-func (s *Session) queryError(ctx context.Context, op, key string, err error, r *fail.LastRequest) error {
-	if err != nil && errors.Is(err, ctx.Err()) {
-		err = withSilence(err, s.leases.Silence.Err(r, 0))
+// queryExplainer returns a function that makes the caller's error for the call op from the error of
+// a request. Call it when op begins: if ctx has ended by then, the store is not to blame.
+func (s *Session) queryExplainer(ctx context.Context, op, key string) func(error, *fail.LastRequest) error {
+	hadTime := ctx.Err() == nil
+	return func(err error, r *fail.LastRequest) error {
+		if hadTime && err != nil && errors.Is(err, ctx.Err()) {
+			err = withSilence(err, s.leases.Silence.Err(r, 0))
+		}
+		return fail.WithKey(op, key, err)
 	}
-	return fail.WithKey(op, key, err)
 }
 
 // inspect calls the backend's Inspect, within the limit on requests in flight that protects
 // renewals.
 func (s *Session) inspect(ctx context.Context, key string, request *fail.LastRequest) (seen backend.Inspection, err error) {
-	if !s.stack.CanInspect() || backend.ValidateKey(key) != nil {
-		// The stack rejects this call without sending a request, so it does not count against the
-		// limit.
+	if !s.stack.CanInspect() || backend.ValidateKey(key) != nil || ctx.Err() != nil {
+		// This call fails without waiting for the store, so it counts neither against the limit nor
+		// as silence.
 		return s.stack.Inspect(ctx, key)
 	}
 	slot, err := s.leases.Requests.Enter(ctx, limit.Ordinary)
@@ -91,8 +96,9 @@ func (s *Session) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	if s.closed() {
 		return nil, fail.WithKey("list", prefix, ErrClosed)
 	}
+	explain := s.queryExplainer(ctx, "list", prefix)
 	request := s.leases.Silence.SentNow()
 	all, err := s.stack.List(ctx, prefix)
 	s.leases.Silence.NoteResult(err)
-	return all, s.queryError(ctx, "list", prefix, err, request)
+	return all, explain(err, request)
 }

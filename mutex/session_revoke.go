@@ -35,6 +35,7 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 	}
 	ctx, end := s.observe(ctx, Event{Op: OpRevoke, Key: key, Token: token})
 	defer func() { end(err) }()
+	explain := s.queryExplainer(ctx, "revoke", key)
 	if token > 0 {
 		s.awaitHandOver(ctx, key)
 	}
@@ -46,7 +47,7 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 		case again && errors.Is(err, ErrLost):
 			return nil // the revoked hold is gone
 		case err != nil:
-			return s.queryError(ctx, "revoke", key, err, request)
+			return explain(err, request)
 		}
 		// Wait for the revoked term to end, and then revoke again, in case the old holder's lease
 		// has survived. That can happen on a replica that has replaced the server, or on a node on
