@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -30,11 +31,11 @@ type holdState struct {
 	// Leased.Unlock can no longer refer to this hold.
 	localLock *localLock
 
-	// keptForUnlock is set if Lock or TryLock began the hold. The local lock then keeps the hold
-	// for Leased.Unlock.
-	keptForUnlock bool
+	// delaysClose is set if the next Unlock has to end one of localLockTable.lockerHolds.
+	delaysClose atomic.Bool
 
-	reader bool // the hold belongs to a reader group
+	kind   holdKind // not set for readers
+	reader bool     // the hold belongs to a reader group
 }
 
 // newHold returns the session's own Hold for a hold that is about to begin.
@@ -117,6 +118,9 @@ func (h *Hold) Renew(ctx context.Context) error { return h.inner.Renew(ctx) }
 // goroutines of the session can have the lock when Unlock returns.
 func (h *Hold) Unlock(ctx context.Context) error {
 	defer runtime.KeepAlive(h) // otherwise h could be reported as dropped while this call begins
+	if h.delaysClose.Swap(false) {
+		defer h.s.locals.lockerHolds.End()
+	}
 	return h.inner.Unlock(ctx, time.Now())
 }
 

@@ -37,8 +37,12 @@ func (c holdCallbacks) Attach() bool {
 	l.holder = c.h
 	l.backendCtx = nil
 	l.current = nil // Leased.Unlock can no longer retry the previous hold's release
-	if c.h.keptForUnlock {
+	if c.h.kind.keptForUnlock() {
 		l.current = c.h
+	}
+	if c.h.kind == lockerHold {
+		t.lockerHolds.Begin()
+		c.h.delaysClose.Store(true)
 	}
 	return true
 }

@@ -30,6 +30,10 @@ type localLockTable struct {
 	// table.
 	work *inflight.Counter
 
+	// lockerHolds counts the holds of Lockers that are not unlocked yet, even if they are lost. It
+	// grows only under mu and while work is open, so Session.Close can't miss a hold.
+	lockerHolds inflight.Counter
+
 	mu      sync.Mutex // guards the local locks, their waiters and Hold.localLock too
 	byKey   map[string]*localLock
 	overdue map[string]struct{} // the keys whose holds are over, but not unlocked

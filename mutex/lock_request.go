@@ -54,5 +54,9 @@ type holdKind uint8
 const (
 	handleHold      holdKind = iota // the caller gets the hold as a handle
 	currentHold                     // the local lock keeps the hold for Leased.Unlock
+	lockerHold                      // like currentHold, and Close waits for its Unlock
 	provisionalHold                 // nobody gets the hold yet: see lease.Claim
 )
+
+// keptForUnlock reports whether the local lock keeps such a hold for Leased.Unlock.
+func (k holdKind) keptForUnlock() bool { return k == currentHold || k == lockerHold }

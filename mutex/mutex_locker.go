@@ -32,6 +32,10 @@ type TryLocker interface {
 // before it panics, even if ctx ends meanwhile. If m is not a mutex of this package, the five
 // seconds begin at once. Close does not wait for such a call.
 //
+// The code under a Locker can't be told to stop, so Session.Close gives the holders of all Lockers
+// up to one second to unlock before it takes their locks. A Locker that is never unlocked delays
+// Close by that second. If m is not a mutex of this package, its holder gets no such time.
+//
 // A fault of the network or of a server causes no panic, and nor does a closed backend. Lock keeps
 // trying until ctx ends, TryLock returns false, and Unlock returns even if the lock was lost or its
 // release is not confirmed. Lock and Unlock report such a fault once in each call: to
@@ -79,6 +83,17 @@ func (l *locker) Lock() {
 		}
 		tellOnce(err)
 	}
+}
+
+// timeToUnlock is how long Session.Close waits for the holders of Lockers.
+const timeToUnlock = time.Second
+
+// awaitLockers waits until all Lockers are unlocked. All calls share one deadline, so a second Close
+// neither cuts the wait short nor repeats it.
+func (s *Session) awaitLockers() {
+	ctx, cancel := context.WithDeadline(context.Background(), s.closeBeganAt().Add(timeToUnlock))
+	defer cancel()
+	s.locals.lockerHolds.Wait(ctx)
 }
 
 // timeToExit is how long a program has to exit after it has closed its session, before a goroutine
@@ -144,7 +159,7 @@ func (l *locker) lock(waits acquire.WaitFor, unavailable func(error)) error {
 	case !ok:
 		return l.m.TryLock(l.ctx)
 	}
-	h, err := m.s.lock(l.ctx, request{key: m.key, opts: m.opts, waits: waits, kind: currentHold, onAttempt: unavailable})
+	h, err := m.s.lock(l.ctx, request{key: m.key, opts: m.opts, waits: waits, kind: lockerHold, onAttempt: unavailable})
 	if err == nil {
 		h.inner.ReportLoss() // the caller of a Locker has no way to ask about a loss
 	}
@@ -179,11 +194,12 @@ func (l *locker) unlock() (*Hold, error) {
 	if !ok {
 		return nil, l.m.Unlock(l.ctx)
 	}
-	take := m.s.locals.takeCurrent
+	var h *Hold
 	if m.opts.Reader {
-		take = m.s.locals.takeCurrentReader
+		h = m.s.locals.takeCurrentReader(m.key, lockerHold)
+	} else {
+		h = m.s.locals.takeCurrent(m.key)
 	}
-	h := take(m.key)
 	if h == nil {
 		return nil, fail.WithKey("unlock", m.key, ErrNotLocked)
 	}

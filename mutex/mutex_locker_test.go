@@ -68,7 +68,7 @@ func TestLockerOnAClosedSessionGivesTheProgramFiveSecondsToExit(t *testing.T) {
 		reader.RLock()
 
 		var all sync.WaitGroup
-		exitBy := time.Now().Add(time.Second + 5*time.Second)
+		exitBy := time.Now().Add(2*time.Second + 5*time.Second) // Close begins after a second, and takes one
 		wantPanicAtExit := func(name string, lock func()) {
 			all.Go(func() {
 				if err := recoverError(lock); err == nil || !time.Now().Equal(exitBy) {
@@ -93,7 +93,7 @@ func TestLockerOnAClosedSessionGivesTheProgramFiveSecondsToExit(t *testing.T) {
 		reader.RUnlock()
 		wantErr(t, recoverError(writer.Unlock), mutex.ErrNotLocked)
 		wantInvalid(t, recoverError(mutex.Locker(ctx, s.Mutex("")).Lock), "Key")
-		wantElapsed(t, closedAt, 0)
+		wantElapsed(t, closedAt, time.Second)
 		all.Wait()
 	})
 }

@@ -88,8 +88,8 @@ func (m *RWMutex) TryRDo(ctx context.Context, f func(ctx context.Context) error)
 // SyncRWMutex has the methods of sync.RWMutex. RWLocker makes one.
 type SyncRWMutex struct{ write, read TryLocker }
 
-// RWLocker adapts m to code that was written for sync.RWMutex. All calls use ctx. Misuse and faults
-// have the effects that [Locker] describes, for readers too.
+// RWLocker adapts m to code that was written for sync.RWMutex. All calls use ctx. Misuse, faults
+// and Session.Close have the effects that [Locker] describes, for readers too.
 func RWLocker(ctx context.Context, m *RWMutex) *SyncRWMutex {
 	return &SyncRWMutex{Locker(ctx, m.Leased), Locker(ctx, m.read)}
 }

@@ -22,6 +22,7 @@ import (
 type readerState struct {
 	groups  []*localReaders          // the groups whose readers have not all unlocked, oldest first
 	current []currentReader          // the holds for RUnlock, sorted by latest possible end
+	lockers int                      // how many of the current holds count in localLockTable.lockerHolds
 	overdue map[*lease.Hold]struct{} // readers that have ended, and not unlocked
 }
 
@@ -202,19 +203,28 @@ func (t *localLockTable) failTries(l *localLock, err error) {
 	}
 }
 
-// putCurrentReader stores h, so that a later RUnlock can find and end it.
-func (t *localLockTable) putCurrentReader(h *Hold, limit time.Duration) {
+// putCurrentReader stores h, so that a later RUnlock can find and end it. It returns false and
+// stores nothing if the session was closed meanwhile.
+func (t *localLockTable) putCurrentReader(h *Hold, limit time.Duration, kind holdKind) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.work.Closed() {
+		return false
+	}
 	r := t.byKey[h.Key()].reading
+	if kind == lockerHold {
+		t.lockerHolds.Begin()
+		r.lockers++
+	}
 	i := sort.Search(len(r.current), func(i int) bool { return r.current[i].limit > limit })
 	r.current = slices.Insert(r.current, i, currentReader{h, limit})
+	return true
 }
 
 // takeCurrentReader returns the hold that RUnlock ends, or nil. RUnlock can't tell which reader is
 // calling, so takeCurrentReader picks a lost hold, or else the hold that would end first. That way
 // each remaining reader keeps a hold that lasts at least as long as the hold that it acquired.
-func (t *localLockTable) takeCurrentReader(key string) *Hold {
+func (t *localLockTable) takeCurrentReader(key string, kind holdKind) *Hold {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l := t.byKey[key]
@@ -233,6 +243,14 @@ func (t *localLockTable) takeCurrentReader(key string) *Hold {
 	copy(r.current[1:], r.current[:i])
 	r.current[0] = currentReader{}
 	r.current = r.current[1:]
+
+	// Another reader may have acquired h, so the caller's kind decides whether a Locker leaves. The
+	// exception is a program that locks through a Locker and unlocks without it.
+	lockerLeaves := kind == lockerHold && r.lockers > 0
+	if lockerLeaves || r.lockers > len(r.current) {
+		r.lockers--
+		h.delaysClose.Store(true)
+	}
 	return h
 }
 

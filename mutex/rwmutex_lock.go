@@ -24,8 +24,8 @@ func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 			return nil, err
 		}
 		if status := h.inner.Status(); !status.Over {
-			if r.kind == currentHold {
-				s.locals.putCurrentReader(h, status.Limit)
+			if r.kind.keptForUnlock() && !s.locals.putCurrentReader(h, status.Limit, r.kind) {
+				return nil, fail.WithKey("lock", r.key, ErrClosed) // Close ends h
 			}
 			return h, nil
 		}
@@ -161,7 +161,7 @@ func (c *lockCall) giveBackSpare(h *Hold) {
 
 // unlockReader implements RUnlock.
 func (l *Leased) unlockReader(ctx context.Context) error {
-	h := l.s.locals.takeCurrentReader(l.key)
+	h := l.s.locals.takeCurrentReader(l.key, currentHold)
 	if h == nil {
 		return fail.WithKey("unlock", l.key, ErrNotLocked)
 	}

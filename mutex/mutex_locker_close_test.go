@@ -1,0 +1,184 @@
+package mutex_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// wantCloseToTake closes s with a context that has ended.
+func wantCloseToTake(t *testing.T, s *mutex.Session, d time.Duration) {
+	t.Helper()
+	begin := time.Now()
+	wantNoErr(t, s.Close(cancelledContext(t)))
+	wantElapsed(t, begin, d)
+}
+
+func TestCloseWaitsForALockerToUnlock(t *testing.T) {
+	type lockFunc func(context.Context, *mutex.RWMutex) (unlock func())
+	lock := func(l sync.Locker) func() {
+		l.Lock()
+		return l.Unlock
+	}
+	for name, hold := range map[string]lockFunc{
+		"Leased":  func(ctx context.Context, m *mutex.RWMutex) func() { return lock(mutex.Locker(ctx, m.Leased)) },
+		"RWMutex": func(ctx context.Context, m *mutex.RWMutex) func() { return lock(mutex.Locker(ctx, m)) },
+		"writer":  func(ctx context.Context, m *mutex.RWMutex) func() { return lock(mutex.RWLocker(ctx, m)) },
+		"reader":  func(ctx context.Context, m *mutex.RWMutex) func() { return lock(mutex.RWLocker(ctx, m).RLocker()) },
+		"TryLock": func(ctx context.Context, m *mutex.RWMutex) func() {
+			l := mutex.Locker(ctx, m)
+			l.TryLock()
+			return l.Unlock
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, async := range []bool{false, true} {
+				runInBubble(t, func(t *testing.T) {
+					var told reportLog
+					b := memory.New(nil)
+					// With this TTL, the hold has to be renewed while Close waits.
+					s := newSession(t, b, &mutex.Options{TTL: 300 * ms, AsyncUnlock: async, Report: told.report})
+					unlock := hold(t.Context(), s.RWMutex("k"))
+					time.AfterFunc(900*ms, func() {
+						wantErr(t, newMutex(t, b, nil).TryLock(t.Context()), mutex.ErrHeld)
+						unlock()
+					})
+					wantCloseToTake(t, s, 900*ms)
+					wantKeyFree(t, b)
+					told.want(t)
+				})
+			}
+		})
+	}
+}
+
+func TestAllLockersAndCallsOfCloseShareOneSecond(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		s := newSession(t, b, &mutex.Options{Report: func(string, error) {}})
+		mutex.Locker(t.Context(), s.Mutex("a")).Lock()
+		mutex.RWLocker(t.Context(), s.RWMutex("b")).RLock()
+		time.Sleep(time.Minute)
+		var first sync.WaitGroup
+		first.Go(func() { wantCloseToTake(t, s, time.Second) })
+		time.Sleep(400 * ms)
+		wantCloseToTake(t, s, 600*ms)
+		first.Wait()
+		wantCloseToTake(t, s, 0)
+		wantKeysFree(t, b, "a", "b")
+	})
+}
+
+func TestCloseRefusesCallsButKeepsHoldsWhileItWaitsForALocker(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		ctx := t.Context()
+		s := newSession(t, memory.New(nil), nil)
+		l := mutex.Locker(ctx, s.Mutex("k"))
+		l.Lock()
+		h := mustHold(t, s.Mutex("other"))
+		wantNoErr(t, s.RWMutex("read").RLock(ctx))
+		wantNoErr(t, errorOf(s.Semaphore("pool", 2).Acquire(ctx, 2)))
+		var all sync.WaitGroup
+		all.Go(func() { wantErr(t, s.Mutex("k").Lock(ctx), mutex.ErrClosed) })
+		all.Go(func() { wantErr(t, s.Mutex("read").Lock(ctx), mutex.ErrClosed) })
+		all.Go(func() { wantErr(t, errorOf(s.All("a", "k").Hold(ctx)), mutex.ErrClosed) })
+		all.Go(func() { wantErr(t, errorOf(s.Semaphore("pool", 2).Acquire(ctx, 1)), mutex.ErrClosed) })
+		synctest.Wait()
+
+		go func() {
+			all.Wait()
+			wantErr(t, s.Mutex("free").Lock(ctx), mutex.ErrClosed)
+			time.Sleep(500 * ms)
+			wantNoErr(t, h.Renew(ctx))
+			l.Unlock()
+		}()
+		wantCloseToTake(t, s, 500*ms)
+		if got := lossReason(h); got != mutex.Closed {
+			t.Errorf("got the reason %q, want %q", got, mutex.Closed)
+		}
+	})
+}
+
+// After MaxHold the key stays locked for the rest of the term, and still protects the holder.
+func TestCloseWaitsForALockerWhoseHoldIsLost(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		var told reportLog
+		s := newSession(t, memory.New(nil), &mutex.Options{MaxHold: time.Minute, Report: told.report})
+		l := mutex.Locker(t.Context(), s.Mutex("k"))
+		l.Lock()
+		time.Sleep(time.Minute)
+		told.want(t, "max_hold")
+		time.AfterFunc(100*ms, l.Unlock)
+		wantCloseToTake(t, s, 100*ms)
+	})
+}
+
+// RUnlock ends the oldest read lock, whoever has acquired it.
+func TestCloseWaitsForALockerWhoseHoldAnotherReaderHasEnded(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		s := newSession(t, memory.New(nil), nil)
+		m := s.RWMutex("k")
+		l := mutex.RWLocker(t.Context(), m)
+		l.RLock()
+		wantNoErr(t, m.RLock(t.Context()))
+		wantNoErr(t, m.RUnlock(t.Context()))
+		time.AfterFunc(100*ms, l.RUnlock)
+		wantCloseToTake(t, s, 100*ms)
+	})
+}
+
+func TestCloseDoesNotWaitWithoutTheHolderOfALocker(t *testing.T) {
+	for name, prepare := range map[string]func(*testing.T, *mutex.RWMutex, *mutex.SyncRWMutex){
+		"a failed TryLock": func(t *testing.T, m *mutex.RWMutex, l *mutex.SyncRWMutex) {
+			wantNoErr(t, m.Lock(t.Context()))
+			l.TryLock()
+		},
+		"a user's Mutex": func(t *testing.T, m *mutex.RWMutex, _ *mutex.SyncRWMutex) {
+			mutex.Locker(t.Context(), struct{ mutex.Mutex }{m}).Lock()
+		},
+		"another reader stays": func(t *testing.T, m *mutex.RWMutex, l *mutex.SyncRWMutex) {
+			wantNoErr(t, m.RLock(t.Context()))
+			l.RLock()
+			l.RUnlock()
+		},
+		"unlocked without the Locker": func(t *testing.T, m *mutex.RWMutex, l *mutex.SyncRWMutex) {
+			l.Lock()
+			wantNoErr(t, m.Current().Unlock(t.Context()))
+			l.RLock()
+			wantNoErr(t, m.RUnlock(t.Context()))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				s := newSession(t, memory.New(nil), nil)
+				prepare(t, s.RWMutex("k"), mutex.RWLocker(t.Context(), s.RWMutex("k")))
+				wantCloseToTake(t, s, 0)
+			})
+		})
+	}
+}
+
+// A reader that joins an older lease gives up its own before it returns. If Close begins meanwhile,
+// it does not know that it should wait for this reader.
+func TestLockerDoesNotBeginToReadAfterCloseHasBegun(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if c.Op == backend.OpRelease {
+				time.Sleep(100 * ms)
+			}
+			return c.Next(ctx)
+		}})(memory.New(nil))
+		s := newSession(t, b, &mutex.Options{Report: func(string, error) {}})
+		l := mutex.RWLocker(t.Context(), s.RWMutex("k"))
+		l.RLock()
+		time.Sleep(time.Minute)
+		time.AfterFunc(50*ms, func() { wantNoErr(t, s.Close(context.Background())) })
+		wantErr(t, recoverError(l.RLock), mutex.ErrClosed)
+	})
+}
