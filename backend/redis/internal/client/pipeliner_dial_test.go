@@ -138,13 +138,21 @@ func TestCallAfterOneHangUpDoesNotWaitForADial(t *testing.T) {
 	})
 }
 
-func TestRequestBehindASilentConnectionGetsThroughASlowDial(t *testing.T) {
-	inBubble(t, "pipeline", func(t *testing.T, s *slowServer, c *Client) {
+func TestRequestBehindASilentConnectionGetsThroughASlowLogin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const loginTime = 1300 * time.Millisecond
+		o := new(slowServer).options()
+		o.OnConnect = func(ctx context.Context, _ *goredis.Conn) error {
+			time.Sleep(loginTime)
+			return ctx.Err()
+		}
+		c := newOwning(goredis.NewClient(o))
+		defer time.Sleep(time.Hour) // let the server send its last replies
+		defer c.Close()
 		mustConnect(t, c)
-		s.dialTime = 1300 * time.Millisecond
 		go sendSlowRequest(t, context.Background(), c, time.Minute)
 		synctest.Wait()
-		want := s.dialTime + 2*requestTime // the probe, and the request itself
+		want := loginTime + 2*requestTime // the probe, and the request itself
 		if got := longestOverlappingCall(t, c, time.Second, time.Second, nil); got > want {
 			t.Errorf("the call took %v, want %v at most", got, want)
 		}
