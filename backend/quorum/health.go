@@ -66,7 +66,7 @@ type health struct {
 
 	checkedAt time.Time // when the last recheck began
 
-	identityFailures int   // failures of Identity in a row
+	identityFailures int   // calls of Identity in a row that failed, or named another node's server
 	identityErr      error // the last error from Identity
 }
 

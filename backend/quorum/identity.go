@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -53,16 +54,16 @@ func (nr nodeRequest) verifyIdentity(ctx context.Context) error {
 	if _, verified := nr.server.last(); verified || nr.server.identifier == nil {
 		return nil
 	}
-	var server string
-	err := nr.run(ctx, func(ctx context.Context) (err error) {
-		server, err = nr.server.identifier.Identity(ctx)
-		nr.health.noteIdentity(err)
+	var duplicate error
+	err := nr.run(ctx, func(ctx context.Context) error {
+		server, err := nr.server.identifier.Identity(ctx)
+		if err == nil {
+			duplicate = nr.q.identify(nr.node, server)
+		}
+		nr.health.noteIdentity(cmp.Or(err, duplicate))
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	return nr.wrap(nr.q.identify(nr.node, server))
+	return cmp.Or(err, nr.wrap(duplicate))
 }
 
 // identify records which server the node reaches, and returns an error if a node with a smaller

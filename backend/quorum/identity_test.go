@@ -175,3 +175,29 @@ func TestFirstLockBesideASickNode(t *testing.T) {
 		})
 	}
 }
+
+func TestSlowSecondAddressOfAServerIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newRemoteNodes(2)
+		twin := &remoteNode{id: nodes[0].id, store: nodes[0].store, delay: 200 * ms}
+		told := make(chan backend.NodeState, 100)
+		members := []backend.Backend{slowlyIdentified{nodes[0]}, slowlyIdentified{nodes[1]}, slowlyIdentified{twin}}
+		q, err := quorum.New(members, &quorum.Options{OnNode: func(s backend.NodeState) { told <- s }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer q.Close(t.Context())
+		for i := range 10 {
+			if err := q.Release(t.Context(), mustAcquire(t, q, fmt.Sprint(i))); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+		}
+		if len(told) != 1 {
+			t.Fatalf("OnNode was called %d times, want once", len(told))
+		}
+		if s := <-told; !s.Aside || !strings.Contains(fmt.Sprint(s.Err), "one server twice") {
+			t.Errorf("got %+v, want that the duplicate is set aside", s)
+		}
+	})
+}
