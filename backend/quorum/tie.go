@@ -47,6 +47,8 @@ func (b *ballot) breakTie(now time.Time) {
 		b.pauseTie(now)
 	case b.tie.askedAgain && b.seesYoungerRival(now):
 		b.aside = b.q.allNodes() // give way: without the remaining nodes, the vote is lost
+	case b.count(isAskedAgain) > 0:
+		// Wait for those answers. If two nodes were asked in turn, their refusals would never meet.
 	case !now.Before(b.tie.pauseEnds):
 		b.askAgain()
 		b.pauseTie(now)
@@ -68,7 +70,7 @@ func (b *ballot) askAgain() {
 	b.tie.askedAgain = true
 	for i, r := range b.replies {
 		if r.has(isHeld) {
-			b.replies[i] = acquireReply{replyKind: isAwaited}
+			b.replies[i] = acquireReply{replyKind: isAwaited | isAskedAgain}
 			b.askNode(i, b.want, isHolder, nil)
 		}
 	}

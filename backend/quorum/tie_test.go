@@ -102,3 +102,28 @@ func TestTieOfTheQuickNodes(t *testing.T) {
 		})
 	}
 }
+
+// The third node refuses while the second is being asked again. That answer ends the vote.
+func TestTieEndsWhenAllNodesHaveAnswered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const farthest = 100 * ms
+		servers := newCluster(0, 0, 0)
+		servers[1].setHolder("holder", time.Minute)
+		servers[2].setHolder("holder", time.Minute)
+		var nodes []backend.Backend
+		for i, delay := range []time.Duration{ms, 64 * ms, farthest} {
+			link := newLink(t, servers[i], func(string, backend.Lease) messageFate { return messageFate{requestDelay: delay} })
+			nodes = append(nodes, tieNode{Backend: link, isPassive: true})
+		}
+		q, err := quorum.New(nodes, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer q.Close(t.Context())
+		want := leaseFor("caller")
+		_, err = q.Acquire(t.Context(), want)
+		if took := time.Since(want.Start); !errors.Is(err, backend.ErrHeld) || took > 2*farthest {
+			t.Errorf("got %v after %v, want ErrHeld within %v", err, took, 2*farthest)
+		}
+	})
+}

@@ -30,6 +30,7 @@ const (
 	isFailed                             // the node has returned an error
 	isHeld                               // the node has returned ErrHeld
 	isLost                               // the node has returned ErrLost
+	isAskedAgain                         // the awaited reply replaces a refusal
 	isReplyPending = isAwaited | isRaising
 )
 

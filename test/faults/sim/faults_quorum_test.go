@@ -82,7 +82,7 @@ var releaseFaults = []plantedFault{
 		{quorumPkg, "return !needsNoRelease(b.replies[n.index].err)", "return b.replies[n.index].has(isOK)"},
 	}},
 	{name: "a node that a tie asks again still counts as refusing", law: sim.Quiet, maxSeeds: 1000, edits: []edit{
-		{quorumPkg.in("askAgain"), "b.replies[i] = acquireReply{replyKind: isAwaited}", ""},
+		{quorumPkg.in("askAgain"), "b.replies[i] = acquireReply{replyKind: isAwaited | isAskedAgain}", ""},
 	}},
 	{name: "a tie undoes a repeated request before it asks again", law: sim.Protocol, maxSeeds: 1000, edits: []edit{
 		{quorumPkg.in("askAgain"), "if r.has(isHeld) {", `if r.has(isHeld) {
