@@ -39,7 +39,7 @@ var laws = [...]law{
 	{name: "prompt cancel", text: "A call ends with its context, and leaves nothing."},
 	{name: "late release", text: "A Release whose context had ended can be repeated."},
 	{name: "no orphans", text: "A key that nobody holds is free by the end of its term.", feature: ExpiryFeature},
-	{name: "sick minority", text: "A sick minority changes no answer, and delays no lock that nobody else wants. A split vote can wait for it."},
+	{name: "sick minority", text: "A sick minority changes no answer, though it can delay some calls, such as a split vote."},
 	{name: "errors", text: "Held, lost, unreachable, cancelled and invalid differ."},
 	{name: "waking", text: "A waiter gets the key after a Release or an expiry.", feature: WaiterFeature, blindSpot: "a waiter that hangs if the network loses its wake-up"},
 	{name: "endings", text: "What a client starts ends with the client."},
