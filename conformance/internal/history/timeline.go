@@ -5,30 +5,29 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 )
 
 const maxCallsShown = 50
 
 // callsToShow returns the calls for a timeline, and how many it omits. A short history is shown
 // whole, since the harmful call may come from an owner that never held the key. A long history is
-// cut to its last calls, or to those up to shortly after the violation. In each run of attempts
-// that should have had no effect, only the first attempt with each TTL is kept.
+// cut to its last calls, or to those up to shortly after the violation. In each run of calls
+// that should have had no effect, only the first with each request is kept.
 func (h *History) callsToShow(v *Violation) (calls []*Call, out int) {
 	if len(h.calls) <= maxCallsShown {
 		return h.calls, 0
 	}
 	telling := h.relevantOwners(v)
 	last := 0
-	tried := make(map[time.Duration]bool) // the TTLs tried since the last relevant call
+	tried := make(map[string]bool) // the requests made since the last relevant call
 	for _, c := range h.calls {
 		switch {
 		case c.asked.Owner == "" || telling[c.asked.Owner]:
 			clear(tried)
-		case !c.isAcquireOrWait() || tried[c.asked.TTL]:
+		case c.verb == "fault" || tried[c.requestText()]:
 			continue
 		default:
-			tried[c.asked.TTL] = true
+			tried[c.requestText()] = true
 		}
 		calls = append(calls, c)
 		if v == nil || v.call == nil && slices.Contains(v.owners, c.asked.Owner) || v.blames(c) {

@@ -99,7 +99,7 @@ type Observations struct {
 	Size         Size
 	LockError    string // an error that would make Lock fail, although no fault was injected
 	ExceedsFloor bool   // a grant had a larger token than its floor required
-	IgnoresClock bool   // a lease went on although Faults.MoveClock had passed its end
+	IgnoresClock bool   // Faults.MoveClock passed the end of a lease, and was not seen to end it
 	TwoClients   bool   // the case had a second client of the store
 	LostKey      string // how a Release reports a key that the store has lost
 }

@@ -117,7 +117,7 @@ func (r *Report) printLimits(p *page) {
 		p.writeFact("can't happen", strings.Join(r.Impossible, ", ")+" (waived by the harness, so not tested)")
 	}
 	if r.hasOutcome(func(o *Outcome) bool { return o.Seen.IgnoresClock }) {
-		p.writeFact("clock", "Leases did not follow the clock that Faults.MoveClock sets. "+
+		p.writeFact("clock", "Leases did not follow the clock that Faults.MoveClock sets, or ran out too soon to tell. "+
 			"If the backend goes by its clients' clocks, a lock can have two holders. "+
 			"A quorum or a monotonic clock looks the same, and is safe.")
 	}

@@ -94,6 +94,17 @@ func TestFailuresSayWhatIsWrong(t *testing.T) {
 				return acquire(ctx, l)
 			}
 		}), "owners/whole", `by the owner "#\xff"`},
+		"a limit that only Acquire admits": {simHarness(*clientDefect(func(c *faultyClient) {
+			c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+				l.TTL = min(l.TTL, time.Hour)
+				return c.Link.Acquire(ctx, l)
+			})
+			c.OnRenew(func(ctx context.Context, l backend.Lease) error {
+				l.TTL = min(l.TTL, time.Hour)
+				return c.Link.Renew(ctx, l)
+			})
+		})), "longest/term", "see backend.TTLLimiter"},
+		"a Release that prolongs":              {faultyHarness(strangerProlongs(func(backend.Token) bool { return true })), "term/ends", "release without a token"},
 		"a store with a longest lease":         {simHarness(simDefect{maxRowAge: time.Hour}), "longest/term", "the store has a longest lease"},
 		"a Renew that ignores its TTL":         {faultyHarness(renewKeepsFirstTerm), "term/default", "Renew sets the expiry from the TTL"},
 		"a Hold that does nothing":             {idle, "late/grant", "Faults.Hold does nothing"},

@@ -29,6 +29,8 @@ type simRow struct {
 	token backend.Token
 	began time.Time // measured by the store's clock
 	ends  time.Time
+
+	undone string // the last owner that released the key without holding it
 }
 
 // simDefect selects the bugs of a simStore or its clients. The zero value has none.
@@ -49,17 +51,19 @@ type simDefect struct {
 	lateTombstones     bool // a key's first Acquire ignores tombstones
 	oneTombstone       bool // a Release erases the other tombstones of its key
 	briefTombstones    bool // a grant erases the tombstones of its key
+	oneUndoTombstone   bool // the owners that never got a key share one tombstone
 	waitsForMinority   bool // the store stops answering if a minority of its nodes fails
 	healRevivesLeases  bool
 	doublesTerms       bool // a grant lasts twice its term, which the contract allows
 
 	maxRowAge time.Duration // a row expires this long after its grant
+	clockTick time.Duration // the clock advances in such steps
 	client    func(*simConn) backend.Backend
 }
 
 var errDown = errors.New("connection refused")
 
-func (s *simStore) now() time.Time { return time.Now().Add(s.skew) }
+func (s *simStore) now() time.Time { return time.Now().Add(s.skew).Truncate(s.defect.clockTick) }
 
 // updateRow applies verb to the key's row. It waits out a pause, and fails if the store is down.
 func (s *simStore) updateRow(ctx context.Context, op string, l backend.Lease, verb func(e *simRow, now time.Time) error) error {
@@ -140,7 +144,7 @@ func (s *simStore) Acquire(ctx context.Context, want backend.Lease) (backend.Lea
 			if s.defect.briefTombstones {
 				s.eraseTombstones(want.Key)
 			}
-			*e = simRow{want.Owner, next, now, now}
+			*e = simRow{want.Owner, next, now, now, e.undone}
 		case e.owner != want.Owner || s.defect.refusesRepeat:
 			return backend.ErrHeld
 		}
@@ -175,6 +179,10 @@ func (s *simStore) Renew(ctx context.Context, held backend.Lease) error {
 
 func (s *simStore) Release(ctx context.Context, held backend.Lease) error {
 	return s.updateRow(ctx, "release", held, func(e *simRow, now time.Time) error {
+		if s.defect.oneUndoTombstone && e.owner != held.Owner {
+			delete(s.tombstones, e.undone)
+			e.undone = held.Owner
+		}
 		if s.defect.oneTombstone {
 			s.eraseTombstones(held.Key)
 		}

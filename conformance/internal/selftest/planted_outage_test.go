@@ -94,6 +94,7 @@ var lateRequestFaults = []plantedFault{
 	{fault: "a tombstone only where nothing was granted", id: "late/overtaken", defect: &simDefect{fewTombstones: true}},
 	{fault: "a tombstone that the first Acquire of a key does not look at", id: "late/overtaken", defect: &simDefect{lateTombstones: true}},
 	{fault: "one tombstone for each key", id: "late/overtaken", defect: &simDefect{oneTombstone: true}},
+	{fault: "one tombstone for all that never got the key", id: "late/overtaken", defect: &simDefect{oneUndoTombstone: true}},
 	{fault: "tombstones that the next grant erases", id: "late/overtaken", defect: &simDefect{briefTombstones: true}},
 	{fault: "a call that waits for its answer", id: "late/prompt", defect: clientDefect(func(c *faultyClient) {
 		c.OnRenew(func(ctx context.Context, l backend.Lease) error {

@@ -397,9 +397,11 @@ func TestReportBeginsWithTheClearestFailure(t *testing.T) {
 
 func TestPrintedReportShowsWhatFaultsLeftOpen(t *testing.T) {
 	for guest, words := range map[string]string{
-		"whole":     "can't happen Minority",
-		"sound":     "NotApplicable only if it can't happen",
-		"monotonic": "Leases did not follow the clock",
+		"whole":               "can't happen Minority",
+		"sound":               "NotApplicable only if it can't happen",
+		"monotonic":           "Leases did not follow the clock",
+		"monotonic and late":  "Leases did not follow the clock",
+		"monotonic and brief": "Leases did not follow the clock",
 	} {
 		if out, passed := runCasesInChild(t, "/^(term|clock)$", guest); !passed || !containsWords(out, words) {
 			t.Errorf("%s passed: %v; it should say %q\n%s", guest, passed, words, out)

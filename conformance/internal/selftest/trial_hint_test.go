@@ -34,3 +34,18 @@ func TestHintIsGivenOnlyForTheCheckOfItsCase(t *testing.T) {
 		}
 	}
 }
+
+func TestGrantDuringACrashIsNotBlamedOnDurability(t *testing.T) {
+	failsOpen := simHarness(*clientDefect(func(c *faultyClient) {
+		c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			got, err := c.Link.Acquire(ctx, l)
+			if errors.Is(err, errDown) {
+				return l, nil
+			}
+			return got, err
+		})
+	}))
+	if out := recordCase(t, failsOpen, "crash/holds").String(); !strings.Contains(out, "during the crash") || strings.Contains(out, "durable") {
+		t.Errorf("want a failure during the crash, and no advice on durability\n%s", out)
+	}
+}

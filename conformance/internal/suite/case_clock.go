@@ -21,6 +21,7 @@ func clockBack(t *trial) {
 	if t.virtual { // in real time, fastClock makes this probe
 		c := &movedClock{t: t}
 		_ = c.probeExpiry(":clock") // only for the report's note, since no result breaks a rule
+		t.terms.skipAhead(0)        // starts the time-out anew
 	}
 	t.faults.awaitRecovery()
 	held := t.mustAcquire(t.b, t.newLease(longTTL))

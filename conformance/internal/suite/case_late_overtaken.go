@@ -15,7 +15,7 @@ type lateAcquire struct {
 	what          string
 	want          backend.Lease
 	repeat        bool // the Acquire is sent again, and granted, before the Release
-	usedByRival   bool // another owner acquires and releases the key before the Acquire arrives
+	usedByRival   bool // before the Acquire arrives, one owner uses the key, and another undoes an attempt
 	releasedFirst bool // the Release returned nil before the Acquire arrived
 	deliver       func() bool
 }
@@ -25,8 +25,9 @@ type lateAcquire struct {
 func lateOvertaken(t *trial) {
 	key := t.key
 	all := []*lateAcquire{
-		{what: "a key that nobody had held"}, {what: "a key that others had held"},
-		{what: "a key that its owner got by a repeated call, and that another owner used after the Release", repeat: true, usedByRival: true},
+		{what: "a key that nobody had held"},
+		{what: "a key that others used before and after the Release", usedByRival: true},
+		{what: "a key that its owner got by a repeated call, and that others used after the Release", repeat: true, usedByRival: true},
 	}
 	var wg sync.WaitGroup
 	for i, s := range all {
@@ -55,6 +56,7 @@ func lateOvertaken(t *trial) {
 		if s.usedByRival && s.releasedFirst {
 			t.key = s.want.Key
 			t.mustRelease(t.peer, t.mustAcquireWhenFree(t.peer))
+			t.undo(t.peer, t.newLease(longTTL))
 		}
 		if !s.deliver() {
 			t.harnessFailed("Faults.Delay has kept no request back")

@@ -80,17 +80,21 @@ func (c *movedClock) requireExpiry(keySuffix string) {
 	}
 }
 
-// probeExpiry returns the zero finding if advancing the clock expires a lease. If the lease goes
-// on, it notes that for the report: the backend goes by its clients' clocks or a monotonic clock,
-// or is a quorum of which only a minority's clocks move.
+// probeExpiry returns the zero finding if advancing the clock expires a lease. Otherwise it leaves
+// a note for the report: the backend may go by its clients' clocks or a monotonic clock, or be a
+// quorum of which only a minority's clocks move.
 func (c *movedClock) probeExpiry(keySuffix string) report.Finding {
+	const term = 5 * time.Minute // outlasts a slow MoveClock and the wait for a late store
 	t := c.t
 	t.faults.awaitRecovery()
-	held := t.mustAcquire(t.b, t.newLeaseOf(t.key+keySuffix, longTTL))
+	held := t.mustAcquire(t.b, t.newLeaseOf(t.key+keySuffix, term))
 	defer t.faults.awaitRecovery()
 	defer c.restore()
 	c.advanceTo(c.now().Add(time.Hour + t.allowedLate)) // the lateness may grow with the term
-	isFree := func() bool { return peerCanAcquire(t, keySuffix) }
+	isFree := func() bool {
+		t.terms.skipAhead(0) // in virtual time, the wait must not use up the time-out
+		return peerCanAcquire(t, keySuffix)
+	}
 	if !isFree() {
 		c.lag = t.h.expectedLate() + briefWait
 	}
@@ -99,6 +103,7 @@ func (c *movedClock) probeExpiry(keySuffix string) report.Finding {
 		t.seen.IgnoresClock = true
 		return report.Finding{Result: report.NotApplicable, Why: "the clock that Faults.MoveClock moves ends no term, so days can't pass"}
 	case !time.Now().Before(held.Until()):
+		t.seen.IgnoresClock = true
 		return report.Unchecked("a term ended by itself before the store had noticed Faults.MoveClock")
 	}
 	return report.Finding{}

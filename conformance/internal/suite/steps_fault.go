@@ -69,8 +69,8 @@ func (t *faultSteps) start(what string, begin func(testing.TB, backend.Backend) 
 	return end
 }
 
-// awaitRecovery waits until the store serves both clients again after a fault. It returns false if
-// one of the given leases may have run out by then.
+// awaitRecovery waits until the store serves both clients again after a fault. If one of the given
+// leases may have run out by then, it releases that lease and returns false.
 func (t *faultSteps) awaitRecovery(before ...backend.Lease) bool {
 	t.Helper()
 	deadline := time.Now().Add(recoveryTimeout)
@@ -96,6 +96,7 @@ func (t *faultSteps) awaitRecovery(before ...backend.Lease) bool {
 	for _, l := range before {
 		if time.Until(l.Until()) < promptCallLimit {
 			t.uncheckedFinding = report.Unchecked("the store took so long to serve again that a lease may have run out")
+			t.undo(t.b, l)
 			return false
 		}
 	}
@@ -202,10 +203,12 @@ func (t *faultSteps) crash() (restart func()) {
 	return t.start("the store crashes", t.h.Faults.Crash, t.b)
 }
 
+// forget makes the store lose its data. New tokens begin at the clock, so it first lets even a
+// clock of whole seconds pass the last token, as far as the case's lease has time for that.
 func (t *faultSteps) forget() {
+	time.Sleep(min(time.Second, t.longTTL/2))
 	t.history.EndHolds("the store loses its data", "", "")
 	t.h.Faults.Forget(t.TB, unrecorded(t.b))
-	time.Sleep(time.Millisecond) // new tokens begin at the clock, so even a simulated restart must take time
 	t.awaitRecovery()
 }
 

@@ -18,10 +18,11 @@ type promisedExpiry struct {
 	until  time.Time
 }
 
-// earlyEndAdvice names the likely cause of a broken promise. The key of Acquire is probed first, so
-// a limit of the store shows there, before any other call that sets a TTL is blamed.
-func (p promisedExpiry) earlyEndAdvice() string {
-	if p.call == "Acquire" || p.call == "Park" {
+// earlyEndAdvice names the likely cause of a promise that broke with the given time left. The first
+// promise of a case is probed first, and so rules out a limit of the store, but only up to its own
+// length: Acquire may grant less than a Renew promises.
+func (p promisedExpiry) earlyEndAdvice(first promisedExpiry, left time.Duration) string {
+	if p.key == first.key || p.length-left >= first.length {
 		return "Check whether the store has a longest lease (see backend.TTLLimiter), or lets records expire"
 	}
 	return "Check that " + p.call + " sets the expiry from the TTL that it is given"
@@ -136,7 +137,7 @@ func wantPromisesKept(t *trial, c caseClock, all []promisedExpiry) (longest time
 		case left <= 0:
 		case err == nil:
 			t.provenFatalf("%s promised the key for %v, but another owner got it %v before the end of its validity. %s",
-				p.call, p.length, left.Round(time.Millisecond), p.earlyEndAdvice())
+				p.call, p.length, left.Round(time.Millisecond), p.earlyEndAdvice(all[0], left))
 		case !errors.Is(err, backend.ErrHeld):
 			t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
 		}

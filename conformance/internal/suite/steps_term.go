@@ -214,7 +214,7 @@ func sleepUntilFraction(fraction time.Duration) {
 	time.Sleep((fraction - time.Duration(time.Now().Nanosecond()) + time.Second) % time.Second)
 }
 
-// skipAhead sleeps for d if time is virtual, and reports whether it did.
+// skipAhead sleeps for d and restarts the time-out if time is virtual, and reports whether it did.
 func (t termSteps) skipAhead(d time.Duration) bool {
 	if t.virtual {
 		t.cancel()

@@ -55,7 +55,7 @@ var hints = map[string]hint{
 		"while other readers hold it, without waiting for their Release"},
 	"share/writer-leaves": {`^a waiter .* did not get it`, "if share/after-writer fails too, the writer is not to blame"},
 
-	"crash/holds":  {`^during the crash|granted with token|^Renew .*lease lost`, durableAdvice},
+	"crash/holds":  {`granted with token|^Renew .*lease lost`, durableAdvice},
 	"crash/tokens": {`^token \d+, want more`, durableAdvice},
 	"forget/tokens": {`^token \d+, want more`, "begin a new key's tokens at the server's clock, in microseconds since 1970, " +
 		"so that they are above the tokens that the store has lost"},
