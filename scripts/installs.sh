@@ -19,12 +19,12 @@ git push -q --no-verify --tags "$work/clone" HEAD:refs/heads/published
 git -C "$work/clone" checkout -q published
 published() { "$work/clone/scripts/as-published.sh" "$@"; }
 
-# check VERSION-PATTERN
+# check VERSION-QUERY VERSION-PATTERN
 check() {
-  local dir said user calls
-  (cd "$work" && GOBIN=$work CGO_ENABLED=0 published go install "$ours/cmd/dmutex@latest")
+  local query=$1 pattern=$2 dir said user calls
+  (cd "$work" && GOBIN=$work CGO_ENABLED=0 published go install "$ours/cmd/dmutex@$query")
   said=$("$work/dmutex" --version)
-  [[ $said =~ $1 ]] || { echo "installs: the installed dmutex says: $said" >&2; exit 1; }
+  [[ $said =~ $pattern ]] || { echo "installs: the installed dmutex says: $said" >&2; exit 1; }
   "$work/dmutex" run --backend "sqlite:$work/locks.db" installed -- true
   echo "installs: $said"
 
@@ -45,14 +45,14 @@ import (
 
 func main() { println($calls) }
 GO
-    (cd "$work/program" && CGO_ENABLED=0 published sh -ec "go mod init program; go get $ours/$dir@latest; go get .; go build" 2>"$work/log") ||
+    (cd "$work/program" && CGO_ENABLED=0 published sh -ec "go mod init program; go get $ours/$dir@$query; go get .; go build" 2>"$work/log") ||
       { cat "$work/log" >&2; exit 1; }
     echo "installs: a program with $(grep -oE "$ours/$dir v\S+" "$work/program/go.mod")"
   done
 }
 
 if [ "${1:-}" != --tags ]; then
-  check ' v[01]\.'
+  check main ' v[01]\.' # latest would be the last tag, and not this commit
   exit
 fi
 
@@ -60,4 +60,4 @@ git -C "$work/clone" config user.name installs
 git -C "$work/clone" config user.email installs@example.invalid
 version=v1.999.$(date +%s) # a new one each time, since the build cache remembers the files of a version
 "$work/clone/scripts/pin.sh" "$version" 2>"$work/log" || { cat "$work/log" >&2; exit 1; }
-check " $version\$"
+check latest " $version\$"
