@@ -66,6 +66,7 @@ jobs:
       matrix:
         include:
           - { os: ubuntu-latest, run: make test }
+          - { os: ubuntu-latest, run: make test, go: 1.27.x }
           - { os: macos-latest, run: go test ./... }
           - { os: windows-latest, run: go test ./... }
     runs-on: ${{ matrix.os }}
@@ -75,5 +76,5 @@ jobs:
         with: { fetch-depth: 0 } # released commits are compared with
       - uses: actions/setup-go@v6
         with:
-          go-version: ${{ env.GO }}
+          go-version: ${{ matrix.go || env.GO }}
       - run: ${{ matrix.run }}
