@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -449,6 +450,50 @@ func TestServerAtMaxClientsIsNamed(t *testing.T) {
 			}
 		}
 	})
+}
+
+// startProtectedServer returns the address of a fake server in protected mode. A real server would
+// admit a client on loopback.
+func startProtectedServer(t *testing.T) string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	go func() {
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			_, _ = c.Read(make([]byte, 1024))
+			_, _ = c.Write([]byte("-DENIED Redis is running in protected mode\r\n"))
+			c.Close()
+		}
+	}()
+	return l.Addr().String()
+}
+
+func TestProtectedModeIsNamedAndIsNoOutage(t *testing.T) {
+	var log logBuffer
+	b, err := openForSlowMachine(t, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, "redis://"+startProtectedServer(t))
+	if err != nil || !strings.Contains(log.String(), "protected mode") {
+		t.Fatalf("Open returned %v, and logged: %s", err, log.String())
+	}
+	_, err = b.Acquire(t.Context(), newLease("k", time.Second))
+	if errors.Is(err, backend.ErrUnavailable) || !backend.Unsent(err) || !strings.Contains(err.Error(), "protected mode") {
+		t.Errorf("got %v, want an unsent error that names protected mode, and no ErrUnavailable", err)
+	}
+}
+
+func TestQuorumLocksBesideANodeInProtectedMode(t *testing.T) {
+	o := &redis.Options{Unguarded: true, Logger: slog.New(slog.DiscardHandler)}
+	o.Quorum.NodeTimeout = longTimeout
+	q, err := openForSlowMachine(t, o, "redis://"+startProtectedServer(t), "redis://"+miniredis.RunT(t).Addr(), "redis://"+miniredis.RunT(t).Addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	releaseShortLease(t, q, acquireShortLease(t, q, "k", 30*time.Second))
 }
 
 func TestClientWithoutAnAddressIsNoOutage(t *testing.T) {

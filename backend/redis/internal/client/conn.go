@@ -24,7 +24,7 @@ import (
 type checkedConn struct {
 	net.Conn
 	lastRead          time.Time // zero if nothing was read yet
-	serverFull        bool      // the server has sent fullServerReply
+	rejection         error     // why the server has turned the connection away, if it has
 	certificateWanted bool      // the server asked for a certificate, and the client has none
 }
 
@@ -61,23 +61,35 @@ func Dialer(timeout time.Duration, c *tls.Config, hosts ...string) func(ctx cont
 	}
 }
 
-// fullServerReply begins what a server writes to a connection for which it has no room.
-const fullServerReply = "-ERR max number of clients"
+var (
+	errMaxClients    = errors.New("the server has reached maxclients")
+	errProtectedMode = errors.New("the server is in protected mode: give it a password, so that other machines may connect")
+)
 
-var errMaxClients = errors.New("the server has reached maxclients")
+// rejectionIn takes the first bytes that a server has sent. If they say that the server turns the
+// connection away, it returns the reason.
+func rejectionIn(first []byte) error {
+	switch {
+	case bytes.HasPrefix(first, []byte("-ERR max number of clients")):
+		return errMaxClients
+	case bytes.HasPrefix(first, []byte("-DENIED ")) && bytes.Contains(first, []byte("protected mode")):
+		return errProtectedMode
+	}
+	return nil
+}
 
 func (c *checkedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if err != nil {
 		err = c.explain(err)
 	}
-	if c.lastRead.IsZero() && bytes.HasPrefix(p[:n], []byte(fullServerReply)) {
-		c.serverFull = true
+	if c.lastRead.IsZero() && c.rejection == nil {
+		c.rejection = rejectionIn(p[:n])
 	}
-	if c.serverFull {
+	if c.rejection != nil {
 		// go-redis would take the reply for a refusal of HELLO, go on, and report only that the
 		// server has hung up. It may ignore the error of one read, and unwraps the error once.
-		return 0, fmt.Errorf("%w", &net.OpError{Op: "dial", Net: c.RemoteAddr().Network(), Addr: c.RemoteAddr(), Err: errMaxClients})
+		return 0, fmt.Errorf("%w", &net.OpError{Op: "dial", Net: c.RemoteAddr().Network(), Addr: c.RemoteAddr(), Err: c.rejection})
 	}
 	if n > 0 {
 		c.lastRead = time.Now()

@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	errTLSMayBeRequired    = errors.New("the server hangs up (if it speaks TLS, set the client's TLSConfig; if not, check its maxclients)")
+	errTLSMayBeRequired    = errors.New("the server hangs up (if it speaks TLS, set the client's TLSConfig; if not, check its maxclients and protected mode)")
 	errTLSMayBeUnsupported = errors.New("the server does not answer (if it has no TLS, leave the client's TLSConfig nil)")
 	errRemoveTLSConfig     = errors.New("the server does not speak TLS: leave the client's TLSConfig nil")
 	errSetCertificate      = errors.New("the server wants a client certificate: set one in the client's TLSConfig")
