@@ -266,7 +266,7 @@ func TestPatienceCoversTheTakeOverOfALease(t *testing.T) {
 			<-ctx.Done()
 			return errors.Join(errLinkDown, ctx.Err())
 		})
-		defer n.OnRequest(nil)
+		defer m.Session().Close(t.Context()) // waits for the release, which would outlive the bubble
 
 		begin := time.Now()
 		err := m.Lock(t.Context())
