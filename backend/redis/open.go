@@ -74,7 +74,12 @@ func Open(ctx context.Context, o *Options, urls ...string) (Closer, error) {
 }
 
 // OpenQuorum is like Open for the servers of a quorum, but returns a *Quorum, so that a program can
-// call DeclareNew.
+// call DeclareNew. It waits for the check of every server, and fails if even one of them refuses
+// the client.
+//
+// All processes must list the same servers. A rolling deploy that swaps a server, or adds or
+// removes two, can give a lock two holders. Add or remove one server in each deploy, by the steps in
+// doc/stores/quorum.md.
 func OpenQuorum(ctx context.Context, o *Options, urls ...string) (*Quorum, error) {
 	o, urls, err := o.withParams(urls)
 	if err != nil {

@@ -36,6 +36,15 @@ func TestFirstProgramOnRedis(t *testing.T) {
 		}
 	})
 
+	t.Run("with a wrong password", func(t *testing.T) {
+		redistest.NeedsReal(t, redistest.Flavours()[0])
+		server := redistest.Start(t, redistest.Flavours()[0], 1)[0]
+		out, err := exec.CommandContext(ctx, program, "nobody:wrong@"+server.Addr).CombinedOutput()
+		if err == nil || !strings.Contains(string(out), "WRONGPASS") {
+			t.Errorf("it prints %q, and ends with %v", out, err)
+		}
+	})
+
 	t.Run("without", func(t *testing.T) {
 		address := redistest.Unused(t)
 		cmd := exec.CommandContext(ctx, program, address)
@@ -75,13 +84,13 @@ func buildFirstForRedis(t *testing.T) (program string) {
 		t.Fatal(err)
 	}
 	readme := readPages(t)["README.md"]
-	open := regexp.MustCompile(`// (b, err := redis.Open\(.*)localhost:\d+"\)`).FindStringSubmatch(string(text))
+	open := regexp.MustCompile(`// (b, err := redis.Open\(.*)localhost:\d+"\)\n(?:\t// (.*))?`).FindStringSubmatch(string(text))
 	locker := regexp.MustCompile("(?s)var mu sync.Locker.*?defer mu.Unlock\\(\\)\n").FindString(readme)
 	if open == nil || locker == "" {
 		t.Fatal("the README does not show the call for Redis, or the Locker")
 	}
 	changed := strings.NewReplacer(
-		"b := memory.New(nil)", open[1]+`" + os.Args[1]); if err != nil { log.Fatal(err) }`,
+		"b := memory.New(nil)", open[1]+`" + os.Args[1]); `+open[2],
 		`backend/memory"`, `backend/redis"; "os"; "sync"`,
 		"var m mutex.Mutex", locker+"var m mutex.Mutex",
 	).Replace(string(text))

@@ -12,6 +12,7 @@ func main() {
 	ctx := context.Background()
 	b := memory.New(nil) // needs no server. For Redis, import backend/redis and write:
 	// b, err := redis.Open(ctx, nil, "redis://localhost:6379")
+	// if err != nil { log.Fatal(err) }
 
 	locks, err := mutex.NewSession(b, nil)
 	if err != nil {
