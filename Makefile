@@ -18,7 +18,7 @@ FUZZTIME ?= 20s
 SOAKTIME ?= 10m
 BENCH    ?= .
 
-# Further flags for the benchmark, such as -scenario open,free or -rounds 9. -page= leaves the pages alone.
+# Further flags for the benchmark, such as -scenario open-5ms,free or -rounds 9. -page= leaves the pages alone.
 BENCHFLAGS ?=
 
 # The modules of go.work.
@@ -65,7 +65,7 @@ bench:
 	@mkdir -p .cache
 	@go build -o .cache/bench-run ./test/loads/bench
 	@go test -c -vet=off -o .cache/bench-stores ./test/stores/command || true # only its own table needs it
-	@.cache/bench-run -out .cache/bench -stores .cache/bench-stores -page doc/performance.md -readme README.md -limit 30m $(BENCHFLAGS)
+	@.cache/bench-run -out .cache/bench -stores .cache/bench-stores -page doc/performance.md -readme README.md -limit 40m $(BENCHFLAGS)
 
 micro:
 	@$(call each,go test -run='^$$' -bench='$(BENCH)' -benchmem ./...)

@@ -55,7 +55,7 @@ func (j *openLoadJob) close() {
 type callOutcome struct {
 	cycleRunner           // runs the checks, and keeps the error of Unlock
 	due         time.Time // the call's planned start
-	served      bool      // whether the call got the lock
+	served      bool      // whether the call got the lock in time
 
 	// wait is measured from the planned start, due, so it includes any delay in starting the call.
 	wait time.Duration
@@ -106,8 +106,8 @@ func (j *openLoadJob) runCall(key int, out *callOutcome) {
 		return
 	}
 	granted := time.Now()
-	out.served = true
-	out.wait = granted.Sub(out.due)
+	out.wait = min(granted.Sub(out.due), callTimeout) // a library may overrun its deadline
+	out.served = out.wait < callTimeout
 	out.enter()
 
 	me := int64(j.s.First + 1)

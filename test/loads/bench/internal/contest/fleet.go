@@ -171,11 +171,15 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (roundRecord, e
 // deleteRedsyncLeftovers deletes stray keys, so that later rounds need not wait for them to expire.
 // If the end of a round cancels a Lock, redsync leaves such keys on a minority of the nodes.
 func (f *fleet) deleteRedsyncLeftovers(ctx context.Context) error {
-	if f.hasFaultyServers || withoutTuning(f.peer) != redsyncPeer {
+	if withoutTuning(f.peer) != redsyncPeer {
 		return nil
 	}
 	key, _ := (&jobSpec{Peer: f.peer}).key(0)
-	for _, c := range f.servers.clients {
+	healthy := f.servers.clients
+	if f.hasFaultyServers {
+		healthy = healthy[1:]
+	}
+	for _, c := range healthy {
 		err := c.Del(ctx, key).Err()
 		if _, elsewhere := goredis.IsMovedError(err); err != nil && !elsewhere {
 			return err

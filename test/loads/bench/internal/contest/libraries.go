@@ -47,15 +47,28 @@ func (c *redsyncClient) Mutex(key string) Lock {
 	case c.spec.isTuned():
 		options = append(options, redsync.WithRetryDelay(tunedPause), redsync.WithTries(math.MaxInt), redsync.WithFailFast(true))
 	}
-	return &redsyncLock{c.rs.NewMutex(key, options...)}
+	if c.spec.failsFast() {
+		options = append(options, redsync.WithFailFast(true), redsync.WithTimeoutFactor(failFastTimeout.Seconds()/lockTTL.Seconds()))
+	}
+	return &redsyncLock{c.rs.NewMutex(key, options...), c.spec.failsFast()}
 }
 
-type redsyncLock struct{ m *redsync.Mutex }
+type redsyncLock struct {
+	m         *redsync.Mutex
+	failsFast bool
+}
 
 func (l *redsyncLock) Lock(ctx context.Context) error { return l.m.LockContext(ctx) }
 func (l *redsyncLock) Token() int64                   { return 0 }
 func (l *redsyncLock) Unlock() error {
-	ok, err := l.m.Unlock()
+	ctx := context.Background()
+	if l.failsFast {
+		// redsync's time-out does not cover Unlock, whose requests would pile up for a sick node.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+	}
+	ok, err := l.m.UnlockContext(ctx)
 	if err == nil && !ok {
 		err = errors.New("the lock was not ours any more")
 	}

@@ -13,6 +13,7 @@ import (
 // the replies, which to a client looks the same as half the delay in each direction.
 type delayLink struct {
 	addr, server string
+	listener     net.Listener
 	toRedis      bool
 	delay        atomic.Int64 // nanoseconds
 	requests     atomic.Int64 // commands that clients have sent; counted only for Redis
@@ -25,7 +26,7 @@ func (h *fakeTB) startLink(on storeKind, server string, delay time.Duration) *de
 		h.Fatal(err)
 	}
 	h.Cleanup(func() { listener.Close() })
-	l := &delayLink{addr: listener.Addr().String(), server: server, toRedis: on == onRedis}
+	l := &delayLink{addr: listener.Addr().String(), server: server, listener: listener, toRedis: on == onRedis}
 	l.delay.Store(int64(delay))
 	go func() {
 		for {

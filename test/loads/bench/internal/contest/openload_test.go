@@ -102,13 +102,16 @@ func TestWaitTablesPoolAllRoundsAndShowEveryPeer(t *testing.T) {
 		redsyncPeer:                   {roundWith(1, 888)},
 		redislockPeer:                 {roundWith(4, 777)},
 	}}
+	readmeRow := func() string {
+		return "| " + strings.Join(a.readmeRow("one key", usualHoldScenarios[0]), " | ") + " |"
+	}
 	table := a.waitTable(usualHoldScenarios)
 	wantContains(t, table,
 		"| **distmutex** | 8 (6–9) | 22 (20–900) | 5 | 3.0 |",
 		"| redsync/tuned | 5 (5–5) | 11 (11–17) | 2 | 3.0 |",
 		"| redsync/relaxed | 2 (2–2) | 55 (55–55) | 1 | 3.0 |",
 		"| redislock | 4 (4–4) | 777 (777–777) | 1 | 3.0 |")
-	wantContains(t, readmeWaitTable(a), "| one key, one server | 8 / 22 | 1 / 888 | 2 / 11 |")
+	wantContains(t, readmeRow(), "| one key, one server | 8 / 22 | 1 / 888 | 2 / 11 |")
 	wantContains(t, plot(a), ">22<", ">11<", ">33<", "from the best round to the worst")
 
 	// Percentiles must be computed over the calls of all rounds together. The median round alone
@@ -117,9 +120,24 @@ func TestWaitTablesPoolAllRoundsAndShowEveryPeer(t *testing.T) {
 	wantContains(t, a.waitTable(usualHoldScenarios), "| **distmutex** | 1 (1–50) | 50 (1–50) |")
 
 	a[usualHoldScenarios[0].name][redsyncPeer+slowRetrySuffix] = []roundRecord{{Err: "it hung"}}
-	wantContains(t, readmeWaitTable(a), "| one key, one server | 1 / 50 | 1 / 888 | failed / failed |")
+	wantContains(t, readmeRow(), "| one key, one server | 1 / 50 | 1 / 888 | failed / failed |")
 	if svg := plot(a); strings.Contains(svg, "NaN") || !strings.Contains(svg, ">failed<") {
 		t.Errorf("the plot does not show that a lock has failed:\n%s", svg)
+	}
+}
+
+func TestOnlyABetterTuningOfTheSameLibraryHidesARow(t *testing.T) {
+	sc := usualHoldScenarios[0]
+	a := results{sc.name: {
+		distmutexPeer:                 {roundWith(9, 90)},
+		redsyncPeer + gatedSuffix:     {roundWith(1, 10)},
+		redsyncPeer + slowRetrySuffix: {roundWith(2, 20)},
+		redislockPeer + gatedSuffix:   {roundWith(3, 30)},
+		redsyncPeer:                   {roundWith(4, 40)},
+	}}
+	want := []string{distmutexPeer, redsyncPeer + gatedSuffix, redislockPeer + gatedSuffix, redsyncPeer}
+	if got := a.peersWorthARow(sc); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
@@ -135,7 +153,7 @@ func TestReadmeWaitTimesMatchPerformancePage(t *testing.T) {
 		return figures
 	}
 	const pagePath = "../../../../../doc/performance.md"
-	page := slices.Concat(figuresOf(pagePath, "waits"), figuresOf(pagePath, "many keys"))
+	page := slices.Concat(figuresOf(pagePath, "waits"), figuresOf(pagePath, "many keys"), figuresOf(pagePath, "sick node"))
 	readme := figuresOf("../../../../../README.md", "waits")
 	if len(readme) == 0 {
 		t.Fatal("the README has no table of waits")

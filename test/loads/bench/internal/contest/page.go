@@ -20,18 +20,12 @@ func pageSections() []pageSection {
 		{"waits", namesOf(usualHoldScenarios), func(a results) string { return a.waitTable(usualHoldScenarios) }},
 		{"short holds", namesOf(shortHoldScenarios), func(a results) string { return a.waitTable(shortHoldScenarios) }},
 		{"many keys", namesOf(manyKeyScenarios), func(a results) string { return a.waitTable(manyKeyScenarios) }},
+		{"sick node", namesOf(sickNodeScenarios), sickNodeTable},
 		{"times", scenariosOf(redisRateRows), redisRateTable},
 		{"contention", scenariosOf(contentionRows), contentionTable},
 		{"own locks", scenariosOf(nativeLockRateRows), nativeLockTable},
 		{"stores", []string{everyStoreScenario}, func(a results) string { return a.tableByPeer(everyStoreScenario, "ms") }},
 	}
-}
-
-// readmeSections returns the generated sections of the README. They require the same scenarios as
-// the matching sections of doc/performance.md, so that a partial run never updates the README
-// alone.
-func readmeSections() []pageSection {
-	return []pageSection{{"waits", namesOf(slices.Concat(usualHoldScenarios, manyKeyScenarios)), readmeWaitTable}}
 }
 
 // pageScenarios returns the scenarios that the page shows, section by section.
@@ -57,7 +51,7 @@ func publish(a results, page, readme string) error {
 		return err
 	}
 	if readme != "" {
-		if err := replaceSections(a, readmeSections(), readme); err != nil {
+		if err := replaceRows(a.readmeRows(), readme); err != nil {
 			return err
 		}
 	}
@@ -88,4 +82,23 @@ func replaceSections(a results, all []pageSection, path string) error {
 		page = before + begin + "\n" + s.table(a) + "\n" + end + after
 	}
 	return os.WriteFile(path, []byte(page), 0o666)
+}
+
+// replaceRows rewrites rows of a table in a file. It finds each row by its first cell.
+func replaceRows(rows [][]string, path string) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	lines := slices.Collect(strings.Lines(string(text)))
+	for _, cells := range rows {
+		i := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(line, "| "+cells[0]+" |") })
+		if i < 0 {
+			return fmt.Errorf("%s lacks the row %q", path, cells[0])
+		}
+		var row strings.Builder
+		writeRow(&row, cells)
+		lines[i] = row.String()
+	}
+	return os.WriteFile(path, []byte(strings.Join(lines, "")), 0o666)
 }

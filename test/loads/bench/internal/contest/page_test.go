@@ -79,10 +79,17 @@ func TestPublishRewritesTheReadme(t *testing.T) {
 	if err := os.WriteFile(readme, []byte(mustReadFile(t, "../../../../../README.md")), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	if err := publish(uniformResults(777), copyOfPage(t), readme); err != nil {
+	onlySick := results{}
+	for _, name := range namesOf(sickNodeScenarios) {
+		onlySick[name] = uniformResults(888)[name]
+	}
+	page := copyOfPage(t)
+	if err := errors.Join(publish(uniformResults(777), page, readme), publish(onlySick, page, readme)); err != nil {
 		t.Fatal(err)
 	}
+	wantContains(t, mustReadFile(t, page), "| **one key, frozen** | **distmutex** | 888 (888–888) |")
 	wantContains(t, mustReadFile(t, readme),
+		"| one key, quorum with a node frozen | 888 / 888 | 888 / 888 | 888 / 888 |",
 		"| one key, quorum of three | 777 / 777 | 777 / 777 | 777 / 777 |",
 		"| many keys, one server, over 1 ms | 777 / 777 | 777 / 777 | 777 / 777 |")
 }

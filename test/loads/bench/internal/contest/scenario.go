@@ -14,10 +14,10 @@ type scenario struct {
 	servers        int
 	linkDelay      time.Duration // added to each round trip
 	processes      int
-	traffic        traffic       // the calls of one round, under an open load
-	minRoundLength time.Duration // set if rounds have to be longer than usual
-	job            jobSpec       // what each process does
-	fault          func(*serverSet)
+	traffic        traffic          // the calls of one round, under an open load
+	minRoundLength time.Duration    // set if rounds have to be longer than usual
+	job            jobSpec          // what each process does
+	fault          func(*serverSet) // strikes the first server after the warm-up
 	columns        []column
 }
 
@@ -72,13 +72,13 @@ func (sc scenario) withLink(link time.Duration) scenario {
 }
 
 // withTopology converts a single-server scenario to sentinels or a cluster. It leaves out barePeer
-// and distmutexUnshardedPeer, since the single-server scenario already measures them.
+// and the variants Unsharded and Linger, since the single-server scenario already measures them.
 func (sc scenario) withTopology(t topology) scenario {
 	sc.name = fmt.Sprintf("%s-%s", t, sc.name)
 	sc.title = fmt.Sprintf("%s, %s", t, sc.title)
 	sc.job.Topology = t
 	sc.peers = slices.DeleteFunc(slices.Clone(sc.peers), func(peer string) bool {
-		return peer == barePeer || peer == distmutexUnshardedPeer
+		return peer == barePeer || peer == distmutexUnshardedPeer || peer == distmutexLingerPeer
 	})
 	return sc
 }
@@ -115,7 +115,7 @@ func findScenario(name string) (sc scenario, found bool) {
 
 // scenarios lists every scenario that the flag -scenario accepts. doc/performance.md shows only
 // those that pageScenarios returns.
-var scenarios = slices.Concat(usualHoldScenarios, shortHoldScenarios, manyKeyScenarios, closedLoopScenarios)
+var scenarios = slices.Concat(usualHoldScenarios, shortHoldScenarios, manyKeyScenarios, sickNodeScenarios, closedLoopScenarios)
 
 var closedLoopScenarios = []scenario{
 	oneGoroutine, oneGoroutine.withLink(sameZoneDelay), oneGoroutine.withLink(crossZoneDelay),

@@ -50,6 +50,9 @@ func (s *jobSpec) isTuned() bool { return isTuned(s.Peer) }
 // process.
 func (s *jobSpec) isGated() bool { return strings.Contains(s.Peer, gatedSuffix) }
 
+// failsFast reports whether the library is tuned for a sick node.
+func (s *jobSpec) failsFast() bool { return strings.Contains(s.Peer, failFastMark) }
+
 // formsQueue reports whether several processes queue for one lock and finish their waits after the
 // round has ended. Cycles while that queue fills or drains are not counted, so that the result
 // shows the steady state.

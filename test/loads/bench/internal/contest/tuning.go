@@ -11,7 +11,7 @@ import (
 
 // A library's peer name may end with a suffix that selects a tuning. No tuning is best everywhere,
 // so a scenario runs each tuning that can matter in it, and the page shows the fastest. The tables
-// of waits show every tuning.
+// of waits show each tuning that has the best median or 99th percentile of its library.
 const (
 	// tunedSuffix selects a pause of tunedPause between attempts, one connection per goroutine, and
 	// redsync's WithFailFast. If each cycle locks a new key, Unlock also runs in the background.
@@ -32,15 +32,22 @@ const (
 	// to each node.
 	slowRetrySuffix = gatedSuffix + "+relaxed"
 
-	slowRetryPause = 5 * time.Millisecond
-	tunedPause     = time.Millisecond
+	// These two tunings are for redsync beside a sick node. They add WithFailFast and a time-out of
+	// failFastTimeout, on clients that keep to that time-out and repeat nothing.
+	failFastSuffix          = gatedSuffix + failFastMark
+	failFastSlowRetrySuffix = slowRetrySuffix + failFastMark
+	failFastMark            = "+failfast"
+
+	failFastTimeout = 10 * time.Millisecond
+	slowRetryPause  = 5 * time.Millisecond
+	tunedPause      = time.Millisecond
 )
 
 // randomPause returns a random retry delay, so that polling processes don't synchronize. For most
 // tunings the delay is at most tunedPause, 1 ms. A slightly longer delay would last 2 ms, because
 // Go rounds an idle process's sleep up to whole milliseconds.
 func (s *jobSpec) randomPause() time.Duration {
-	if strings.HasSuffix(s.Peer, slowRetrySuffix) {
+	if strings.Contains(s.Peer, slowRetrySuffix) {
 		return 1 + rand.N(slowRetryPause)
 	}
 	return 1 + rand.N(tunedPause)
@@ -71,7 +78,7 @@ func withoutTuning(peer string) string {
 // every other tuning becomes "/tuned".
 func peerLabel(peer string) string {
 	switch {
-	case strings.HasSuffix(peer, slowRetrySuffix):
+	case strings.Contains(peer, slowRetrySuffix):
 		return withoutTuning(peer) + "/relaxed"
 	case isTuned(peer):
 		return withoutTuning(peer) + tunedSuffix
@@ -81,11 +88,23 @@ func peerLabel(peer string) string {
 
 // dialAll returns a peer's Redis clients: several for a quorum, otherwise a single client.
 func dialAll(s *jobSpec) []goredis.UniversalClient {
+	if s.failsFast() {
+		return failFastClients(s.Addrs)
+	}
 	poolSize := 0
 	if s.isTuned() {
 		poolSize = max(s.Goroutines, 10*runtime.GOMAXPROCS(0)) // at least the default
 	}
 	return s.Topology.clients(s.Addrs, poolSize)
+}
+
+// failFastClients returns clients that spend little time on a sick node. By default, go-redis
+// ignores the deadline of a context while it reads, and so redsync's time-out too.
+func failFastClients(addrs []string) (all []goredis.UniversalClient) {
+	for _, addr := range addrs {
+		all = append(all, goredis.NewClient(&goredis.Options{Addr: addr, ContextTimeoutEnabled: true, MaxRetries: -1, DialerRetries: 1}))
+	}
+	return all
 }
 
 // autoPipeline wraps c in an AutoPipeline if the peer's tuning uses one. Closing c also ends the

@@ -3,6 +3,7 @@ package contest
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 )
 
@@ -49,14 +50,13 @@ func (a results) bestTuned(sc scenario, share float64) (best string) {
 // measured. It returns "" if there are no results.
 func (a results) waitTable(loads []scenario) string {
 	var rows strings.Builder
-	for _, sc := range loads {
+	for i, sc := range loads {
 		where := "**" + sc.deployment + "**"
-		for _, peer := range a.peers(sc) {
-			name := peerLabel(peer)
-			if peer == distmutexPeer {
-				name = "**" + name + "**"
+		for _, peer := range a.peersWorthARow(sc) {
+			if peer == idealPeer && i > 0 && sc.linkDelay == loads[i-1].linkDelay {
+				continue // the ideal lock is the same on every deployment
 			}
-			writeRow(&rows, append([]string{where, name}, a.waitCells(sc.name, peer)...))
+			writeRow(&rows, append([]string{where, rowLabel(peer)}, a.waitCells(sc.name, peer)...))
 			where = ""
 		}
 	}
@@ -66,6 +66,27 @@ func (a results) waitTable(loads []scenario) string {
 	var head strings.Builder
 	writeRow(&head, []string{"", "lock", waitMedianColumn.heading, waitP99Column.heading, failedCallsColumn.heading, requestsPerLockColumn.heading})
 	return head.String() + "|---|---|--:|--:|--:|--:|\n" + rows.String() + "\n" + a.describeSetup(namesOf(loads))
+}
+
+// peersWorthARow returns the peers that have results. It leaves out a tuning if another tuning of
+// the same library has both a shorter median and a shorter 99th percentile.
+func (a results) peersWorthARow(sc scenario) []string {
+	return slices.DeleteFunc(a.peers(sc), func(peer string) bool {
+		return slices.ContainsFunc(a.peers(sc), func(other string) bool {
+			isShorter := func(share float64) bool {
+				return a.waitPercentile(sc.name, other, share).value < a.waitPercentile(sc.name, peer, share).value
+			}
+			sameLibrary := withoutTuning(peer) == withoutTuning(other)
+			return sameLibrary && isTuned(peer) && isTuned(other) && isShorter(p50) && isShorter(p99)
+		})
+	})
+}
+
+func rowLabel(peer string) string {
+	if peer == distmutexPeer {
+		return "**" + peer + "**"
+	}
+	return peerLabel(peer)
 }
 
 func (a results) waitCells(scenario, peer string) []string {
@@ -80,17 +101,22 @@ func (a results) waitCells(scenario, peer string) []string {
 	}
 }
 
-// readmeWaitTable is the README's table.
-func readmeWaitTable(a results) string {
-	var rows strings.Builder
-	for _, sc := range usualHoldScenarios {
-		writeRow(&rows, a.readmeRow("one key", sc))
+// readmeRows returns the rows of the README's table that can be rewritten. A row needs the results
+// of its whole table in doc/performance.md, so that a partial run never updates the README alone.
+func (a results) readmeRows() (rows [][]string) {
+	add := func(load string, table []scenario, shown ...scenario) {
+		if !a.has(namesOf(table)...) {
+			return
+		}
+		for _, sc := range shown {
+			rows = append(rows, a.readmeRow(load, sc))
+		}
 	}
-	for _, sc := range nearManyKeyScenarios {
-		writeRow(&rows, a.readmeRow("many keys", sc))
-	}
-	heads := []string{distmutexPeer, "redsync's defaults", "best tuned"}
-	return tableHeader("wait in ms: median / 99th percentile", heads) + rows.String()
+	sick, _ := findScenario(readmeSickNodeScenario)
+	add("one key", usualHoldScenarios, usualHoldScenarios...)
+	add("one key", sickNodeScenarios, sick)
+	add("many keys", manyKeyScenarios, nearManyKeyScenarios...)
+	return rows
 }
 
 // readmeRow returns a row of the README's table. The best tuned median and the best tuned 99th
