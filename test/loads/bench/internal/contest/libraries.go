@@ -48,7 +48,7 @@ func (c *redsyncClient) Mutex(key string) Lock {
 		options = append(options, redsync.WithRetryDelay(tunedPause), redsync.WithTries(math.MaxInt), redsync.WithFailFast(true))
 	}
 	if c.spec.failsFast() {
-		options = append(options, redsync.WithFailFast(true), redsync.WithTimeoutFactor(failFastTimeout.Seconds()/lockTTL.Seconds()))
+		options = append(options, redsync.WithFailFast(true), redsync.WithTimeoutFactor(c.spec.failFastLimit().Seconds()/lockTTL.Seconds()))
 	}
 	return &redsyncLock{c.rs.NewMutex(key, options...), c.spec.failsFast()}
 }

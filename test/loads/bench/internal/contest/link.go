@@ -17,6 +17,7 @@ type delayLink struct {
 	toRedis      bool
 	delay        atomic.Int64 // nanoseconds
 	requests     atomic.Int64 // commands that clients have sent; counted only for Redis
+	frozen       atomic.Bool  // the server accepts no connections
 }
 
 // startLink starts a relay to server, which runs until h finishes.
@@ -43,6 +44,11 @@ func (h *fakeTB) startLink(on storeKind, server string, delay time.Duration) *de
 // relay serves one connection until either side closes it.
 func (l *delayLink) relay(client net.Conn) {
 	defer client.Close()
+	if l.frozen.Load() {
+		// Don't dial: the dials would hang for minutes, and use up the process's file descriptors.
+		io.Copy(io.Discard, client)
+		return
+	}
 	alarm, err := newPreciseTimer()
 	if err != nil {
 		return

@@ -48,6 +48,7 @@ func besideSickNode(prefix, load string, healthy scenario, round traffic) []scen
 			s.primaries[0].Kill()
 		}),
 		with("frozen", "frozen", func(s *serverSet) {
+			s.links[0].frozen.Store(true)
 			s.primaries[0].Freeze()
 		}),
 		with("far", fmt.Sprintf("%d ms away", farNodeDelay.Milliseconds()), func(s *serverSet) {

@@ -32,21 +32,33 @@ const (
 	// to each node.
 	slowRetrySuffix = gatedSuffix + "+relaxed"
 
-	// These two tunings are for redsync beside a sick node. They add WithFailFast and a time-out of
-	// failFastTimeout, on clients that keep to that time-out and repeat nothing.
+	// These two tunings are for redsync beside a sick node. They add WithFailFast and the times of
+	// failFastLimit, on clients that keep to a time-out and repeat nothing.
 	failFastSuffix          = gatedSuffix + failFastMark
 	failFastSlowRetrySuffix = slowRetrySuffix + failFastMark
 	failFastMark            = "+failfast"
 
-	failFastTimeout = 10 * time.Millisecond
-	slowRetryPause  = 5 * time.Millisecond
-	tunedPause      = time.Millisecond
+	slowRetryPause = 5 * time.Millisecond
+	tunedPause     = time.Millisecond
 )
+
+// failFastLimit returns both the time-out for a node and the longest pause, beside a sick node. A
+// split vote keeps a node for one time-out, so with shorter pauses the rivals keep splitting. Each
+// time-out costs a connection, so much shorter ones overload the links, also for the next peer.
+func (s *jobSpec) failFastLimit() time.Duration {
+	if strings.Contains(s.Peer, slowRetrySuffix) {
+		return 50 * time.Millisecond
+	}
+	return 20 * time.Millisecond
+}
 
 // randomPause returns a random retry delay, so that polling processes don't synchronize. For most
 // tunings the delay is at most tunedPause, 1 ms. A slightly longer delay would last 2 ms, because
 // Go rounds an idle process's sleep up to whole milliseconds.
 func (s *jobSpec) randomPause() time.Duration {
+	if s.failsFast() {
+		return 1 + rand.N(s.failFastLimit())
+	}
 	if strings.Contains(s.Peer, slowRetrySuffix) {
 		return 1 + rand.N(slowRetryPause)
 	}
