@@ -88,7 +88,7 @@ func (s *server) isPermanentRefusal(err error) bool {
 // classifyError wraps err in the matching error of package backend, and adds advice if the server
 // denies a key or all scripts. Expired credentials, a migrating slot and a node that go-redis has
 // retired become backend.ErrUnavailable. The error of a closed client is marked with
-// backend.ClientClosed, and a Ring that never worked has no outage. The function classifyError
+// backend.ClientClosed, and a set-up that never worked has no outage. The function classifyError
 // handles the other cases.
 func (b *Backend) classifyError(err error) error {
 	if errors.Is(err, goredis.ErrClosed) {
@@ -97,7 +97,7 @@ func (b *Backend) classifyError(err error) error {
 		}
 		return backend.Unavailable(err)
 	}
-	if b.server.RingNeverWorked(err) {
+	if b.server.NeverWorked(err) {
 		return err
 	}
 	if b.server.SlotMoves(err) || b.server.CredentialsLapsed(err) {

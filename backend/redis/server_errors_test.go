@@ -18,6 +18,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
@@ -484,6 +485,29 @@ func TestProtectedModeIsNamedAndIsNoOutage(t *testing.T) {
 	if errors.Is(err, backend.ErrUnavailable) || !backend.Unsent(err) || !strings.Contains(err.Error(), "protected mode") {
 		t.Errorf("got %v, want an unsent error that names protected mode, and no ErrUnavailable", err)
 	}
+}
+
+// A leader or a waiter must outlast a server that has restarted with a wrong configuration.
+func TestProtectedModeOfAServerThatWorkedIsAnOutage(t *testing.T) {
+	working, protected := miniredis.RunT(t), startProtectedServer(t)
+	var target atomic.Pointer[string]
+	target.Store(new(working.Addr()))
+	dial := client.Dialer(longTimeout, nil)
+	b := newBackend(t, defaultClient(t, working.Addr(), func(o *goredis.Options) {
+		o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return dial(ctx, network, *target.Load())
+		}
+	}))
+	warmUp(t, b)
+	target.Store(&protected)
+	working.Close()
+	eventually(t, "the error names protected mode", func() bool {
+		_, err := b.Acquire(t.Context(), newLease("k", time.Second))
+		if !errors.Is(err, backend.ErrUnavailable) {
+			t.Fatalf("got %v, want ErrUnavailable", err)
+		}
+		return strings.Contains(err.Error(), "is in protected mode")
+	})
 }
 
 func TestQuorumLocksBesideANodeInProtectedMode(t *testing.T) {

@@ -7,6 +7,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -126,10 +127,14 @@ func (c *Client) CredentialsLapsed(err error) bool {
 	return unfetched || expired
 }
 
-// RingNeverWorked reports whether err says that a Ring has no server, and none has ever answered.
-// go-redis gives that error for an outage, but also for a wrong password or for lack of addresses.
-func (c *Client) RingNeverWorked(err error) bool {
-	return !c.credentialsAccepted.Load() && strings.Contains(err.Error(), "all ring shards are down")
+// NeverWorked reports whether no server has ever answered, and err then points to a wrong set-up
+// rather than an outage. That is so for protected mode, and for a Ring without a server: go-redis
+// also gives that error for a wrong password or for lack of addresses.
+func (c *Client) NeverWorked(err error) bool {
+	if c.credentialsAccepted.Load() {
+		return false
+	}
+	return errors.Is(err, errProtectedMode) || strings.Contains(err.Error(), "all ring shards are down")
 }
 
 func hasCredentialsProvider(client goredis.UniversalClient) bool {

@@ -58,9 +58,7 @@ func IsTemporary(err error) bool {
 	if IsReply(err) {
 		return IsReadOnly(err) || slices.ContainsFunc(temporaryPrefixes, func(t string) bool { return goredis.HasErrorPrefix(err, t) })
 	}
-	// Protected mode is not among the refusals, or one such node would keep a quorum from opening.
-	needsOperator := IsRefusal(err) || errors.Is(err, errProtectedMode)
-	return !errmask.IsContext(err) && !needsOperator && (isNetworkError(err) || isClientOutage(err))
+	return !errmask.IsContext(err) && !IsRefusal(err) && (isNetworkError(err) || isClientOutage(err))
 }
 
 // isClientOutage reports whether go-redis has made err by itself, and waiting may help, as it does
