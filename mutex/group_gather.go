@@ -84,7 +84,7 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 	// Before beginning the holds, release the locks that were needed only during collection. If
 	// that release panics, all the other locks are released too.
 	g.giveBack(ctx, g.except(parts)...)
-	if !hs.begin(parts) {
+	if s.closed() || !hs.begin(parts) {
 		return nil, true, nil
 	}
 	clear(g.holds) // the holds belong to the caller now

@@ -119,7 +119,7 @@ func (h *Hold) Renew(ctx context.Context) error { return h.inner.Renew(ctx) }
 func (h *Hold) Unlock(ctx context.Context) error {
 	defer runtime.KeepAlive(h) // otherwise h could be reported as dropped while this call begins
 	if h.delaysClose.Swap(false) {
-		defer h.s.locals.lockerHolds.End()
+		return h.inner.UnlockAndNotify(ctx, time.Now(), h.s.locals.lockerHolds.End)
 	}
 	return h.inner.Unlock(ctx, time.Now())
 }
@@ -166,7 +166,7 @@ func (h *Hold) Wanted(ctx context.Context) (bool, error) {
 	if h.s.locals.state(h.Key()).waiters > 0 {
 		return true, nil
 	}
-	seen, err := h.s.Inspect(ctx, h.Key())
+	seen, err := h.s.inspectForCaller(ctx, h.Key())
 	if err != nil {
 		return false, err
 	}

@@ -106,6 +106,10 @@ func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Conte
 			defer cancel()
 			h.inner.Describe(naming)
 		}
+		if h.s.closed() { // h may still be valid, since Close waits for Lockers first
+			lost = true
+			return nil
+		}
 		h.inner.Deliver()
 		if h.Err() != nil {
 			lost = true

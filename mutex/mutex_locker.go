@@ -33,8 +33,9 @@ type TryLocker interface {
 // seconds begin at once. Close does not wait for such a call.
 //
 // The code under a Locker can't be told to stop, so Session.Close gives the holders of all Lockers
-// up to one second to unlock before it takes their locks. A Locker that is never unlocked delays
-// Close by that second. If m is not a mutex of this package, its holder gets no such time.
+// up to one second to unlock before it takes their locks. They can take no new lock in that second.
+// A Locker that is never unlocked delays Close by the whole second. If m is not a mutex of this
+// package, its holder gets no such time.
 //
 // A fault of the network or of a server causes no panic, and nor does a closed backend. Lock keeps
 // trying until ctx ends, TryLock returns false, and Unlock returns even if the lock was lost or its

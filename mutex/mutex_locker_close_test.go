@@ -10,6 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/mutex/mutextest"
 )
 
 // wantCloseToTake closes s with a context that has ended.
@@ -96,6 +97,7 @@ func TestCloseRefusesCallsButKeepsHoldsWhileItWaitsForALocker(t *testing.T) {
 			wantErr(t, s.Mutex("free").Lock(ctx), mutex.ErrClosed)
 			time.Sleep(500 * ms)
 			wantNoErr(t, h.Renew(ctx))
+			wantNoErr(t, errorOf(h.Wanted(ctx)))
 			l.Unlock()
 		}()
 		wantCloseToTake(t, s, 500*ms)
@@ -168,12 +170,7 @@ func TestCloseDoesNotWaitWithoutTheHolderOfALocker(t *testing.T) {
 // it does not know that it should wait for this reader.
 func TestLockerDoesNotBeginToReadAfterCloseHasBegun(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		b := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
-			if c.Op == backend.OpRelease {
-				time.Sleep(100 * ms)
-			}
-			return c.Next(ctx)
-		}})(memory.New(nil))
+		b := memoryWithSlowOp(backend.OpRelease, 100*ms)
 		s := newSession(t, b, &mutex.Options{Report: func(string, error) {}})
 		l := mutex.RWLocker(t.Context(), s.RWMutex("k"))
 		l.RLock()
@@ -181,4 +178,89 @@ func TestLockerDoesNotBeginToReadAfterCloseHasBegun(t *testing.T) {
 		time.AfterFunc(50*ms, func() { wantNoErr(t, s.Close(context.Background())) })
 		wantErr(t, recoverError(l.RLock), mutex.ErrClosed)
 	})
+}
+
+// memoryWithSlowOp returns a backend on which each call of op takes d.
+func memoryWithSlowOp(op backend.Op, d time.Duration) backend.Backend {
+	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Op == op {
+			time.Sleep(d)
+		}
+		return c.Next(ctx)
+	}})(memory.New(nil))
+}
+
+// holdLockerFor locks a Locker of s, and unlocks it in the background after d.
+func holdLockerFor(t *testing.T, s *mutex.Session, d time.Duration) {
+	l := mutex.Locker(t.Context(), s.Mutex("locker"))
+	l.Lock()
+	time.AfterFunc(d, l.Unlock)
+}
+
+// Each call has its lease when Close begins, but still waits for another request.
+func TestNoWorkStartsWhileCloseWaitsForALocker(t *testing.T) {
+	type work = func(context.Context) error
+	for name, c := range map[string]struct {
+		slowOp backend.Op
+		call   func(context.Context, *mutex.Session, work) error
+	}{
+		"Lead":      {backend.OpDescribe, func(ctx context.Context, s *mutex.Session, f work) error { return s.Mutex("k").Lead(ctx, f) }},
+		"reader":    {backend.OpRelease, func(ctx context.Context, s *mutex.Session, f work) error { return s.RWMutex("read").RDo(ctx, f) }},
+		"semaphore": {backend.OpRelease, func(ctx context.Context, s *mutex.Session, f work) error { return s.Semaphore("k", 3).Do(ctx, 2, f) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				s := newSession(t, memoryWithSlowOp(c.slowOp, 100*ms), nil)
+				wantNoErr(t, s.RWMutex("read").RLock(t.Context()))
+				time.Sleep(time.Minute)
+				holdLockerFor(t, s, 500*ms)
+				time.AfterFunc(50*ms, func() { wantNoErr(t, s.Close(t.Context())) })
+				err := c.call(t.Context(), s, func(context.Context) error {
+					t.Error("the work has started")
+					return nil
+				})
+				time.Sleep(time.Second)
+				wantErr(t, err, mutex.ErrClosed)
+			})
+		})
+	}
+}
+
+func TestMinHoldThatIsLostWhileCloseWaitsForALockerIsReported(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		var told reportLog
+		store := mutextest.New(t)
+		s := newSession(t, store.Backend(), &mutex.Options{Report: told.report})
+		l := mutex.Locker(t.Context(), s.Mutex("k"))
+		l.Lock()
+		job := mustHold(t, s.Mutex("job").With(mutex.LockOptions{MinHold: time.Hour}))
+		up := store.Down()
+		wantNoErr(t, job.Unlock(t.Context()))
+		up()
+		store.Lose("job")
+		time.AfterFunc(950*ms, l.Unlock)
+		wantCloseToTake(t, s, 950*ms)
+		told.want(t, "may end early", "has ended early")
+	})
+}
+
+func TestCloseReleasesOtherKeysWhileItWaitsForALockersRelease(t *testing.T) {
+	for _, reader := range []bool{false, true} {
+		runInBubble(t, func(t *testing.T) {
+			var told reportLog
+			b := memoryWithSlowOp(backend.OpRelease, 400*ms)
+			s := newSession(t, b, &mutex.Options{Report: told.report})
+			rw := mutex.RWLocker(t.Context(), s.RWMutex("k"))
+			var l sync.Locker = rw
+			if reader {
+				l = rw.RLocker()
+			}
+			l.Lock()
+			wantNoErr(t, s.Mutex("other").Lock(t.Context()))
+			time.AfterFunc(100*ms, l.Unlock)
+			wantCloseToTake(t, s, 500*ms)
+			wantKeysFree(t, b, "k", "other")
+			told.want(t)
+		})
+	}
 }

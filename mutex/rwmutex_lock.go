@@ -24,7 +24,7 @@ func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 			return nil, err
 		}
 		if status := h.inner.Status(); !status.Over {
-			if r.kind.keptForUnlock() && !s.locals.putCurrentReader(h, status.Limit, r.kind) {
+			if s.closed() || r.kind.keptForUnlock() && !s.locals.putCurrentReader(h, status.Limit, r.kind) {
 				return nil, fail.WithKey("lock", r.key, ErrClosed) // Close ends h
 			}
 			return h, nil

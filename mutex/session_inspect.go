@@ -27,6 +27,11 @@ func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	if s.closed() {
 		return backend.Inspection{}, fail.WithKey("inspect", key, ErrClosed)
 	}
+	return s.inspectForCaller(ctx, key)
+}
+
+// inspectForCaller is like Inspect, but also serves a hold that lasts while Close waits for Lockers.
+func (s *Session) inspectForCaller(ctx context.Context, key string) (backend.Inspection, error) {
 	explain := s.queryExplainer(ctx, "inspect", key)
 	var request fail.LastRequest
 	seen, err := s.inspect(ctx, key, &request)

@@ -136,8 +136,7 @@ func (u *uploadLock) awaitReasonToYield(h *mutex.Hold) bool {
 		case <-tick.C:
 			wanted, err := h.Wanted(ctx)
 			ended := ctx.Err() != nil || errors.Is(err, mutex.ErrLost) || errors.Is(err, mutex.ErrNotLocked)
-			closing := errors.Is(err, mutex.ErrClosed) // h lasts while Close waits for a mutex.Locker
-			if !ended && !closing && !errors.Is(err, errors.ErrUnsupported) {
+			if !ended && !errors.Is(err, errors.ErrUnsupported) {
 				u.wantedReporter.Report(err)
 			}
 			if wanted {

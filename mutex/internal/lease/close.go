@@ -33,6 +33,7 @@ func (p *Pool) Close(ctx context.Context) error {
 	begun := time.Now()
 	ctx = spanbudget.Share(ctx)
 	p.cfg.Work.Close()
+	p.closing.Store(true)
 	managers, longestTTL := p.list()
 
 	bound, stop := withUnlockTimeout(ctx, begun, begun.Add(longestTTL+UnlockTimeout))

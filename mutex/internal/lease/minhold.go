@@ -91,7 +91,7 @@ func (m *Manager) renewMinHold(now clock.Moment) {
 
 	// Report the outcome, unless Close or the end of MinHold has cancelled the call.
 	beingReleased := m.state != stateMinHolding && m.state != stateDone
-	if !m.pool.cfg.Work.Closed() && !beingReleased {
+	if !m.pool.closing.Load() && !beingReleased {
 		m.reportMinHold(err)
 	}
 }

@@ -166,12 +166,13 @@ func (g *ReaderGroup) add(r Reader) {
 }
 
 // unlock ends the hold of the reader h. If h is the last reader, it also releases the shared lease.
-func (g *ReaderGroup) unlock(ctx context.Context, h *Hold, begun time.Time) error {
+func (g *ReaderGroup) unlock(ctx context.Context, h *Hold, begun time.Time, notify func()) error {
 	_, firstUnlock := g.readers[h]
 	if firstUnlock {
 		g.remove(h)
 	}
 	if g.last != h {
+		notify()
 		return h.lossError() // the release is up to another reader
 	}
 
@@ -179,7 +180,7 @@ func (g *ReaderGroup) unlock(ctx context.Context, h *Hold, begun time.Time) erro
 		defer g.callbacks.Gone() // runs even if the backend panics
 	}
 	var err error
-	g.manager.withoutLock(func() { err = g.sharedLease.Unlock(ctx, begun) })
+	g.manager.withoutLock(func() { err = g.sharedLease.UnlockAndNotify(ctx, begun, notify) })
 	if errors.Is(err, backend.ErrLost) {
 		h.noteLoss(g.sharedLease.loss.why, g.sharedLease.loss.cause)
 	}

@@ -23,6 +23,12 @@ const UnlockTimeout = time.Second
 // not confirmed; Unlock or RetryRelease can then repeat the release. Once the release has moved to
 // the background, a further Unlock returns nil without waiting for it.
 func (h *Hold) Unlock(ctx context.Context, begun time.Time) error {
+	return h.UnlockAndNotify(ctx, begun, func() {})
+}
+
+// UnlockAndNotify is like Unlock. Before it waits for the backend, it calls notify with the
+// manager's mutex held. From then on, Pool.Close can't end the hold as lost.
+func (h *Hold) UnlockAndNotify(ctx context.Context, begun time.Time, notify func()) error {
 	m := h.manager
 	m.mu.Lock()
 	// Delay the observer's opEnded event until Unlock knows whether the lock was lost.
@@ -33,8 +39,9 @@ func (h *Hold) Unlock(ctx context.Context, begun time.Time) error {
 	}()
 	h.endWatch()
 	if h.group != nil {
-		return h.group.unlock(ctx, h, begun)
+		return h.group.unlock(ctx, h, begun, notify)
 	}
+	notify()
 	return m.markSilence(m.unlock(ctx, h, begun), begun)
 }
 
