@@ -130,6 +130,7 @@ func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot, sent *atomic
 		slot.Leave()
 		return nil, err
 	}
+	began := time.Now()
 	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	done := make(chan httpResult, 1)
 	go func() {
@@ -148,7 +149,7 @@ func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot, sent *atomic
 	case <-ctx.Done():
 	}
 	rest := abandonedRequestTimeout - time.Since(*sent.Load())
-	if rest > 0 && (ctx.Err() == context.Canceled || c.admitOverdue()) {
+	if rest > 0 && (ctx.Err() == context.Canceled || c.admitOverdue(own, began, sent)) {
 		time.AfterFunc(rest, cancel)
 	} else {
 		cancel()
@@ -167,11 +168,18 @@ func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot, sent *atomic
 }
 
 // admitOverdue reports whether there is room for another overdue request. If so, the request counts
-// for abandonedRequestTimeout, even if it ends sooner.
-func (c *connectionGuard) admitOverdue() bool {
+// for abandonedRequestTimeout, even if it ends sooner. But a request that has waited longer for its
+// connection than for the store counts only until it ends, so that a cold pool can fill.
+func (c *connectionGuard) admitOverdue(request context.Context, began time.Time, sent *atomic.Pointer[time.Time]) bool {
 	select {
 	case c.overdue <- struct{}{}:
-		time.AfterFunc(abandonedRequestTimeout, func() { <-c.overdue })
+		leave := sync.OnceFunc(func() { <-c.overdue })
+		time.AfterFunc(abandonedRequestTimeout, leave)
+		context.AfterFunc(request, func() {
+			if connected := *sent.Load(); connected.Sub(began) > time.Since(connected) {
+				leave()
+			}
+		})
 		return true
 	default:
 		return false

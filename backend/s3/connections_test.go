@@ -87,6 +87,30 @@ func TestConnectionThatACallCouldNotWaitForServesTheNext(t *testing.T) {
 	}
 }
 
+// The deadline suffices only on an open connection, and the load needs about nine of them.
+func TestColdPoolFillsUnderShortDeadlines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const roundTrip = 30*time.Millisecond + time.Microsecond // no reply arrives just as a call begins
+		client := distantClient(t, 3*roundTrip, roundTrip)
+		transport := client.Options().HTTPClient.(*http.Client).Transport.(*http.Transport)
+		transport.MaxIdleConnsPerHost = 10 // the SDK's default
+		b, err := s3.New(client, "locks", nil)
+		wantErrorIs(t, err, nil)
+		defer time.Sleep(time.Second) // let the last dials end
+		defer b.Close(t.Context())
+		s, err := mutex.NewSession(b, nil)
+		wantErrorIs(t, err, nil)
+		defer s.Close(t.Context())
+		wantErrorIs(t, tryAcquire(t, b, "first", "a"), nil)
+		transport.CloseIdleConnections()
+
+		const calls = 200
+		if got, want := countGrants(t, s, calls, 10*time.Millisecond, 100*time.Millisecond), calls*4/5; got < want {
+			t.Errorf("%d of %d calls got their locks, want %d at least", got, calls, want)
+		}
+	})
+}
+
 // On a busy store, requests that nobody awaits would make the next callers late too.
 func TestFewRequestsOutlastTheirDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -140,22 +164,27 @@ func TestBusyStoreStillServesCallersThatWait(t *testing.T) {
 		defer s.Close(t.Context())
 
 		const calls = 1000
-		var granted atomic.Int32
-		var callers sync.WaitGroup
-		for i := range calls {
-			callers.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), 10*serviceTime)
-				defer cancel()
-				_ = s.Mutex(fmt.Sprint("k", i)).Do(ctx, func(context.Context) error {
-					granted.Add(1)
-					return nil
-				})
-			})
-			time.Sleep(2 * serviceTime)
-		}
-		callers.Wait()
-		if got, want := granted.Load(), int32(calls/25); got < want {
+		if got, want := countGrants(t, s, calls, 2*serviceTime, 10*serviceTime), calls/25; got < want {
 			t.Errorf("%d of %d calls got their locks, want %d at least", got, calls, want)
 		}
 	})
+}
+
+// countGrants starts a call for a free key in each interval, and returns how many got their locks.
+func countGrants(t *testing.T, s *mutex.Session, calls int, interval, timeout time.Duration) int {
+	var granted atomic.Int32
+	var callers sync.WaitGroup
+	for i := range calls {
+		callers.Go(func() {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			_ = s.Mutex(fmt.Sprint("k", i)).Do(ctx, func(context.Context) error {
+				granted.Add(1)
+				return nil
+			})
+		})
+		time.Sleep(interval)
+	}
+	callers.Wait()
+	return int(granted.Load())
 }
