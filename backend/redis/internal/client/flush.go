@@ -74,9 +74,20 @@ func (c *Client) flushIdleConns(p connPool, maxConns int) {
 	})
 }
 
-// flusherFor returns a function that calls flushIdleConns on the pool that doInOwnPipeline uses for
-// cmds. The function flushes all idle connections, however many. Each call of doInOwnPipeline takes
-// its own connection, so the pool may be full of idle ones.
+// flushAfterSilence flushes p. If p is a full pool for pipelines, the next request can't dial there
+// and falls back on the main pool, so that pool is flushed too.
+func (c *Client) flushAfterSilence(p connPool, maxConns int) {
+	own := p.server.PoolStats().PipelineStats
+	if p.pipelined && own != nil && int(own.TotalConns) >= p.pipelinePoolSize() {
+		c.flushIdleConns(connPool{server: p.server}, maxConns)
+		maxConns = min(maxConns, int(own.IdleConns))
+	}
+	c.flushIdleConns(p, maxConns)
+}
+
+// flusherFor returns a function that flushes the pool that doInOwnPipeline uses for cmds. The
+// function flushes all idle connections, however many. Each call of doInOwnPipeline takes its own
+// connection, so the pool may be full of idle ones.
 func (c *Client) flusherFor(cmds []goredis.Cmder) func() {
 	var key string
 	if len(cmds) > 0 {
@@ -85,7 +96,7 @@ func (c *Client) flusherFor(cmds []goredis.Cmder) func() {
 	pipelined := len(cmds) > 1
 	return func() {
 		if n := c.Route(key); n != nil {
-			c.flushIdleConns(connPool{n.server, pipelined}, math.MaxInt)
+			c.flushAfterSilence(connPool{n.server, pipelined}, math.MaxInt)
 		}
 	}
 }

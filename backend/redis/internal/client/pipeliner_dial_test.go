@@ -185,3 +185,50 @@ func TestCallsUseTheMainPoolWhileThePoolForPipelinesIsStuck(t *testing.T) {
 		})
 	}
 }
+
+// oldAddressConn discards what is written to it once the server has moved.
+type oldAddressConn struct {
+	net.Conn
+	moved chan struct{}
+}
+
+func (c oldAddressConn) Write(p []byte) (int, error) {
+	if isClosed(c.moved) {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
+}
+
+func TestCallsGoOnAfterTheIdleConnectionsOfBothPoolsFallSilent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const idleConns = 10 // in each pool
+		s := new(slowServer)
+		moved := make(chan struct{})
+		o := s.options()
+		o.PipelinePoolSize = idleConns
+		o.PoolSize = 2 * idleConns
+		o.Dialer = func(context.Context, string, string) (net.Conn, error) {
+			if isClosed(moved) {
+				return s.accept(), nil
+			}
+			return oldAddressConn{s.accept(), moved}, nil
+		}
+		redis := goredis.NewClient(o)
+		defer time.Sleep(time.Hour) // let the server send its last replies
+		defer redis.Close()
+		for range idleConns {
+			pipe := redis.Pipeline()
+			pipe.Do(t.Context(), "after", "1ms")
+			go pipe.Exec(t.Context())
+			go redis.Do(t.Context(), "after", "1ms")
+			synctest.Wait()
+		}
+		time.Sleep(time.Second)
+
+		close(moved)
+		c := New(redis)
+		go sendSlowRequest(t, context.Background(), c, requestTime)
+		time.Sleep(time.Second)
+		mustConnect(t, c)
+	})
+}
