@@ -294,28 +294,6 @@ func TestOnlyAFewRequestsOutlastTheirDeadlines(t *testing.T) {
 	})
 }
 
-// A busy member answers each request just too late. If it had to finish them all, it would never
-// catch up.
-func TestOverdueRequestThatEndsMakesNoRoomWithinItsSecond(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var finished atomic.Int64
-		cluster := (&fakeEtcdServer{answer: func(ctx context.Context, _ int) error {
-			err := sleep(ctx, 11*time.Millisecond)
-			if err == nil {
-				finished.Add(1)
-			}
-			return err
-		}}).connect(t, "a")
-		for range 3 * maxOverdueRequests {
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-			cluster.txn(ctx, &pb.TxnRequest{})
-			cancel()
-		}
-		cluster.awaitRequests(t.Context())
-		wantEqual(t, "the finished requests", finished.Load(), maxOverdueRequests)
-	})
-}
-
 // clusterWithExpiredAuthToken returns a cluster whose requests are refused until it has logged in
 // again.
 func clusterWithExpiredAuthToken(t *testing.T) (*fakeEtcdServer, *cluster) {

@@ -13,7 +13,7 @@ import (
 // request.
 const abandonedRequestTimeout = time.Second
 
-// maxOverdueRequests is how many requests a second may keep running after their callers'
+// maxOverdueRequests limits the number of requests that keep running after their callers'
 // deadlines. A healthy program has only a few. Without the limit, every call to an overloaded etcd
 // would leave such a request behind, and renewals would have to wait for them all.
 const maxOverdueRequests = 8
@@ -51,8 +51,8 @@ func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any,
 		return err
 	case <-ctx.Done():
 	}
-	rest := abandonedRequestTimeout - time.Since(began)
-	if rest > 0 && (ctx.Err() == context.Canceled || c.cluster.admitOverdueRequest()) {
+	mayFinish := ctx.Err() == context.Canceled || c.cluster.admitOverdueRequest(own)
+	if rest := abandonedRequestTimeout - time.Since(began); rest > 0 && mayFinish {
 		time.AfterFunc(rest, cancel)
 	} else {
 		cancel()
@@ -61,12 +61,11 @@ func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any,
 }
 
 // admitOverdueRequest reports whether one more request may keep running after its caller's
-// deadline. If so, the request occupies one of the overdueSlots for abandonedRequestTimeout, even
-// if it ends sooner. Otherwise a busy etcd would serve one overdue request after another.
-func (c *cluster) admitOverdueRequest() bool {
+// deadline. If so, the request occupies one of the overdueSlots until its context ends.
+func (c *cluster) admitOverdueRequest(request context.Context) bool {
 	select {
 	case c.overdueSlots <- struct{}{}:
-		time.AfterFunc(abandonedRequestTimeout, func() { <-c.overdueSlots })
+		context.AfterFunc(request, func() { <-c.overdueSlots })
 		return true
 	default:
 		return false
