@@ -195,9 +195,9 @@ func (p *pendingReleases) send() {
 		for _, r := range batch {
 			request := r.call.enqueueRequest(p.node.index, false)
 			request.overtakeOtherOwners()
-			all.Go(func() {
-				defer request.done()
-				request.wait()
+			all.Add(1)
+			p.node.q.sendInOrder(request, func() {
+				defer all.Done()
 				if !p.deliver(r) {
 					failed.Store(true)
 				}
