@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/alicebob/miniredis/v2 v2.40.0
-	github.com/distmutex/distmutex v0.0.0-20270102024544-98a89551e8f5
+	github.com/distmutex/distmutex v0.0.0-20270102101258-ccde6959d365
 	github.com/gomodule/redigo v1.8.2
 )
 
