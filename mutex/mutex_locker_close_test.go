@@ -147,7 +147,7 @@ func TestCloseDoesNotWaitWithoutTheHolderOfALocker(t *testing.T) {
 		"another reader stays": func(t *testing.T, m *mutex.RWMutex, l *mutex.SyncRWMutex) {
 			wantNoErr(t, m.RLock(t.Context()))
 			l.RLock()
-			l.RUnlock()
+			defer l.RUnlock()
 		},
 		"unlocked without the Locker": func(t *testing.T, m *mutex.RWMutex, l *mutex.SyncRWMutex) {
 			l.Lock()
