@@ -29,7 +29,8 @@ func (r refusalHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 		err := next(ctx, cmd)
 		set, isSet := cmd.(*goredis.BoolCmd)
 		script, isScript := cmd.(*goredis.Cmd)
-		isObtain := isScript && len(cmd.Args()) == 7
+		// redsync undoes a refused try with as many arguments, but one is an empty channel.
+		isObtain := isScript && len(cmd.Args()) == 7 && cmd.Args()[5] != ""
 		if isSet && !set.Val() || isObtain && script.Val() == int64(0) {
 			r <- struct{}{}
 		}
