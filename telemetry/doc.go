@@ -131,7 +131,8 @@
 // The table gives the attributes without their prefix, so outcome stands for distmutex.outcome. The
 // reason is a mutex.Reason, and the operation is acquire, renew, park or release. A failed call
 // also has error.type, and distmutex.acquire.duration also has distmutex.cause. Metrics have no
-// key, unless you set [Options].KeyOnMetrics.
+// distmutex.key, unless you set [Options].KeySeparators for the key's first part, such as "order"
+// for order/17, or KeyOnMetrics for the whole key. The metrics of nodes never have a key.
 //
 // distmutex.renew.validity is the early warning of a loss. With the default RenewEvery it is about
 // 2/3, whatever the TTL is. A slow store or a paused process lowers it, and at 0 the lock is lost.
@@ -145,8 +146,8 @@
 // Its outcome is its first failure. If nothing failed but a key was refused, its outcome is held.
 //
 // All series of distmutex.lost and distmutex.failures start at 0, so that an alert sees their first
-// increase. With KeyOnMetrics, or with a global provider that is set later, the series appear only
-// at the first Lock.
+// increase. A series with a key appears only at the first Lock that counts in it. With a global
+// provider that is set later, no series appears before the first Lock.
 //
 // The folder deploy has alert rules for Prometheus and a dashboard for Grafana.
 //

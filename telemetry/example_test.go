@@ -127,3 +127,40 @@ func ExampleInstrumentation_OnNode() {
 	fmt.Println(m.Key(), err)
 	// Output: report <nil>
 }
+
+// KeySeparators lets metrics tell kinds of lock apart, without a time series for each key.
+func ExampleOptions_keySeparators() {
+	ctx := context.Background()
+	reader := sdkmetric.NewManualReader()
+	tel, err := telemetry.New(&telemetry.Options{
+		MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader)),
+		KeySeparators: "/:",
+	})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	locks, err := mutex.NewSession(tel.Middleware(memory.New(nil)), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer locks.Close(ctx)
+	for _, key := range []string{"order/17", "order/18", "user:ann"} {
+		locks.Mutex(key).Lock(ctx)
+	}
+
+	var data metricdata.ResourceMetrics
+	reader.Collect(ctx, &data)
+	for _, metric := range data.ScopeMetrics[0].Metrics {
+		if metric.Name == "distmutex.held" {
+			for _, point := range metric.Data.(metricdata.Sum[int64]).DataPoints {
+				kind, _ := point.Attributes.Value("distmutex.key")
+				fmt.Println(kind.AsString(), point.Value)
+			}
+		}
+	}
+	// Unordered output:
+	// order 2
+	// user 1
+}

@@ -45,11 +45,11 @@ var (
 
 // meters holds the metric instruments, and a cache of their attribute sets.
 type meters struct {
-	withKey      bool
+	wholeKey     bool     // metrics get the whole key
+	separators   string   // if not empty, metrics get the key's first part
 	optionsCache sync.Map // maps metricLabels to *measurementOptions
 
-	// initializedKeys has the keys for which initCounters has run. Without withKey, the only key is
-	// "".
+	// initializedKeys has the results of keyLabel for which initCounters has run.
 	initializedKeys sync.Map
 
 	providerWithoutSDK metric.MeterProvider // the global provider, if it had no SDK when New ran
@@ -60,8 +60,11 @@ type meters struct {
 	lost, failures                                       metric.Int64Counter
 }
 
-func newMeters(m metric.Meter, withKey bool) (*meters, error) {
-	ms := &meters{withKey: withKey}
+func newMeters(m metric.Meter, o *Options) (*meters, error) {
+	ms := &meters{wholeKey: o.KeyOnMetrics && o.KeySeparators == ""}
+	if o.KeySeparators != "" {
+		ms.separators = o.KeySeparators + "#" // a semaphore's slots count as the semaphore
+	}
 	var errs []error
 	seconds := func(to *metric.Float64Histogram, name, what string, bounds []float64) {
 		h, err := m.Float64Histogram(name, metric.WithUnit("s"), metric.WithDescription(what),
@@ -118,9 +121,7 @@ var failureKindByOp = map[mutex.Op]*callKind{mutex.OpLock: acquireCall, mutex.Op
 // initCounters creates each series of the loss and failure counters with the value 0. Otherwise an
 // alert on an increase would miss the first event, since the series would begin at 1.
 func (m *meters) initCounters(ctx context.Context, key string) {
-	if !m.withKey {
-		key = ""
-	}
+	key = m.keyLabel(key)
 	if _, done := m.initializedKeys.Load(key); done {
 		return
 	}
@@ -151,6 +152,17 @@ func (m *meters) addFailures(ctx context.Context, n int64, key string, v *callKi
 	m.failures.Add(ctx, n, m.optionsFor(metricLabels{key: key, operation: v.name, cause: string(why)}).add...)
 }
 
+// keyLabel returns as much of key as metrics get.
+func (m *meters) keyLabel(key string) string {
+	switch {
+	case m.wholeKey:
+		return key
+	case m.separators == "":
+		return ""
+	}
+	return firstPart(key, m.separators)
+}
+
 // metricLabels are the attributes of a measurement; empty ones are left out.
 type metricLabels struct{ key, outcome, errorType, reason, node, operation, cause string }
 
@@ -163,9 +175,7 @@ type measurementOptions struct {
 // optionsFor returns the options for l. It caches them only for labels without a key, since the
 // number of keys is unbounded.
 func (m *meters) optionsFor(l metricLabels) *measurementOptions {
-	if !m.withKey {
-		l.key = ""
-	}
+	l.key = m.keyLabel(l.key)
 	if s, ok := m.optionsCache.Load(l); ok {
 		return s.(*measurementOptions)
 	}

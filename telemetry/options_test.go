@@ -1,9 +1,13 @@
 package telemetry_test
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -38,6 +42,88 @@ func TestKeyOnMetricsAddsTheKeyAttribute(t *testing.T) {
 			`hold.duration{key=k,reason=unlocked} 2: 0s`, `release.duration{key=k,outcome=ok} 2: 0s`)
 		r.wantNoLoss("key=k,")
 	})
+}
+
+// metricKeys returns the different values of distmutex.key on all series, in order.
+func (r *testRig) metricKeys() (keys []string) {
+	synctest.Wait()
+	for _, match := range regexp.MustCompile(`[{,]key=([^,}]*)`).FindAllStringSubmatch(strings.Join(r.allMetrics(), "\n"), -1) {
+		keys = append(keys, match[1])
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys)
+}
+
+func TestKeySeparatorsGiveMetricsTheFirstPartOfTheKey(t *testing.T) {
+	for _, c := range []struct{ separators, key, want string }{
+		{"/:", "order/17", "order"},
+		{"/:", "order:17/3", "order"},
+		{"/:", "report", "report"},
+		{"/:", "//order/17", "order"},
+		{"/:", "/:", ""},
+		{"→", "ordér→17", "ordér"},
+		{`\`, "a\xff\\17", `a\xff`},
+	} {
+		for _, keyOnMetrics := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, &telemetry.Options{KeySeparators: c.separators, KeyOnMetrics: keyOnMetrics})
+				r.wantNoLoss("") // the alert rules need a series that exists from the start
+				r.startSession(r.tel.Middleware(r.server), nil)
+				lockUnlock(t, t.Context(), r.session.Mutex(c.key))
+				if got := strings.Join(r.metricKeys(), " "); got != c.want {
+					t.Errorf("%q with the separators %q: got %q, want %q", c.key, c.separators, got, c.want)
+				}
+			})
+		}
+	}
+}
+
+func TestKeySeparatorsKeepTheWholeKeyOnSpans(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, &telemetry.Options{KeySeparators: "k"})
+		r.startSession(r.tel.Middleware(r.server), nil)
+		lockUnlock(t, t.Context(), r.m)
+		r.wantSpans("acquire attempt < acquire lock: 0s, ok, token 1", "acquire lock: 0s, ok, token 1, attempts 1",
+			"hold lock < acquire lock: 0s, ok, token 1, reason unlocked", "release lock ~ acquire lock: 0s, ok, token 1")
+	})
+}
+
+func TestKeySeparatorsBoundTheSeriesOfEveryInstrument(t *testing.T) {
+	seriesFor := func(orders int) (series int) {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, &telemetry.Options{KeySeparators: "/"})
+			r.startSession(r.tel.Middleware(r.server), &mutex.Options{TTL: ttl, MaxHold: 2 * ttl})
+			for i := range orders {
+				m := r.session.Mutex(fmt.Sprint("order/", i))
+				all := r.session.All(fmt.Sprint("order/", i), fmt.Sprint("user/", i))
+				_, slotErr := r.session.Semaphore("pool", orders).Acquire(t.Context(), 1)
+				allErr := all.Do(t.Context(), func(context.Context, *mutex.Holds) error { return nil })
+				if err := errors.Join(slotErr, allErr, m.Lock(t.Context())); err != nil {
+					t.Fatal(err)
+				}
+				r.runInNewTrace(time.Millisecond, m.Lock) // gives up
+			}
+			time.Sleep(3 * ttl) // the holds are renewed, and then lost
+			r.session.Close(t.Context())
+			if got, want := r.metricKeys(), []string{"order", "pool", "user"}; !slices.Equal(got, want) {
+				t.Errorf("got the keys %q, want %q", got, want)
+			}
+			for _, want := range []string{
+				"held{key=order} 0", "held{key=pool} 0", "waiting{key=order} 0", "lost{key=user,reason=max_hold} 0",
+				fmt.Sprint("lost{key=pool,reason=max_hold} ", orders),
+				fmt.Sprint("failures{cause=blocked,key=order,operation=acquire} ", orders),
+			} {
+				if !slices.Contains(r.allMetrics(), want) {
+					t.Errorf("got %q, want %s among them", r.metrics(), want)
+				}
+			}
+			series = len(r.allMetrics())
+		})
+		return series
+	}
+	if few, many := seriesFor(2), seriesFor(20); many != few {
+		t.Errorf("got %d series for 20 orders, want %d as for 2", many, few)
+	}
 }
 
 // The loss counter must be exported as 0 before any loss. Otherwise an alert on its increase would

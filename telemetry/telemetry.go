@@ -31,6 +31,15 @@ type Options struct {
 	// KeyOnMetrics adds the lock's key to metrics as an attribute, as on spans. Set it only in
 	// programs with few keys, since each key adds time series.
 	KeyOnMetrics bool
+
+	// KeySeparators, if not empty, gives metrics only the first part of the key, whatever
+	// KeyOnMetrics says. With "/:", both order/17 and order:17 count as "order". Spans keep the
+	// whole key.
+	//
+	// Each character is a separator, and so is the # before a semaphore's slot. Separators at the
+	// start of a key are skipped. A key without a separator stays whole. Each different first part
+	// adds time series, so no key should begin with an ID.
+	KeySeparators string
 }
 
 // Instrumentation measures locks. It is safe for concurrent use, by any number of
@@ -73,12 +82,12 @@ func New(o *Options) (*Instrumentation, error) {
 	_, t.noMetrics = opts.MeterProvider.(metricnoop.MeterProvider)
 	t.tracer = opts.TracerProvider.Tracer(ScopeName)
 	var err error
-	t.meters, err = newMeters(opts.MeterProvider.Meter(ScopeName), opts.KeyOnMetrics)
+	t.meters, err = newMeters(opts.MeterProvider.Meter(ScopeName), &opts)
 	if err != nil {
 		return nil, err
 	}
 	switch enabled := t.meters.enabled(context.Background()); {
-	case enabled && !opts.KeyOnMetrics:
+	case enabled && !t.meters.wholeKey:
 		t.meters.initCounters(context.Background(), "")
 	case !enabled && !explicit && reflect.ValueOf(opts.MeterProvider).Comparable():
 		t.meters.providerWithoutSDK = opts.MeterProvider
