@@ -148,6 +148,7 @@ func lostEveryRequest(t *trial) {
 			t.key = fmt.Sprint(key, ".", i, ".", answers)
 			t.faults.record(fmt.Sprintf("the client loses the reply that follows %d others", answers))
 			lost := sync.OnceValue(t.h.Faults.LoseReplyAfter(t.TB, unrecorded(t.b), answers))
+			t.faults.addLoss(lost)
 			t.atEnd = append(t.atEnd, func() { lost() })
 			play()
 			hit := lost()

@@ -23,6 +23,10 @@ const wakeUpTimeout = 10 * time.Second
 // recoveryTimeout is how long a store may take to serve requests again after a fault.
 const recoveryTimeout = 40 * time.Second
 
+// reconnectTimeout is how long a client may take to work again after a lost reply. It is shorter
+// than recoveryTimeout, since a case's lease has to outlast three such waits.
+const reconnectTimeout = longTTL / 4
+
 // virtualRecoveryTimeout is recoveryTimeout for virtual time. It outlasts an open circuit breaker.
 const virtualRecoveryTimeout = 10 * time.Minute
 

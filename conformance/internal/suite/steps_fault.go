@@ -20,7 +20,7 @@ type faultSteps struct {
 	endFuncs       []func() // each ends one lasting fault
 
 	lossMu sync.Mutex
-	losses []func() bool // one per LoseReply call; reports whether its reply was dropped
+	losses []func() bool // one per reply to drop; reports whether it was dropped
 }
 
 // record notes in the history what the harness is about to do.
@@ -30,7 +30,11 @@ func (t *faultSteps) recordForOwner(what, owner string) { t.history.Fault(what, 
 
 func (t *faultSteps) loseReply(b backend.Backend, l backend.Lease) {
 	t.recordForOwner("a reply is lost, to", l.Owner)
-	lost := t.h.Faults.LoseReply(t.TB, unrecorded(b), l)
+	t.addLoss(t.h.Faults.LoseReply(t.TB, unrecorded(b), l))
+}
+
+// addLoss notes that the harness was asked to drop a reply.
+func (t *faultSteps) addLoss(lost func() bool) {
 	t.lossMu.Lock()
 	defer t.lossMu.Unlock()
 	t.losses = append(t.losses, lost)

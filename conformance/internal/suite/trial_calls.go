@@ -17,12 +17,20 @@ func (t *trial) isOutcomeUnknown(err error) bool {
 }
 
 // retryUnknown repeats a call whose outcome is unknown: on a busy machine a server
-// may miss a time-out, which breaks no rule.
+// may miss a time-out, which breaks no rule. A lost reply may also have broken the connection, so a
+// case that loses replies goes on for reconnectTimeout, with growing pauses.
 func (t *trial) retryUnknown(call func() error) error {
 	err := call()
-	for n := 0; t.isOutcomeUnknown(err) && n < 3+t.faults.lossesArmed(); n++ {
+	began := time.Now()
+	for n := 0; t.isOutcomeUnknown(err); n++ {
+		pause, losses := 10*time.Millisecond, t.faults.lossesArmed()
+		if waited := time.Since(began); losses > 0 && waited < reconnectTimeout {
+			pause = max(pause, waited/4)
+		} else if n >= 3+losses {
+			break
+		}
 		t.Logf("repeated after %v", err)
-		time.Sleep(10 * time.Millisecond)
+		time.Sleep(pause)
 		err = call()
 	}
 	return err
