@@ -114,7 +114,8 @@ func TestDoctorDiagnosesARedisQuorum(t *testing.T) {
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	servers := redistest.Start(t, f, 3)
-	wantOnlyProblem(t, runDoctor(t, 69, backendFlags(servers...)...), `locks +BROKEN +no lock can be taken until \d\d:\d\d:\d\d: .*quarantined`)
+	wantLines(t, runDoctor(t, 69, backendFlags(servers...)...),
+		servers[0].Addr+" +AT RISK +is quarantined for another", `locks +BROKEN +no lock can be taken until \d\d:\d\d:\d\d: .*quarantined`)
 
 	servers = redistest.Start(t, f, 3)
 	var urls []string

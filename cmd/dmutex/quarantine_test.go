@@ -3,7 +3,10 @@
 package main
 
 import (
+	"regexp"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
@@ -51,4 +54,73 @@ func TestDoctorSaysWhatAFailoverDoes(t *testing.T) {
 	wantLines(t, runDoctor(t, 0, "--backend", url), `\S+ +AT RISK +can grant a lock twice after a failover.*quarantine=true`)
 	wantLines(t, runDoctor(t, 0, "--backend", url+"?quarantine=true"), `\S+ +AT RISK +can grant a lock twice while a replaced primary.*replicas=1`)
 	wantLines(t, runDoctor(t, 69, "--backend", url+"?replicas=1"), `\S+ +healthy +has each lock confirmed by 1 of 2`, "locks +BROKEN .*quarantined")
+}
+
+// startDeclaredQuorum starts three servers that need no quarantine, and returns their flags too.
+func startDeclaredQuorum(t *testing.T, params string) (servers []*redistest.Server, flags []string) {
+	t.Helper()
+	f := redistest.Flavours()[0]
+	redistest.NeedsControl(t, f)
+	servers = redistest.Start(t, f, 3)
+	var urls []string
+	for _, s := range servers {
+		urls = append(urls, "redis://"+s.Addr+params)
+		flags = append(flags, "--backend", urls[len(urls)-1])
+	}
+	declareNew(t, urls)
+	return servers, flags
+}
+
+func TestDoctorSaysWhichNodeIsQuarantined(t *testing.T) {
+	if ranInSubprocess(t) {
+		return
+	}
+	servers, flags := startDeclaredQuorum(t, "?max_ttl=30m")
+	servers[0].Restart()
+	// Without max_ttl, doctor learns it from the other nodes.
+	for _, flags := range [][]string{backendFlags(servers...), flags} {
+		report := runDoctor(t, 0, flags...)
+		wantLines(t, report, servers[0].Addr+` +AT RISK +is quarantined for another (29|30)m`,
+			servers[1].Addr+" +healthy +is not quarantined$", servers[2].Addr+" +healthy +is not quarantined$")
+		if got := strings.Count(report, "quarantined"); got != len(servers) {
+			t.Errorf("got\n%swant one line about the quarantine of each node", report)
+		}
+	}
+}
+
+func TestDoctorSeesTheEndOfAQuarantineOnAnIdleQuorum(t *testing.T) {
+	if ranInSubprocess(t) {
+		return
+	}
+	servers, flags := startDeclaredQuorum(t, "?max_ttl=1s")
+	servers[0].Restart()
+	over := regexp.MustCompile(servers[0].Addr + " +healthy +is not quarantined")
+	for deadline := time.Now().Add(time.Minute); ; {
+		report := runDoctor(t, 0, flags...)
+		if over.MatchString(report) {
+			break
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("got\n%swant the quarantine to end", report)
+		}
+	}
+}
+
+func TestDoctorDoesNotClearANodeWhoseClockIsAhead(t *testing.T) {
+	if ranInSubprocess(t) {
+		return
+	}
+	f := redistest.Flavours()[0]
+	redistest.NeedsControl(t, f)
+	servers := redistest.StartClocked(t, f, 3)
+	if err := servers[0].FixedClock(); err != nil {
+		t.Skip(err)
+	}
+	declareNew(t, []string{"redis://" + servers[0].Addr, "redis://" + servers[1].Addr, "redis://" + servers[2].Addr})
+	servers[0].SetClock(time.Minute)
+	report := runDoctor(t, 0, backendFlags(servers...)...)
+	wantLines(t, report, servers[1].Addr+" +healthy +is not quarantined", servers[2].Addr+" +healthy +is not quarantined")
+	if got := strings.Count(report, "is not quarantined"); got != 2 {
+		t.Errorf("got\n%swant two nodes that are not quarantined", report)
+	}
 }

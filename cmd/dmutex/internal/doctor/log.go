@@ -52,6 +52,12 @@ func (l *Log) WithGroup(string) slog.Handler { return l }
 func (r *Report) AddLog(l *Log) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// Only an attempt to lock shows that a node is quarantined because its clock is ahead.
+	*r = slices.DeleteFunc(*r, func(known Finding) bool {
+		return known.Text == notQuarantined && slices.ContainsFunc(l.all, func(f Finding) bool {
+			return f.Server == known.Server && strings.Contains(f.Text, "quarantined")
+		})
+	})
 	if r.Broken() {
 		return
 	}

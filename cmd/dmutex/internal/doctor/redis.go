@@ -26,6 +26,9 @@ func Redis(ctx context.Context, o *redis.Options, urls []string) (all []Finding)
 		}
 		all = append(all, checkRedisServer(ctx, o, u, len(urls) > 1, servers)...)
 	}
+	if len(urls) > 1 {
+		return addQuarantines(ctx, *o, urls, all)
+	}
 	return all
 }
 
@@ -136,8 +139,7 @@ func (s *redisChecker) checkPersistence(ctx context.Context) {
 	case kept && sync == "always":
 		s.add(Healthy, "keeps its locks over a restart")
 	case s.hasQuarantine: // checkFailover covers restarts in this case
-	case s.inQuorum:
-		s.add(Healthy, "is quarantined for half a minute after a restart, since it may forget locks")
+	case s.inQuorum: // addQuarantines covers them in this case
 	case kept && sync == "":
 		s.add(Unknown, "does not say whether a restart loses the last locks: appendfsync should be always")
 	case kept:

@@ -1,0 +1,59 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis"
+)
+
+const notQuarantined = "is not quarantined"
+
+// addQuarantines adds to the findings of each usable node of a quorum whether it is quarantined.
+func addQuarantines(ctx context.Context, o redis.Options, urls []string, all []Finding) []Finding {
+	var nodes []*redis.Backend
+	o.Node = func(b backend.Backend) backend.Backend {
+		node := b.(*redis.Backend)
+		if !slices.ContainsFunc(all, func(f Finding) bool { return f.Server == node.Name() && f.preventsLocking }) {
+			nodes = append(nodes, node)
+		}
+		return b
+	}
+	q, err := redis.OpenQuorum(ctx, &o, urls...)
+	if err != nil {
+		return all // the caller reports this error when it opens the backend
+	}
+	defer q.Close(ctx)
+	// Identify all nodes first, as a lock does. That begins the quarantine after a restart that no
+	// client has noticed, and finds the longest max_ttl in use, on which its length depends.
+	errs := make([]error, len(nodes))
+	for i, node := range nodes {
+		errs[i] = probe(ctx, func(ctx context.Context) error { _, err := node.Identity(ctx); return err })
+	}
+	for i, node := range nodes {
+		if errs[i] == nil {
+			errs[i] = probe(ctx, node.Quarantined)
+		}
+		end := len(all)
+		for j, f := range all {
+			if f.Server == node.Name() {
+				end = j + 1
+			}
+		}
+		all = slices.Insert(all, end, quarantineFinding(node.Name(), errs[i]))
+	}
+	return all
+}
+
+// quarantineFinding describes a node's answer to the question whether it is quarantined.
+func quarantineFinding(server string, answer error) Finding {
+	if why, ok := errors.AsType[*quorum.UncountedError](answer); ok {
+		return Finding{Server: server, Verdict: AtRisk, Text: "is " + why.Error() + "; restart no other node yet", loggedByBackend: true}
+	} else if answer != nil {
+		return Finding{Server: server, Verdict: Unknown, Text: formatFinding("does not say whether it is in quarantine: %v", []any{answer})}
+	}
+	return Finding{Server: server, Verdict: Healthy, Text: notQuarantined}
+}
