@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // node is one member of the quorum.
@@ -168,7 +169,7 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 		return nr.wrap(err)
 	}
 
-	timedOut := bound.Err() != nil
+	timedOut := sleep.IsOver(bound)
 	if timedOut {
 		err = &timeoutError{nr.q.opts.NodeTimeout}
 	}

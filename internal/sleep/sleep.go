@@ -1,4 +1,5 @@
-// Package sleep waits for a time or for the end of a context.
+// Package sleep waits for a time or for the end of a context. It also has time-outs that don't
+// mistake a busy process for a silent server.
 package sleep
 
 import (

@@ -7,6 +7,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/errmask"
+	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
@@ -61,7 +62,7 @@ func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(con
 	}
 	err = send(sendCtx)
 	outcome = err
-	if !isAnswered(err) && bound.Err() != nil {
+	if !isAnswered(err) && sleep.IsOver(bound) {
 		return fail.Unanswered(ctx, string(op), m.key, err)
 	}
 	return fail.WithKey(string(op), m.key, errmask.Context(err))
