@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -107,4 +108,44 @@ func TestRequestIsSentAtOnceWhileThereIsRoom(t *testing.T) {
 			t.Errorf("the calls took %v, want %v", got, want)
 		}
 	})
+}
+
+// In a busy process, a yield lasts until all other goroutines have had their turn.
+func TestLoneRequestIsSentBeforeOtherGoroutinesRun(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	var turns, turnsAtSending atomic.Int64
+	redis := goredis.NewClient(&goredis.Options{
+		Dialer: func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no server") },
+	})
+	defer redis.Close()
+	redis.AddHook(&latencyHook{latency: func(int32) time.Duration {
+		turnsAtSending.Store(turns.Load())
+		return 0
+	}})
+	c := client.New(redis)
+
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	go func() {
+		for ctx.Err() == nil {
+			turns.Add(1)
+			runtime.Gosched()
+		}
+	}()
+
+	// Go's scheduler now and then prefers a goroutine that has yielded, so most requests suffice.
+	const requests = 200
+	delayed := 0
+	for range requests {
+		before := turns.Load()
+		if err := incr(t, c, ctx, "k"); err != nil {
+			t.Fatal(err)
+		}
+		if turnsAtSending.Load() != before {
+			delayed++
+		}
+	}
+	if delayed > requests/2 {
+		t.Errorf("another goroutine ran before %d of %d requests were sent, want few", delayed, requests)
+	}
 }
