@@ -18,6 +18,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/inflight"
 	"github.com/distmutex/distmutex/internal/limit"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // cluster sends individual requests to etcd. It calls the gRPC services directly on the client's
@@ -82,7 +83,7 @@ func (c *cluster) askLeader(ctx context.Context, send requestFunc) error {
 		}
 		roundTrip := time.Duration(c.roundTrip.Load())
 		stalledAt := time.Now().Add(c.stall.silenceLimit(ctx, roundTrip))
-		limited, cancel := context.WithDeadline(ctx, stalledAt)
+		limited, cancel := sleep.WithYieldingDeadline(ctx, stalledAt)
 		defer cancel()
 		err := c.askMembers(limited, onlyLeader, send)
 		switch {
@@ -158,7 +159,7 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, by answeredBy, s
 	began := time.Now()
 	answers := l.answers.Load()
 	end := began.Add(limit)
-	ctx, cancel := context.WithDeadline(ctx, end)
+	ctx, cancel := sleep.WithYieldingDeadline(ctx, end)
 	defer cancel()
 	err = classifyError(send(ctx, c.connForRequest(l, by, end)))
 	deadline, _ := ctx.Deadline()

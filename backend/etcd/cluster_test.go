@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -258,7 +259,7 @@ func TestRequestOutlastsItsCaller(t *testing.T) {
 			ended := make(chan time.Time, 1)
 			cluster := (&fakeEtcdServer{answer: func(ctx context.Context, _ int) error {
 				defer func() { ended <- time.Now() }()
-				return sleep(ctx, c.answerAfter)
+				return pauseFor(ctx, c.answerAfter)
 			}}).connect(t, "a")
 			began := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -279,7 +280,7 @@ func TestOnlyAFewRequestsOutlastTheirDeadlines(t *testing.T) {
 		cluster := (&fakeEtcdServer{answer: func(ctx context.Context, _ int) error {
 			pending.Add(1)
 			defer pending.Add(-1)
-			return sleep(ctx, time.Hour)
+			return pauseFor(ctx, time.Hour)
 		}}).connect(t, "a")
 		for range 2 { // the second round checks that the first has freed its overdueSlots
 			for range 3 * maxOverdueRequests {
@@ -354,5 +355,32 @@ func TestWaitersDoNotCrowdOutARenewal(t *testing.T) {
 		defer cancel()
 		_, err := c.keepAlive(ctx, 2, 0)
 		wantErrorIs(t, "the holder", err, nil)
+	})
+}
+
+// delayedReader is a channel whose reply is still waiting for a processor at the deadline.
+type delayedReader struct{ grpc.ClientConnInterface }
+
+func (delayedReader) Invoke(ctx context.Context, _ string, _, _ any, _ ...grpc.CallOption) error {
+	deadline, _ := ctx.Deadline()
+	time.Sleep(time.Until(deadline))
+	runtime.Gosched()
+	return status.FromContextError(ctx.Err()).Err()
+}
+
+func TestMemberIsNotSilentWhileItsReplyWaitsForAProcessor(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	synctest.Test(t, func(t *testing.T) {
+		c := (&fakeEtcdServer{answer: answersInOrder()}).connect(t, "a", "b", "c")
+		tries := 0
+		err := c.ask(t.Context(), func(ctx context.Context, conn grpc.ClientConnInterface) error {
+			tries++
+			detached := conn.(detachedConn)
+			detached.ClientConnInterface = delayedReader{}
+			return detached.Invoke(ctx, pb.KV_Txn_FullMethodName, nil, nil)
+		})
+		if err != nil || tries != 1 {
+			t.Errorf("got %v after %d tries, want the reply to the first", err, tries)
+		}
 	})
 }

@@ -6,6 +6,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
+
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // abandonedRequestTimeout is how long a request may run, counted from its start, if its caller has
@@ -34,7 +36,7 @@ func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any,
 		return status.FromContextError(err).Err()
 	}
 	began := time.Now()
-	own, cancel := context.WithDeadline(context.WithoutCancel(ctx), c.deadline)
+	own, cancel := sleep.WithYieldingDeadline(context.WithoutCancel(ctx), c.deadline)
 	done := make(chan error, 1)
 	// Begin can't fail, since this counter is never closed.
 	c.cluster.running.Begin()

@@ -136,14 +136,14 @@ func (w *waiter) awaitTurn(ctx context.Context) error {
 			return err
 		}
 		w.stopWatch()
-		if err := sleep(ctx, retryPause); err != nil {
+		if err := pauseFor(ctx, retryPause); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func sleep(ctx context.Context, d time.Duration) error {
+func pauseFor(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil

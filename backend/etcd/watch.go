@@ -108,7 +108,7 @@ func (w *watcher) run(ctx context.Context) {
 		if time.Since(began) > w.timeout {
 			pause = retryPause
 		}
-		if !w.continueOrStop(sleep(ctx, pause) == nil) {
+		if !w.continueOrStop(pauseFor(ctx, pause) == nil) {
 			return
 		}
 	}
