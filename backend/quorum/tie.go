@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 // minTiePause is the shortest time that a tied vote waits before it asks again.
@@ -16,9 +17,18 @@ type passiveNode interface {
 	LeavesUndoToQuorum() bool
 }
 
-func (n *node) isPassive() bool {
-	p, ok := backend.As[passiveNode](n.backend)
-	return ok && p.LeavesUndoToQuorum()
+func (n *node) isPassive() bool { return isPassiveBackend(n.backend) }
+
+// isPassiveBackend looks only through the layers of distmutex. Any other layer may send releases,
+// so it does not inherit the answer of a node that it wraps or embeds.
+func isPassiveBackend(b backend.Backend) bool {
+	isOurs := bypass.IsSafe(b)
+	if p, ok := b.(passiveNode); ok {
+		_, inherits := bypass.Inherited[passiveNode](b)
+		return (isOurs || !inherits) && p.LeavesUndoToQuorum()
+	}
+	layer, ok := b.(interface{ Unwrap() backend.Backend })
+	return ok && isOurs && isPassiveBackend(layer.Unwrap())
 }
 
 // tieBreak is the state of a ballot's breakTie.

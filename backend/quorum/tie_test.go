@@ -9,6 +9,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/retry"
+	"github.com/distmutex/distmutex/telemetry"
 )
 
 // tieNode is a node that says whether it may be asked again, and offers batches.
@@ -97,6 +99,62 @@ func TestTieOfTheQuickNodes(t *testing.T) {
 				}
 				if err != nil && servers[0].holder()+servers[2].holder() != "" {
 					t.Errorf("the failed attempt has left %q", servers.owners())
+				}
+			})
+		})
+	}
+}
+
+// wrappingLayer and embeddingLayer are hand-written layers, which could release a refused attempt.
+type (
+	wrappingLayer  struct{ backend.Backend }
+	embeddingLayer struct{ tieNode }
+)
+
+func (l wrappingLayer) Unwrap() backend.Backend { return l.Backend }
+
+// Node 0 grants, node 1 has a rival that leaves soon, and node 2 is slow.
+func TestRefusingNodeIsAskedAgainOnlyThroughOurLayers(t *testing.T) {
+	const quick, slow = 2 * ms, 600 * ms
+	hooks := backend.NewLayer(backend.Hooks{})
+	retries := retry.Middleware(retry.FullJitter(ms, time.Second))
+	tel, err := telemetry.New(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wraps := func(b backend.Backend) backend.Backend { return wrappingLayer{b} }
+	embeds := func(b backend.Backend) backend.Backend { return embeddingLayer{b.(tieNode)} }
+	for name, c := range map[string]struct {
+		layers    []backend.Middleware
+		asksAgain bool
+	}{
+		"NewLayer":                {[]backend.Middleware{hooks}, true},
+		"telemetry and retry":     {[]backend.Middleware{tel.Middleware, retries}, true},
+		"a layer with Unwrap":     {[]backend.Middleware{wraps}, false},
+		"a layer that embeds":     {[]backend.Middleware{embeds}, false},
+		"such a layer above ours": {[]backend.Middleware{wraps, hooks}, false},
+		"such layers below ours":  {[]backend.Middleware{hooks, embeds}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				servers := newCluster(0, 0, 0)
+				servers[1].setHolder("rival", 10*ms)
+				var nodes []backend.Backend
+				for i, delay := range []time.Duration{quick, quick, slow} {
+					link := newLink(t, servers[i], func(string, backend.Lease) messageFate { return messageFate{requestDelay: delay} })
+					nodes = append(nodes, backend.Wrap(tieNode{link, true}, c.layers...))
+				}
+				q, err := quorum.New(nodes, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer q.Close(t.Context())
+				want := leaseFor("caller")
+				if _, err := q.Acquire(t.Context(), want); err != nil {
+					t.Fatal(err)
+				}
+				if took := time.Since(want.Start); (took < slow) != c.asksAgain {
+					t.Errorf("the vote took %v; want that the refusing node is asked again: %t", took, c.asksAgain)
 				}
 			})
 		})

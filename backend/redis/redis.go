@@ -115,7 +115,7 @@ type Options struct {
 	Replicas int
 
 	// CounterLife is the time by which a key's token counter outlives a release: from a minute to
-	// 24 hours. Zero means 24 hours. A counter takes about 120 bytes on each server, so shorten it
+	// 24 hours. Zero means 24 hours. A counter takes about 130 bytes on each server, so shorten it
 	// if a program locks many names, such as order IDs. A quarter of MaxTTL is added, and a counter
 	// whose token is ahead of the server's clock is kept that much longer. If a lock ends without a
 	// release, because its term or its park is over, the counter stays for 24 hours.
@@ -184,7 +184,8 @@ type Options struct {
 	// Quorum and the fields below it apply to NewQuorum, and to Open with several URLs.
 	Quorum quorum.Options
 
-	// Node, if set, wraps each node of a quorum in a layer, for example to measure it.
+	// Node, if set, wraps each node of a quorum in a layer, for example to measure it. Below a layer
+	// that comes neither from distmutex nor from backend.NewLayer, each tie waits for a slow node.
 	Node backend.Middleware
 
 	// Unguarded turns a quorum's quarantine off, so two clients may hold the same lock after a

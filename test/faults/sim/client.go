@@ -40,7 +40,7 @@ func newClient(w *world, id int) (*client, error) {
 			b = identifyingDriver{driver: b.(*driver)}
 		}
 		if w.plan.Waiters {
-			b = waitingDriver{b}
+			b = waitingDriver{Backend: b}
 		}
 		members = append(members, b)
 	}

@@ -5,10 +5,14 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 // waitingDriver is a driver whose node notifies waiters of releases.
-type waitingDriver struct{ backend.Backend }
+type waitingDriver struct {
+	_ bypass.Safe
+	backend.Backend
+}
 
 func (w waitingDriver) Unwrap() backend.Backend { return w.Backend }
 
