@@ -19,8 +19,12 @@ func ExampleLeased_With() {
 
 	nightly := s.Mutex("nightly").With(mutex.LockOptions{MinHold: time.Hour})
 	for range 2 {
-		err := nightly.TryDo(ctx, func(context.Context) error { return nil })
-		fmt.Println("skipped:", errors.Is(err, mutex.ErrHeld))
+		ran := false
+		err := nightly.TryDo(ctx, func(context.Context) error {
+			ran = true
+			return nil
+		})
+		fmt.Println("skipped:", !ran && errors.Is(err, mutex.ErrHeld))
 	}
 	// Output:
 	// skipped: false

@@ -84,8 +84,12 @@ func ExampleRWMutex_TryRDo() {
 	_ = data.Lock(ctx)
 	defer data.Unlock(ctx)
 
-	err := data.TryRDo(ctx, func(context.Context) error { return nil })
-	fmt.Println("skipped:", errors.Is(err, mutex.ErrHeld))
+	ran := false
+	err := data.TryRDo(ctx, func(context.Context) error {
+		ran = true
+		return nil
+	})
+	fmt.Println("skipped:", !ran && errors.Is(err, mutex.ErrHeld))
 	// Output: skipped: true
 }
 

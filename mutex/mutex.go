@@ -167,6 +167,9 @@ func (l *Leased) Do(ctx context.Context, f func(ctx context.Context) error) erro
 // job that only one of many hosts should run. It does not wait for a holder, but it waits for a
 // server that is unavailable, as Lock does.
 //
+// TryDo returns the error of f, which can match ErrHeld too: a Lock inside f may have timed out on
+// a holder. To tell the two apart, let f set a variable that says that it ran.
+//
 // Set MinHold (see With) to keep the key locked until hosts whose clocks are behind have tried too.
 // No lock can promise that the job gets done, since its host may crash. Nor can a lock promise that
 // the job runs only once. If a host stalls for longer than its lease, another host may start the

@@ -26,7 +26,7 @@ func serve(ctx context.Context, h *hosts.Host) error {
 		if err == nil {
 			err = accept(ctx, h, order)
 		}
-		if err != nil && !errors.Is(err, mutex.ErrHeld) {
+		if err != nil {
 			return err
 		}
 	}

@@ -20,15 +20,16 @@ type exporter struct {
 
 func (e exporter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	customer := r.PathValue("customer")
-	exported := false
+	ran, exported := false, false
 	err := e.s.Mutex("export/"+customer).TryDo(r.Context(), func(ctx context.Context) error {
+		ran = true
 		err := e.export(ctx, customer)
 		exported = err == nil
 		return err
 	})
 	switch {
 	case exported: // even if the release has failed
-	case errors.Is(err, mutex.ErrHeld):
+	case !ran && errors.Is(err, mutex.ErrHeld):
 		http.Error(w, "this export is in progress", http.StatusConflict)
 	case err != nil:
 		http.Error(w, "try again later", http.StatusServiceUnavailable)
@@ -51,6 +52,9 @@ func TestHandlerAllowsOneExportPerCustomer(t *testing.T) {
 		if customer == "broken" {
 			return errors.New("no such customer")
 		}
+		if customer == "blocked" { // the export has failed on another lock
+			return mutex.ErrHeld
+		}
 		if customer == "ann" {
 			if got := get("ann"); got != http.StatusConflict {
 				t.Errorf("a second export of ann, during the first: status %d", got)
@@ -61,7 +65,7 @@ func TestHandlerAllowsOneExportPerCustomer(t *testing.T) {
 		}
 		return nil
 	}})
-	for customer, want := range map[string]int{"ann": http.StatusOK, "broken": http.StatusServiceUnavailable} {
+	for customer, want := range map[string]int{"ann": http.StatusOK, "broken": http.StatusServiceUnavailable, "blocked": http.StatusServiceUnavailable} {
 		if got := get(customer); got != want {
 			t.Errorf("%s: got status %d, want %d", customer, got, want)
 		}

@@ -3,6 +3,7 @@ package manual_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -13,11 +14,14 @@ import (
 )
 
 // countingReport is a fake report that counts the writes of a nightly job.
-type countingReport struct{ writes int }
+type countingReport struct {
+	writes int
+	err    error
+}
 
 func (p *countingReport) write(context.Context, fencing.Token, string) error {
 	p.writes++
-	return nil
+	return p.err
 }
 
 func runNightlyJob(ctx context.Context, b backend.Backend, report *countingReport) error {
@@ -28,11 +32,13 @@ func runNightlyJob(ctx context.Context, b backend.Backend, report *countingRepor
 	defer s.Close(ctx)
 
 	nightly := s.Mutex("nightly report").With(mutex.LockOptions{MinHold: time.Hour})
+	ran := false
 	err = nightly.TryDo(ctx, func(ctx context.Context) error {
+		ran = true
 		token, _ := fencing.FromContext(ctx)
 		return report.write(ctx, token, "all is well")
 	})
-	if errors.Is(err, mutex.ErrHeld) {
+	if !ran && errors.Is(err, mutex.ErrHeld) {
 		return nil // another host does it
 	}
 	return err
@@ -47,5 +53,12 @@ func TestNightlySnippetRunsOnOneOfThreeHosts(t *testing.T) {
 	}
 	if report.writes != 1 {
 		t.Errorf("the report was written %d times, want once", report.writes)
+	}
+}
+
+func TestNightlySnippetReportsAJobThatFailedOnAnotherLock(t *testing.T) {
+	report := &countingReport{err: fmt.Errorf("account 7: %w", mutex.ErrHeld)}
+	if err := runNightlyJob(t.Context(), memory.New(nil), report); !errors.Is(err, report.err) {
+		t.Errorf("got %v, want the job's error", err)
 	}
 }
