@@ -71,5 +71,5 @@
 //
 // [QuorumError] and [NodeState] describe the nodes of package
 // [github.com/distmutex/distmutex/backend/quorum]. A node may also have the methods Identity,
-// Clock, Quarantined, Queues and Shares. Only a quorum calls those methods.
+// Clock, Quarantined and Queues. Only a quorum calls those methods.
 package backend
