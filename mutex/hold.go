@@ -114,8 +114,9 @@ func (h *Hold) Renew(ctx context.Context) error { return h.inner.Renew(ctx) }
 // Options.Report.
 //
 // Unlock works even if ctx has ended. It stops waiting for the answer once ctx has ended and one
-// second has passed, or when the hold's validity ends. In any case renewals stop at once, and other
-// goroutines of the session can have the lock when Unlock returns.
+// second has passed, or when the hold's validity ends, which a busy process notices later. In any
+// case renewals stop at once, and other goroutines of the session can have the lock when Unlock
+// returns.
 func (h *Hold) Unlock(ctx context.Context) error {
 	defer runtime.KeepAlive(h) // otherwise h could be reported as dropped while this call begins
 	if h.delaysClose.Swap(false) {

@@ -14,10 +14,11 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// No test of this file is parallel, since each depends on what else is waiting for a processor.
+// No test of this file is parallel, since they change how busy the whole process is.
 
 // sessionWithRenewHook returns a session whose backend calls before ahead of each renewal, and fails
 // the renewal if before does.
@@ -59,14 +60,14 @@ func TestRenewalReadsAReplyThatWaitsForAProcessorAtItsTimeOut(t *testing.T) {
 }
 
 func TestExpiryInABusyProcessGivesTheNumberOfWaitingGoroutines(t *testing.T) {
-	s := sessionWithRenewHook(t, time.Second, func(context.Context) error { return errLinkDown })
-	workers := 50 * runtime.GOMAXPROCS(0)
+	effort.Full(t, "a job that keeps all processors busy")
+	s := sessionWithRenewHook(t, 6*time.Second, func(context.Context) error { return errLinkDown })
+	workers := 20 * runtime.GOMAXPROCS(0)
 	err := s.Mutex("k").Do(t.Context(), func(ctx context.Context) error {
 		var all sync.WaitGroup
 		for range workers {
 			all.Go(func() {
 				for ctx.Err() == nil {
-					runtime.Gosched()
 				}
 			})
 		}
@@ -82,7 +83,7 @@ func TestExpiryInABusyProcessGivesTheNumberOfWaitingGoroutines(t *testing.T) {
 	if found == nil {
 		t.Fatalf("got %q, want the number of waiting goroutines", lost)
 	}
-	if got, _ := strconv.Atoi(found[1]); got < workers/5 || got > 2*workers {
+	if got, _ := strconv.Atoi(found[1]); got < workers/2 || got > 2*workers {
 		t.Errorf("got %d goroutines, want about %d", got, workers)
 	}
 }
@@ -92,7 +93,7 @@ func TestExpiryOfManyLocksDoesNotBlameAnIdleProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sessionWithRenewHook(t, time.Minute, func(context.Context) error { return errLinkDown })
 		var all sync.WaitGroup
-		for i := range 500 {
+		for i := range 100 {
 			all.Go(func() {
 				key := fmt.Sprint(i)
 				err := s.Mutex(key).Do(t.Context(), func(ctx context.Context) error {

@@ -25,8 +25,8 @@ func YieldToReplies() {
 // WithYieldingDeadline is like context.WithDeadline, but at the deadline it calls YieldToReplies
 // before the context ends. The end of parent and the cancel function take effect without a yield.
 //
-// Use it only for a time-out that detects silence, never for the end of a hold's validity or for a
-// caller's own deadline.
+// Use it only for a time-out that detects silence, never for one that ends a hold, or for a caller's
+// own deadline.
 func WithYieldingDeadline(parent context.Context, deadline time.Time) (context.Context, context.CancelFunc) {
 	if parentDeadline, ok := parent.Deadline(); ok && !parentDeadline.After(deadline) {
 		return context.WithCancel(parent)

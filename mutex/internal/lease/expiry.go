@@ -5,24 +5,44 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/metrics"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
+// This file finds out whether a hold expires because the process is too busy to read replies.
+
+// A process is busy if more than busyPerProcessor goroutines for each processor are waiting to run,
+// and a yield to them takes busyYield or longer. The second condition rules out a burst of
+// goroutines that end at once, such as the timers of many leases.
 const (
-	// busyPerProcessor is the number of waiting goroutines for each processor above which they are
-	// the likely cause of an expiry.
 	busyPerProcessor = 10
-
-	// wokenPerLease is how many goroutines the expiry of a lease can wake: those of its timer, its
-	// renewal and its holder. Leases often expire together, also in an idle process.
-	wokenPerLease = 3
+	busyYield        = 250 * time.Millisecond
 )
 
-// expiryCause returns the error that explains why the lease has just expired, or nil. If the process
-// is too busy to read replies in time, the error says so, since the renewal's error blames the store.
+// checkBusy sets m.runnable if the process is busy. It runs on its own goroutine, when only a
+// quarter of the term is left. It can't run at the loss, which must wait neither for a yield nor for
+// the runtime's lock on its metrics.
+func (m *Manager) checkBusy() {
+	sample := []metrics.Sample{{Name: "/sched/goroutines/runnable:goroutines"}}
+	metrics.Read(sample)
+	runnable := sample[0].Value.Uint64()
+	if runnable <= uint64(busyPerProcessor*runtime.GOMAXPROCS(0)) {
+		return
+	}
+	m.runnable.Store(runnable) // the yield may outlast the hold
+	began := time.Now()
+	sleep.YieldToReplies()
+	if time.Since(began) < busyYield {
+		m.runnable.Store(0)
+	}
+}
+
+// expiryCause returns the error that explains why the hold has just expired, or nil. In a busy
+// process it names the waiting goroutines, since the renewal's error blames the store.
 func (m *Manager) expiryCause() error {
-	runnable := countRunnable()
-	otherLeases := max(m.pool.size()-1, 0)
-	if runnable <= busyPerProcessor*runtime.GOMAXPROCS(0)+wokenPerLease*otherLeases {
+	runnable := m.runnable.Load()
+	if runnable == 0 {
 		return m.renewErr
 	}
 	busy := fmt.Sprintf("%d goroutines of this process were waiting for a processor", runnable)
@@ -30,11 +50,4 @@ func (m *Manager) expiryCause() error {
 		return errors.New(busy)
 	}
 	return fmt.Errorf("%s: %w", busy, m.renewErr)
-}
-
-// countRunnable returns about how many goroutines are waiting for a processor.
-func countRunnable() int {
-	sample := []metrics.Sample{{Name: "/sched/goroutines/runnable:goroutines"}}
-	metrics.Read(sample)
-	return int(sample[0].Value.Uint64())
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -39,10 +40,13 @@ type Manager struct {
 	tokenReservations int
 
 	// The timer (timer.go). A time is zero if nothing is planned.
-	timer      *time.Timer
-	timerAt    time.Duration
-	describeAt time.Duration
-	lingerEnd  time.Duration
+	timer       *time.Timer
+	timerAt     time.Duration
+	describeAt  time.Duration
+	busyCheckAt time.Duration
+	lingerEnd   time.Duration
+
+	runnable atomic.Uint64 // zero unless checkBusy has found that many goroutines in its way
 
 	// lastRenewalFailed is for the observer. Unlike renewalState, it covers renewals on demand too.
 	lastRenewalFailed bool

@@ -104,7 +104,7 @@ func (m *Manager) endMinHold(now clock.Moment) {
 		return
 	}
 	m.enter(stateDone)
-	m.reportMinHold(m.pool.cfg.Errors.Lost(m.key, reasonExpired, m.expiryCause()))
+	m.reportMinHold(m.pool.cfg.Errors.Lost(m.key, reasonExpired, m.renewErr))
 }
 
 // reportMinHold is called with the outcome of each attempt to keep the key locked for MinHold. It

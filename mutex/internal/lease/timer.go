@@ -14,6 +14,11 @@ func (m *Manager) schedule(now clock.Moment) {
 	if !ok {
 		return
 	}
+	if checkAt := at - m.term.Lease.TTL/4; m.state == stateHeld && checkAt > now.At {
+		m.runnable.Store(0)
+		m.busyCheckAt = checkAt
+		at = checkAt
+	}
 	if m.renewAt != 0 {
 		at = min(at, m.renewAt)
 	}
@@ -70,6 +75,10 @@ func (m *Manager) tick() {
 	}
 	if m.state == stateHeld {
 		m.checkHandles()
+	}
+	if m.busyCheckAt != 0 && now.At >= m.busyCheckAt {
+		m.busyCheckAt = 0
+		go m.checkBusy()
 	}
 	if m.describeAt != 0 && now.At >= m.describeAt {
 		m.startDescription()

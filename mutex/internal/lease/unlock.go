@@ -16,8 +16,8 @@ import (
 const UnlockTimeout = time.Second
 
 // Unlock ends the hold, and then hands the lease over, keeps it for MinHold or releases it. It
-// stops waiting for the backend once ctx has ended and UnlockTimeout has passed since begun. It
-// never waits beyond the end of the lease's validity.
+// stops waiting for the backend once ctx has ended and UnlockTimeout has passed since begun. At
+// the end of the lease's validity, it waits only until a reply that has arrived can be read.
 //
 // If the hold was lost, Unlock returns the loss error. Any other error means that the release is
 // not confirmed; Unlock or RetryRelease can then repeat the release. Once the release has moved to
