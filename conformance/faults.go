@@ -14,7 +14,8 @@ import (
 // Each fault is optional. The suite checks the laws under those that a harness offers, and the
 // report names the others. Cases that use faults run one at a time. The client b is a value that
 // New or Peer returned. After each fault, the clients have to work again within 40 s, or ten
-// minutes of virtual time. After a lost reply they have 5 s, since the case's leases run on.
+// minutes of virtual time. After a lost reply they have 5 s, or a quarter of a MaxTTL below 20 s,
+// since the case's leases run on.
 //
 // The network's faults find these mistakes:
 //

@@ -86,6 +86,15 @@ func TestClientMayReconnectAfterALostReply(t *testing.T) {
 	}
 }
 
+// Callers that share a client lose replies one after another, so their outages add up.
+func TestSharedClientMayReconnectAfterEachLostReply(t *testing.T) {
+	for _, outage := range []time.Duration{100 * time.Millisecond, 2 * time.Second} {
+		if r := recordCase(t, reconnectingHarness(outage), "history/lossy"); r.failed || r.skipped {
+			t.Errorf("with %v to reconnect, the case did not hold\n%s", outage, r)
+		}
+	}
+}
+
 func TestClientThatNeverReconnectsFailsSoon(t *testing.T) {
 	for _, id := range lostReplyCases {
 		synctest.Test(t, func(t *testing.T) {

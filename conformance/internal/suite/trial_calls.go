@@ -18,14 +18,16 @@ func (t *trial) isOutcomeUnknown(err error) bool {
 
 // retryUnknown repeats a call whose outcome is unknown: on a busy machine a server
 // may miss a time-out, which breaks no rule. A lost reply may also have broken the connection, so a
-// case that loses replies goes on for reconnectTimeout, with growing pauses.
+// case goes on for reconnectTimeout for each reply that it loses, up to recoveryTimeout in all.
 func (t *trial) retryUnknown(call func() error) error {
 	err := call()
 	began := time.Now()
 	for n := 0; t.isOutcomeUnknown(err); n++ {
-		pause, losses := 10*time.Millisecond, t.faults.lossesArmed()
-		if waited := time.Since(began); losses > 0 && waited < reconnectTimeout {
-			pause = max(pause, waited/4)
+		pause := 10 * time.Millisecond
+		losses := t.faults.lossesArmed()
+		allowed := min(time.Duration(losses)*reconnectTimeout, recoveryTimeout)
+		if waited := time.Since(began); waited < allowed {
+			pause = min(max(pause, waited/4), time.Second)
 		} else if n >= 3+losses {
 			break
 		}
