@@ -3,6 +3,7 @@ package telemetry
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"time"
 
@@ -172,13 +173,14 @@ type measurementOptions struct {
 	add    []metric.AddOption
 }
 
-// optionsFor returns the options for l. It caches them only for labels without a key, since the
-// number of keys is unbounded.
+// optionsFor returns the options for l. It does not cache them for a whole key, since the number of
+// keys is unbounded.
 func (m *meters) optionsFor(l metricLabels) *measurementOptions {
 	l.key = m.keyLabel(l.key)
 	if s, ok := m.optionsCache.Load(l); ok {
 		return s.(*measurementOptions)
 	}
+	l.key = strings.Clone(l.key) // the caller may reuse the buffer behind the key
 	var kvs []attribute.KeyValue
 	for _, kv := range []attribute.KeyValue{
 		attrKey.String(escapeInvalidUTF8(l.key)), attrOutcome.String(l.outcome), attrError.String(l.errorType),
@@ -190,7 +192,7 @@ func (m *meters) optionsFor(l metricLabels) *measurementOptions {
 	}
 	o := metric.WithAttributeSet(attribute.NewSet(kvs...))
 	s := &measurementOptions{[]metric.RecordOption{o}, []metric.AddOption{o}}
-	if l.key == "" {
+	if l.key == "" || !m.wholeKey {
 		m.optionsCache.Store(l, s)
 	}
 	return s
