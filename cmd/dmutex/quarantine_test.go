@@ -88,6 +88,24 @@ func TestDoctorSaysWhichNodeIsQuarantined(t *testing.T) {
 	}
 }
 
+func TestDoctorClearsNoNodeForAUserThatOnlyReads(t *testing.T) {
+	if ranInSubprocess(t) {
+		return
+	}
+	servers, flags := startDeclaredQuorum(t, "")
+	servers[0].Restart()
+	runDoctor(t, 0, flags...) // begins the quarantine
+	t.Setenv("DMUTEX_PASSWORD", "secret")
+	var asReader []string
+	for _, s := range servers {
+		if err := s.Client().Do(t.Context(), "acl", "setuser", "reader", "on", ">secret", "%R~*", "&*", "+@all").Err(); err != nil {
+			t.Fatal(err)
+		}
+		asReader = append(asReader, "--backend", "redis://reader@"+s.Addr)
+	}
+	wantLines(t, runDoctor(t, 69, asReader...), servers[0].Addr+" +unknown +does not say whether it is in quarantine")
+}
+
 func TestDoctorSeesTheEndOfAQuarantineOnAnIdleQuorum(t *testing.T) {
 	if ranInSubprocess(t) {
 		return

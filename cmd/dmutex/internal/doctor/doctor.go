@@ -144,6 +144,9 @@ func (r *Report) AddRefusal(err error) {
 		}
 		return
 	}
+	if strings.Contains(err.Error(), "NOPERM") {
+		r.doubtNotQuarantined()
+	}
 	var quarantined []string
 	var longest time.Duration
 	for _, err := range q.Nodes {

@@ -52,8 +52,18 @@ func addQuarantines(ctx context.Context, o redis.Options, urls []string, all []F
 func quarantineFinding(server string, answer error) Finding {
 	if why, ok := errors.AsType[*quorum.UncountedError](answer); ok {
 		return Finding{Server: server, Verdict: AtRisk, Text: "is " + why.Error() + "; restart no other node yet", loggedByBackend: true}
-	} else if answer != nil {
+	}
+	if answer != nil {
 		return Finding{Server: server, Verdict: Unknown, Text: formatFinding("does not say whether it is in quarantine: %v", []any{answer})}
 	}
 	return Finding{Server: server, Verdict: Healthy, Text: notQuarantined}
+}
+
+// doubtNotQuarantined is for a user that may not lock, to whom no node reports a quarantine.
+func (r Report) doubtNotQuarantined() {
+	for i, f := range r {
+		if f.Text == notQuarantined {
+			r[i] = quarantineFinding(f.Server, errors.New("the user lacks the rights to lock"))
+		}
+	}
 }
