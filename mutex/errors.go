@@ -61,7 +61,7 @@ type LostError struct {
 	Reason Reason
 
 	// Err is the backend's error that explains the loss, or nil. If Reason is Together, Err is the
-	// loss of the other lock. If many goroutines were waiting for a processor as the hold ran out,
+	// loss of the other lock. If many goroutines were waiting for a processor in the last term,
 	// Err gives their number, and wraps the backend's error if there is one.
 	Err error
 }

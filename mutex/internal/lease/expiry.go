@@ -5,12 +5,11 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/metrics"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/internal/sleep"
 )
-
-// This file finds out whether a hold expires because the process is too busy to read replies.
 
 // A process is busy if more than busyPerProcessor goroutines for each processor are waiting to run,
 // and a yield to them takes busyYield or longer. The second condition rules out a burst of
@@ -20,28 +19,58 @@ const (
 	busyYield        = 250 * time.Millisecond
 )
 
-// checkBusy sets m.runnable if the process is busy. It runs on its own goroutine, when only a
-// quarter of the term is left. It can't run at the loss, which must wait neither for a yield nor for
-// the runtime's lock on its metrics.
-func (m *Manager) checkBusy() {
+// busyCheck finds out whether the process is too busy to read replies. A pool has one for all of its
+// leases, since in a busy process many of their timers run too late to check.
+type busyCheck struct {
+	running  atomic.Bool
+	runnable atomic.Uint64 // the waiting goroutines; zero unless the latest check found the process busy
+	endedAt  atomic.Pointer[time.Time]
+}
+
+// busyCheckLead returns how long before the end of a hold the process is checked. The check can't
+// run at the loss, which must wait neither for a yield nor for the runtime's lock on its metrics.
+func (m *Manager) busyCheckLead() time.Duration { return m.term.Lease.TTL / 4 }
+
+// start begins a check in the background, unless one is running.
+func (c *busyCheck) start() {
+	if c.running.CompareAndSwap(false, true) {
+		go c.run()
+	}
+}
+
+func (c *busyCheck) run() {
 	sample := []metrics.Sample{{Name: "/sched/goroutines/runnable:goroutines"}}
 	metrics.Read(sample)
 	runnable := sample[0].Value.Uint64()
-	if runnable <= uint64(busyPerProcessor*runtime.GOMAXPROCS(0)) {
-		return
+	isBusy := runnable > uint64(busyPerProcessor*runtime.GOMAXPROCS(0))
+	if isBusy {
+		c.runnable.Store(runnable) // before the yield, which may outlast the hold
+		began := time.Now()
+		sleep.YieldToReplies()
+		isBusy = time.Since(began) >= busyYield
 	}
-	m.runnable.Store(runnable) // the yield may outlast the hold
-	began := time.Now()
-	sleep.YieldToReplies()
-	if time.Since(began) < busyYield {
-		m.runnable.Store(0)
+	if !isBusy {
+		c.runnable.Store(0)
 	}
+	c.endedAt.Store(new(time.Now()))
+	c.running.Store(false)
+}
+
+// runnableWithin returns the number of waiting goroutines if the process was found busy in the last
+// d, and otherwise zero.
+func (c *busyCheck) runnableWithin(d time.Duration) uint64 {
+	if !c.running.Load() {
+		if ended := c.endedAt.Load(); ended == nil || time.Since(*ended) > d {
+			return 0
+		}
+	}
+	return c.runnable.Load()
 }
 
 // expiryCause returns the error that explains why the hold has just expired, or nil. In a busy
 // process it names the waiting goroutines, since the renewal's error blames the store.
 func (m *Manager) expiryCause() error {
-	runnable := m.runnable.Load()
+	runnable := m.pool.busy.runnableWithin(m.term.Lease.TTL)
 	if runnable == 0 {
 		return m.renewErr
 	}

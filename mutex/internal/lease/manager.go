@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -45,8 +44,6 @@ type Manager struct {
 	describeAt  time.Duration
 	busyCheckAt time.Duration
 	lingerEnd   time.Duration
-
-	runnable atomic.Uint64 // zero unless checkBusy has found that many goroutines in its way
 
 	// lastRenewalFailed is for the observer. Unlike renewalState, it covers renewals on demand too.
 	lastRenewalFailed bool

@@ -14,8 +14,7 @@ func (m *Manager) schedule(now clock.Moment) {
 	if !ok {
 		return
 	}
-	if checkAt := at - m.term.Lease.TTL/4; m.state == stateHeld && checkAt > now.At {
-		m.runnable.Store(0)
+	if checkAt := at - m.busyCheckLead(); m.state == stateHeld && checkAt > now.At {
 		m.busyCheckAt = checkAt
 		at = checkAt
 	}
@@ -78,7 +77,7 @@ func (m *Manager) tick() {
 	}
 	if m.busyCheckAt != 0 && now.At >= m.busyCheckAt {
 		m.busyCheckAt = 0
-		go m.checkBusy()
+		m.pool.busy.start()
 	}
 	if m.describeAt != 0 && now.At >= m.describeAt {
 		m.startDescription()
