@@ -95,15 +95,16 @@ func TestDoctorClearsNoNodeForAUserThatOnlyReads(t *testing.T) {
 	servers, flags := startDeclaredQuorum(t, "")
 	servers[0].Restart()
 	runDoctor(t, 0, flags...) // begins the quarantine
-	t.Setenv("DMUTEX_PASSWORD", "secret")
 	var asReader []string
 	for _, s := range servers {
 		if err := s.Client().Do(t.Context(), "acl", "setuser", "reader", "on", ">secret", "%R~*", "&*", "+@all").Err(); err != nil {
 			t.Fatal(err)
 		}
-		asReader = append(asReader, "--backend", "redis://reader@"+s.Addr)
+		asReader = append(asReader, "redis://reader:secret@"+s.Addr)
 	}
-	wantLines(t, runDoctor(t, 69, asReader...), servers[0].Addr+" +unknown +does not say whether it is in quarantine")
+	p := startWithEnv(t, []string{"PATH=/bin", "DMUTEX_BACKEND=" + strings.Join(asReader, " ")}, "doctor")
+	p.wantExit(69, "")
+	wantLines(t, p.stdout.String(), servers[0].Addr+" +unknown +does not say whether it is in quarantine")
 }
 
 func TestDoctorSeesTheEndOfAQuarantineOnAnIdleQuorum(t *testing.T) {

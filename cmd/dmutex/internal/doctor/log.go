@@ -52,10 +52,12 @@ func (l *Log) WithGroup(string) slog.Handler { return l }
 func (r *Report) AddLog(l *Log) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// Only an attempt to lock shows that a node is quarantined because its clock is ahead.
+	// Only an attempt to lock shows that a node is quarantined because its clock is ahead, or that
+	// it may not tell this user of a quarantine.
 	*r = slices.DeleteFunc(*r, func(known Finding) bool {
 		return known.Text == notQuarantined && slices.ContainsFunc(l.all, func(f Finding) bool {
-			return f.Server == known.Server && strings.Contains(f.Text, "quarantined")
+			isOutOfUse := strings.Contains(f.Text, "quarantined") || strings.Contains(f.Text, "set aside")
+			return f.Server == known.Server && isOutOfUse
 		})
 	})
 	if r.Broken() {
