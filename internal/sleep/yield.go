@@ -3,7 +3,6 @@ package sleep
 import (
 	"context"
 	"runtime"
-	"sync"
 	"time"
 )
 
@@ -36,7 +35,8 @@ func WithYieldingDeadline(parent context.Context, deadline time.Time) (context.C
 		return context.WithDeadline(parent, deadline)
 	}
 
-	e := &expiry{Context: parent, deadline: deadline, done: make(chan struct{}), endChild: func() {}}
+	e := &expiry{Context: parent, deadline: deadline, endChild: func() {}}
+	e.ended, e.setErr = context.WithCancelCause(context.Background())
 	ctx, cancel := context.WithCancel(e)
 	stopWatching := context.AfterFunc(parent, func() { e.end(parent.Err()) })
 	timer := time.AfterFunc(left, func() {
@@ -76,34 +76,22 @@ func (c *yieldingContext) Err() error {
 type expiry struct {
 	context.Context
 	deadline time.Time
-	done     chan struct{}
+	ended    context.Context // its cause is the expiry's error
+	setErr   context.CancelCauseFunc
 	endChild func() // replaced by AfterFunc before the first call of end
-
-	once sync.Once
-	err  error // set before done is closed
 }
 
+// end may be called again, but only the first error counts.
 func (e *expiry) end(err error) {
-	e.once.Do(func() {
-		e.err = err
-		close(e.done)
-		e.endChild()
-	})
+	e.setErr(err)
+	e.endChild()
 }
 
 func (e *expiry) Deadline() (time.Time, bool) { return e.deadline, true }
-func (e *expiry) Done() <-chan struct{}       { return e.done }
+func (e *expiry) Done() <-chan struct{}       { return e.ended.Done() }
+func (e *expiry) Err() error                  { return context.Cause(e.ended) }
 
-func (e *expiry) Err() error {
-	select {
-	case <-e.done:
-		return e.err
-	default:
-		return nil
-	}
-}
-
-// AfterFunc is called by context.WithCancel, which would otherwise start a goroutine to watch done.
+// AfterFunc is called by context.WithCancel, which would otherwise start a goroutine to watch Done.
 func (e *expiry) AfterFunc(endChild func()) (stop func() bool) {
 	e.endChild = endChild
 	return func() bool { return false }
