@@ -61,8 +61,8 @@ type LostError struct {
 	Reason Reason
 
 	// Err is the backend's error that explains the loss, or nil. If Reason is Together, Err is the
-	// loss of the other lock. If many goroutines were waiting for a processor in the last term,
-	// Err gives their number, and wraps the backend's error if there is one.
+	// loss of the other lock. If many goroutines were waiting for a processor shortly before an
+	// expiry, Err gives their number, and wraps the backend's error if there is one.
 	Err error
 }
 

@@ -24,53 +24,35 @@ const (
 type busyCheck struct {
 	running  atomic.Bool
 	runnable atomic.Uint64 // the waiting goroutines; zero unless the latest check found the process busy
-	endedAt  atomic.Pointer[time.Time]
 }
 
 // busyCheckLead returns how long before the end of a hold the process is checked. The check can't
 // run at the loss, which must wait neither for a yield nor for the runtime's lock on its metrics.
 func (m *Manager) busyCheckLead() time.Duration { return m.term.Lease.TTL / 4 }
 
-// start begins a check in the background, unless one is running.
-func (c *busyCheck) start() {
-	if c.running.CompareAndSwap(false, true) {
-		go c.run()
-	}
-}
-
+// run makes a check, unless one is running. It blocks while the process is busy.
 func (c *busyCheck) run() {
+	if !c.running.CompareAndSwap(false, true) {
+		return
+	}
+	defer c.running.Store(false)
 	sample := []metrics.Sample{{Name: "/sched/goroutines/runnable:goroutines"}}
 	metrics.Read(sample)
 	runnable := sample[0].Value.Uint64()
-	isBusy := runnable > uint64(busyPerProcessor*runtime.GOMAXPROCS(0))
-	if isBusy {
+	began := time.Now()
+	if runnable > uint64(busyPerProcessor*runtime.GOMAXPROCS(0)) {
 		c.runnable.Store(runnable) // before the yield, which may outlast the hold
-		began := time.Now()
 		sleep.YieldToReplies()
-		isBusy = time.Since(began) >= busyYield
 	}
-	if !isBusy {
+	if time.Since(began) < busyYield {
 		c.runnable.Store(0)
 	}
-	c.endedAt.Store(new(time.Now()))
-	c.running.Store(false)
-}
-
-// runnableWithin returns the number of waiting goroutines if the process was found busy in the last
-// d, and otherwise zero.
-func (c *busyCheck) runnableWithin(d time.Duration) uint64 {
-	if !c.running.Load() {
-		if ended := c.endedAt.Load(); ended == nil || time.Since(*ended) > d {
-			return 0
-		}
-	}
-	return c.runnable.Load()
 }
 
 // expiryCause returns the error that explains why the hold has just expired, or nil. In a busy
 // process it names the waiting goroutines, since the renewal's error blames the store.
 func (m *Manager) expiryCause() error {
-	runnable := m.pool.busy.runnableWithin(m.term.Lease.TTL)
+	runnable := m.pool.busy.runnable.Load()
 	if runnable == 0 {
 		return m.renewErr
 	}

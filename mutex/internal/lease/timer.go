@@ -77,7 +77,7 @@ func (m *Manager) tick() {
 	}
 	if m.busyCheckAt != 0 && now.At >= m.busyCheckAt {
 		m.busyCheckAt = 0
-		m.pool.busy.start()
+		go m.pool.busy.run()
 	}
 	if m.describeAt != 0 && now.At >= m.describeAt {
 		m.startDescription()
