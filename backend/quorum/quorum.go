@@ -136,7 +136,7 @@ func New(nodes []backend.Backend, o *Options) (*Backend, error) {
 		q.nodes = append(q.nodes, newNode(q, i, b))
 	}
 	q.maxTTL = q.majorityMaxTTL()
-	q.breaksTies = len(q.nodesWhere((*node).isPassive)) == len(nodes)
+	q.breaksTies = len(q.nodesWhere(func(n *node) bool { return isPassiveBackend(n.backend) })) == len(nodes)
 	return q, nil
 }
 

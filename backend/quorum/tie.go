@@ -17,8 +17,6 @@ type passiveNode interface {
 	LeavesUndoToQuorum() bool
 }
 
-func (n *node) isPassive() bool { return isPassiveBackend(n.backend) }
-
 // isPassiveBackend looks only through the layers of distmutex. Any other layer may send releases,
 // so it does not inherit the answer of a node that it wraps or embeds.
 func isPassiveBackend(b backend.Backend) bool {
