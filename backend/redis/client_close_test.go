@@ -22,7 +22,20 @@ import (
 
 // retiredNodeHook fails every command with ErrClosed while its flag is true. go-redis returns that
 // error when it has just closed its client for a node.
-type retiredNodeHook struct{ atomic.Bool }
+type retiredNodeHook struct {
+	atomic.Bool
+	pipelines sync.RWMutex // read-locked while a pipeline runs
+}
+
+// closeBetweenPipelines closes c while none of its pipelines runs. go-redis panics, on a goroutine of
+// its own, if a Ring is closed while it routes a pipeline.
+func (r *retiredNodeHook) closeBetweenPipelines(c goredis.UniversalClient) {
+	if _, isRing := c.(*goredis.Ring); isRing {
+		r.pipelines.Lock()
+		defer r.pipelines.Unlock()
+	}
+	c.Close()
+}
 
 func (r *retiredNodeHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
 
@@ -39,6 +52,8 @@ func (r *retiredNodeHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessH
 func (r *retiredNodeHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		if !r.Load() {
+			r.pipelines.RLock()
+			defer r.pipelines.RUnlock()
 			return next(ctx, cmds)
 		}
 		for _, cmd := range cmds {
@@ -153,7 +168,7 @@ func TestRetiredNodeIsAnOutageAndAClosedClientIsNot(t *testing.T) {
 				retired.Store(false)
 				mustRelease(t, b, held)
 
-				wantPromptClose(t, b, func() { c.Close() })
+				wantPromptClose(t, b, func() { retired.closeBetweenPipelines(c) })
 			})
 		})
 	}
