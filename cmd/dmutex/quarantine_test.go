@@ -88,6 +88,26 @@ func TestDoctorSaysWhichNodeIsQuarantined(t *testing.T) {
 	}
 }
 
+// Two nodes have restarted empty, and have been up for longer than doctor's own max_ttl needs.
+func TestDoctorWithAShortMaxTTLLiftsNoQuarantine(t *testing.T) {
+	if ranInSubprocess(t) {
+		return
+	}
+	const trustedUptime = 6 * time.Second // for a max_ttl of 1 s
+	servers, clientFlags := startDeclaredQuorum(t, "?max_ttl=30m")
+	servers[0].Restart()
+	servers[1].Restart()
+	time.Sleep(trustedUptime)
+	var shortFlags []string
+	for _, s := range servers {
+		shortFlags = append(shortFlags, "--backend", "redis://"+s.Addr+"?max_ttl=1s")
+	}
+	for _, flags := range [][]string{shortFlags, clientFlags} {
+		wantLines(t, runDoctor(t, 69, flags...),
+			servers[0].Addr+" +AT RISK +is quarantined", servers[1].Addr+" +AT RISK +is quarantined", "locks +BROKEN")
+	}
+}
+
 func TestDoctorClearsNoNodeForAUserThatOnlyReads(t *testing.T) {
 	if ranInSubprocess(t) {
 		return

@@ -88,3 +88,11 @@ func NewCheckedGuard() *Guard {
 	g.storeCheckResult(snapshot{}, marker{}, 0, &Process{})
 	return g
 }
+
+// PeekAtUnmarked returns Peek's answer for a server without a marker, after another node has
+// reported the given MaxTTL.
+func (f Group) PeekAtUnmarked(uptime, reported time.Duration) error {
+	g, now := f.all[0], time.Now()
+	g.clocks.raiseMaxTTL(reported)
+	return g.quarantineOf(snapshot{runID: "run", uptime: uptime, serverTime: now, localTime: now}, now)
+}

@@ -27,3 +27,14 @@ func TestCachedIdentityExpiresOnlyAfterFirstUse(t *testing.T) {
 		}
 	})
 }
+
+func TestPeekJudgesAnUptimeByTheLongestMaxTTLOfAnyNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const nodes, own, reported = 3, 30 * time.Second, 5 * time.Minute
+		for uptime, want := range map[time.Duration]bool{time.Minute: true, time.Hour: false} {
+			if err := guard.NewGroup(nodes, own).PeekAtUnmarked(uptime, reported); (err != nil) != want {
+				t.Errorf("up for %v: got %v, want a quarantine: %v", uptime, err, want)
+			}
+		}
+	})
+}

@@ -17,6 +17,10 @@ const (
 	// this much earlier than the time at which a client last saw the old marker.
 	maxMarkerWriteDelay = time.Second
 
+	// maxUptimeError is the most by which a server's uptime is too long. The server computes it
+	// from two readings of its clock, in whole seconds.
+	maxUptimeError = 2 * time.Second
+
 	// neverLostAge is the age given to the marker of a server that has never lost locks. It exceeds
 	// the term of any lock.
 	neverLostAge = 1000 * backend.MaxTTL
@@ -71,12 +75,12 @@ func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact 
 	older := m.generation != known.generation && known.generation != "" && m.serverTime.Add(maxMarkerWriteDelay).Before(known.serverTime)
 	switch {
 	case s.markerText == "" && known.generation == "" && s.hasLongUptime(maxTTL):
-		// The server was never used and has been up for long, so it needs no quarantine.
+		// The server seems unused, and has been up for longer than this client's locks last.
 		//
 		// This case excludes a server on which the client has seen a marker, because the uptime is
 		// weak evidence: a step of the clock changes the uptime, and emptying the server does not
 		// reset it.
-		m = s.newGeneration(time.Time{}, time.Time{})
+		m = s.generationSinceStart()
 	case !s.hasSameData():
 		// The server was restarted, emptied or promoted, so the quarantine begins now.
 		m = s.newGeneration(s.serverTime, s.localTime)
@@ -106,11 +110,10 @@ func (s snapshot) hasSameData() bool {
 	return s.marker.generation != "" && samePrimary && survived
 }
 
-// hasLongUptime reports whether the server has run for longer than any lock lasts. The server
-// computes its uptime from two readings of its clock, in whole seconds. So hasLongUptime requires
-// that clock to be close to ours, and allows for an uptime that is up to two seconds too long.
+// hasLongUptime reports whether the server has run for longer than any lock lasts. The uptime
+// depends on the server's clock, so that clock has to be close to ours.
 func (s snapshot) hasLongUptime(maxTTL time.Duration) bool {
-	return s.uptime >= Quarantine(maxTTL)+2*time.Second && s.serverTime.Sub(s.localTime).Abs() <= 5*allowedSkew
+	return s.uptime >= Quarantine(maxTTL)+maxUptimeError && s.serverTime.Sub(s.localTime).Abs() <= 5*allowedSkew
 }
 
 // age returns the marker's age by whichever clock gives the smaller result.

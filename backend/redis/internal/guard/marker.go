@@ -21,7 +21,7 @@ type marker struct {
 	generation string // random, and new whenever locks may have been lost
 
 	// serverTime is when the generation began, by the server's clock. It is zero if the server has
-	// never lost locks.
+	// never lost locks. See also generationSinceStart.
 	serverTime time.Time
 
 	clientTime time.Time     // the same moment by the clock of the client that began the generation
@@ -32,6 +32,18 @@ type marker struct {
 // server's clock and by the client's. Zero times mean that it has lost none.
 func (s snapshot) newGeneration(server, client time.Time) marker {
 	return marker{runID: s.runID, replID: s.replID, generation: crand.Text(), serverTime: server, clientTime: client}
+}
+
+// generationSinceStart returns a marker for a server that is trusted for its uptime. The marker is
+// as old as the server's process, which may have replaced one that had locks. So a longer MaxTTL,
+// which another node or client may know, still leads to a quarantine.
+//
+// Only the client's time gives that age. The server's time is the earliest possible, so that a
+// client that has seen any other marker here takes this one for older, and starts a quarantine.
+func (s snapshot) generationSinceStart() marker {
+	age := min(s.uptime-maxUptimeError, neverLostAge)
+	earliest := time.UnixMicro(1) // zero would mean that the server has never lost locks
+	return s.newGeneration(earliest, s.localTime.Add(-age))
 }
 
 func (m marker) String() string {

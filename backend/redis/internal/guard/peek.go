@@ -28,7 +28,7 @@ func (g *Guard) quarantineOf(s snapshot, now time.Time) error {
 	g.clocks.raiseMaxTTL(m.maxTTL)
 	since := g.intactSince
 	switch {
-	case s.marker.runID != s.runID && g.reportedID != s.runID && s.hasLongUptime(m.maxTTL):
+	case s.marker.runID != s.runID && g.reportedID != s.runID && s.hasLongUptime(g.clocks.longestTTL()):
 		// Ignore a restart so old that all lost locks have expired. Peek would otherwise report a
 		// quarantine that might never end, since only an Acquire starts its countdown.
 	case m.generation != g.known.generation && now.Add(-intact).After(since):
