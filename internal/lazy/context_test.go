@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 var errCause = errors.New("why")
@@ -76,6 +78,26 @@ func TestContextStaysLazyWithoutDone(t *testing.T) {
 	}
 	if c.Cancel(nil); c.ordinary != nil {
 		t.Error("a context was made")
+	}
+}
+
+// A busy quorum calls Done for each request to each node.
+func TestDoneCostsNoMoreThanOneYieldingContext(t *testing.T) {
+	const runs = 100
+	deadline := time.Now().Add(time.Hour)
+	want := testing.AllocsPerRun(runs, func() {
+		ctx, cancel := sleep.WithYieldingDeadline(t.Context(), deadline)
+		ctx.Done()
+		cancel()
+	})
+	want++ // the Context itself
+	got := testing.AllocsPerRun(runs, func() {
+		c := WithDeadline(t.Context(), deadline)
+		c.Done()
+		c.Cancel(nil)
+	})
+	if got > want {
+		t.Errorf("got %v allocations, want at most %v", got, want)
 	}
 }
 

@@ -93,3 +93,16 @@ func TestOnlyOurOwnDeadlineYields(t *testing.T) {
 		})
 	}
 }
+
+func TestParentThatCannotEndIsNotWatched(t *testing.T) {
+	const runs = 100
+	allocations := func(parent context.Context) float64 {
+		return testing.AllocsPerRun(runs, func() {
+			_, cancel := sleep.WithYieldingDeadline(parent, time.Now().Add(time.Hour))
+			cancel()
+		})
+	}
+	if got, watched := allocations(context.Background()), allocations(t.Context()); got >= watched {
+		t.Errorf("got %v allocations, want fewer than the %v below a parent that can end", got, watched)
+	}
+}
