@@ -30,6 +30,10 @@ type Options struct {
 
 	// KeyOnMetrics adds the lock's key to metrics as an attribute, as on spans. Set it only in
 	// programs with few keys, since each key adds time series.
+	//
+	// The SDK limits the series of each instrument, to 2,000 by default from version 1.44 on (see
+	// its WithCardinalityLimit). About 280 keys reach that limit. The SDK counts further series
+	// together, without their attributes, so that alerts can't tell their causes apart.
 	KeyOnMetrics bool
 
 	// KeySeparators, if not empty, gives metrics only the first part of the key, whatever
@@ -38,7 +42,8 @@ type Options struct {
 	//
 	// Each character is a separator, and so is the # before a semaphore's slot. Separators at the
 	// start of a key are skipped. A key without a separator stays whole. Each different first part
-	// adds time series, so no key should begin with an ID.
+	// adds time series, so no key should begin with an ID or a tenant: about 280 first parts reach
+	// the SDK's default limit on series, as described for KeyOnMetrics.
 	KeySeparators string
 }
 

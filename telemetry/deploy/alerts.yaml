@@ -1,5 +1,9 @@
 # Alert rules for Prometheus: name this file under rule_files. The metrics have the names that
 # OpenTelemetry's Prometheus exporter gives them by default.
+#
+# With keys on metrics, a program can reach the SDK's limit on series. The SDK then counts what is
+# new in one series, whose only label is otel_metric_overflow. The rules that select a label accept
+# an empty one too, so that they don't go silent. They may then name the wrong cause.
 groups:
   - name: distmutex
     rules:
@@ -39,20 +43,22 @@ groups:
 
       - alert: DistmutexStoreUnavailable
         expr: >-
-          sum by (job) (rate(distmutex_failures_total{distmutex_operation="acquire", distmutex_cause="unavailable"}[3m]))
+          sum by (job) (rate(distmutex_failures_total{distmutex_operation=~"acquire|", distmutex_cause=~"unavailable|"}[3m]))
           / sum by (job) (rate(distmutex_acquire_duration_seconds_count[3m])) > 0.1
         for: 5m
         labels:
           severity: critical
         annotations:
           summary: 'the store is unavailable to {{ $value | humanizePercentage }} of the calls of {{ $labels.job }} to lock'
-          description: It is down, unreachable, or slower than the callers' deadlines. Run dmutex doctor.
+          description: >-
+            It is down, unreachable, or slower than the callers' deadlines. Run dmutex doctor.
+            If distmutex_failures_total has otel_metric_overflow, callers may be blocked by a holder instead.
 
       # Renewals and releases never wait for a holder, so their time is the store's.
       - alert: DistmutexStoreSlow
         expr: >-
-          histogram_quantile(0.5, sum by (job, le) (rate(distmutex_release_duration_seconds_bucket{distmutex_outcome="ok"}[5m]))) > 0.5
-          or histogram_quantile(0.5, sum by (job, le) (rate(distmutex_renew_duration_seconds_bucket{distmutex_outcome="ok"}[5m]))) > 0.5
+          histogram_quantile(0.5, sum by (job, le) (rate(distmutex_release_duration_seconds_bucket{distmutex_outcome=~"ok|"}[5m]))) > 0.5
+          or histogram_quantile(0.5, sum by (job, le) (rate(distmutex_renew_duration_seconds_bucket{distmutex_outcome=~"ok|"}[5m]))) > 0.5
         for: 10m
         labels:
           severity: warning
@@ -61,7 +67,7 @@ groups:
           description: The store or the network is overloaded, and each lock serves fewer callers.
 
       - alert: DistmutexLockLost
-        expr: increase(distmutex_lost_total{distmutex_reason=~"expired|taken"}[10m]) > 0
+        expr: increase(distmutex_lost_total{distmutex_reason=~"expired|taken|"}[10m]) > 0
         labels:
           severity: critical
         annotations:
@@ -70,8 +76,10 @@ groups:
             expired: the store did not answer for a whole term, or the process was paused.
             If the store is overloaded, see MaxInFlight under "Calls in flight" in doc/limits.md.
             taken: somebody revoked or deleted the lock, or the store forgot it.
+            No reason: the metrics have too many keys, and MaxHold or Close may have ended the lock too.
             The process logs the key as "lock lost".
 
+      # Beyond the limit on series, DistmutexLockLost fires instead.
       - alert: DistmutexHolderHangs
         expr: increase(distmutex_lost_total{distmutex_reason="max_hold"}[10m]) > 0
         labels:
@@ -93,20 +101,26 @@ groups:
             If processes overload the store, set MaxInFlight in each: see "Calls in flight" in doc/limits.md.
 
       # A lock that another process holds is no error, so it has no error_type. A caller that has
-      # spent its time behind a holder may have one, and is blocked. The part after
-      # "or" is for a program that locks too rarely to have a rate for ten minutes.
+      # spent its time behind a holder may have one, and is blocked. The second part is for a program
+      # that locks too rarely to have a rate for ten minutes. The third is for one beyond the limit on
+      # series, where a call that has failed has no error_type either.
       - alert: DistmutexStoreFails
         expr: >-
           sum by (job) (rate(distmutex_acquire_duration_seconds_count{error_type!~"|canceled|closed|invalid", distmutex_cause!="blocked"}[5m]))
           / sum by (job) (rate(distmutex_acquire_duration_seconds_count[5m])) > 0.1
           or group by (job) (distmutex:lock_calls:increase15m{error_type!~"|canceled|closed|invalid", distmutex_cause!="blocked"})
           unless on (job) distmutex:lock_calls:increase15m{error_type=""}
+          or sum by (job) (rate(distmutex_failures_total{distmutex_operation=~"acquire|", distmutex_cause!="blocked"}[5m]))
+          / sum by (job) (rate(distmutex_acquire_duration_seconds_count[5m])) > 0.1
+          and on (job) distmutex_acquire_duration_seconds_count{otel_metric_overflow="true"}
         for: 10m
         labels:
           severity: critical
         annotations:
           summary: '{{ $value | humanizePercentage }} of the attempts of {{ $labels.job }} to lock fail'
-          description: The store is unavailable, or refuses the program. Run dmutex doctor.
+          description: >-
+            The store is unavailable, or refuses the program. Run dmutex doctor.
+            If distmutex_failures_total has otel_metric_overflow, callers may be blocked by a holder instead.
 
       - alert: DistmutexNodeAside
         expr: max by (job, distmutex_node) (distmutex_node_aside) > 0

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -119,9 +121,37 @@ func TestIncidentsFireTheirAlertsAndShowOnTheDashboard(t *testing.T) {
 				q.At = r.at
 				queries = append(queries, q)
 			}
-			checkWithPromtool(t, promtool, recordFleetMetrics(t, incident.trigger), queries...)
+			checkWithPromtool(t, promtool, recordFleetMetrics(t, noSeriesLimit, incident.trigger), queries...)
 		})
 	}
+}
+
+// Beyond the SDK's limit on series, measurements have no attributes. An incident may then fire
+// further alerts, but it must still fire its own.
+func TestIncidentsFireTheirAlertsBeyondTheLimitOnSeries(t *testing.T) {
+	promtool := findPromtool(t)
+	for _, incident := range incidents {
+		if len(incident.alerts) == 0 {
+			continue
+		}
+		t.Run(incident.name, func(t *testing.T) {
+			t.Parallel()
+			fired := firedAlertsQuery(incident.alerts)
+			fired.Expr = fmt.Sprintf(`group by (alertname) (max_over_time(ALERTS{alertstate="firing", alertname=~%q}[1h]))`, strings.Join(incident.alerts, "|"))
+			queries := []query{fired}
+			if slices.Equal(incident.alerts, outageAlerts) {
+				for _, curve := range []string{unavailableCallsCurve, failedRenewalsCurve} {
+					queries = append(queries, maxValueQuery(dashboardQueries(t)[curve], "> 0"))
+				}
+			}
+			checkWithPromtool(t, promtool, recordFleetMetrics(t, onlyOverflow, incident.trigger), queries...)
+		})
+	}
+}
+
+func TestUsualDayFiresNoAlertBeyondTheLimitOnSeries(t *testing.T) {
+	promtool := findPromtool(t)
+	checkWithPromtool(t, promtool, recordFleetMetrics(t, onlyOverflow, func(*testing.T, *fleet) {}), firedAlertsQuery(nil))
 }
 
 // fleet is three processes on one store.
@@ -144,7 +174,7 @@ func (f *fleet) simulateNetwork(ctx context.Context, c backend.Call) (backend.Re
 
 // recordFleetMetrics runs three processes on one store, calls inTrouble partway through, and
 // returns the time series that Prometheus would have scraped.
-func recordFleetMetrics(t *testing.T, inTrouble func(*testing.T, *fleet)) (all []series) {
+func recordFleetMetrics(t *testing.T, seriesLimit int, inTrouble func(*testing.T, *fleet)) (all []series) {
 	synctest.Test(t, func(t *testing.T) {
 		var f fleet
 		f.requestDelay.Store(int64(time.Millisecond))
@@ -153,7 +183,7 @@ func recordFleetMetrics(t *testing.T, inTrouble func(*testing.T, *fleet)) (all [
 		defer stop()
 		var registries []*prometheus.Registry
 		for range 3 {
-			tel, registry := newTelemetry(t)
+			tel, registry := newTelemetry(t, seriesLimit)
 			session, err := mutex.NewSession(tel.Middleware(store), &mutex.Options{Report: func(string, error) {}})
 			must(t, err)
 			p := &program{Session: session, ctx: ctx}

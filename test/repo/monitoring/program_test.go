@@ -32,6 +32,12 @@ const (
 	troubleStart = 10 * time.Minute
 )
 
+// These are limits of the SDK on the series of an instrument.
+const (
+	noSeriesLimit = 0
+	onlyOverflow  = 1 // the one series is the one without attributes
+)
+
 // node is a server of a quorum.
 type node struct {
 	*backendtest.Double
@@ -105,7 +111,7 @@ type series struct {
 // already exist when inTrouble is called.
 func recordMetrics(t *testing.T, busy bool, inTrouble func(*program)) (all []series) {
 	synctest.Test(t, func(t *testing.T) {
-		tel, registry := newTelemetry(t)
+		tel, registry := newTelemetry(t, noSeriesLimit)
 		ctx, stop := context.WithCancel(t.Context())
 		p := &program{ctx: ctx}
 		var measured []backend.Backend
@@ -141,11 +147,14 @@ func recordMetrics(t *testing.T, busy bool, inTrouble func(*program)) (all []ser
 	return all
 }
 
-func newTelemetry(t *testing.T) (*telemetry.Instrumentation, *prometheus.Registry) {
+// newTelemetry returns an instrumentation and its metrics. If seriesLimit is not zero, the metrics
+// have keys, and the SDK keeps that many series of each instrument.
+func newTelemetry(t *testing.T, seriesLimit int) (*telemetry.Instrumentation, *prometheus.Registry) {
 	registry := prometheus.NewRegistry()
 	reader, err := exporter.New(exporter.WithRegisterer(registry))
 	must(t, err)
-	tel, err := telemetry.New(&telemetry.Options{MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))})
+	provider := sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader), sdkmetric.WithCardinalityLimit(seriesLimit))
+	tel, err := telemetry.New(&telemetry.Options{MeterProvider: provider, KeyOnMetrics: seriesLimit != noSeriesLimit})
 	must(t, err)
 	return tel, registry
 }
