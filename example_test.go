@@ -22,7 +22,11 @@ func Example() {
 	if err := m.Lock(ctx); err != nil { // waits for the lock, or until ctx ends
 		log.Fatal(err)
 	}
-	defer m.Unlock(ctx)
+	defer func() {
+		if err := m.Unlock(ctx); err != nil { // also reports a lock that was lost
+			log.Print(err)
+		}
+	}()
 	fmt.Println("one at a time")
 	// Output: one at a time
 }

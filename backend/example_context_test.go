@@ -3,6 +3,7 @@ package backend_test
 import (
 	"context"
 	"fmt"
+	"log"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -49,9 +50,15 @@ func ExampleRepeatPark() {
 	}})
 
 	ctx := context.Background()
-	s, _ := mutex.NewSession(forgetful(memory.New(nil)), &mutex.Options{MinHold: time.Minute})
+	s, err := mutex.NewSession(forgetful(memory.New(nil)), &mutex.Options{MinHold: time.Minute})
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer s.Close(ctx)
-	_ = s.Mutex("report").Do(ctx, func(context.Context) error { return nil })
+	err = s.Mutex("report").Do(ctx, func(context.Context) error { return nil })
+	if err != nil {
+		log.Fatal(err)
+	}
 	for range 2 {
 		<-parked
 		fmt.Println("parked")
@@ -70,10 +77,17 @@ func ExampleWillWait() {
 	}})
 
 	ctx := context.Background()
-	s, _ := mutex.NewSession(show(memory.New(nil)), nil)
+	s, err := mutex.NewSession(show(memory.New(nil)), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer s.Close(ctx)
-	_ = s.RWMutex("waits").RLock(ctx)
-	_ = s.RWMutex("tries").TryRLock(ctx)
+	if err := s.RWMutex("waits").RLock(ctx); err != nil {
+		log.Fatal(err)
+	}
+	if err := s.RWMutex("tries").TryRLock(ctx); err != nil {
+		log.Fatal(err)
+	}
 	// Output:
 	// [waits] true
 	// [tries] false

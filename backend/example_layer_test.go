@@ -3,6 +3,7 @@ package backend_test
 import (
 	"context"
 	"fmt"
+	"log"
 	"slices"
 	"strings"
 
@@ -14,19 +15,25 @@ import (
 
 // A layer that logs each call.
 func ExampleNewLayer_log() {
-	logTo := func(log func(...any) (int, error)) backend.Middleware {
+	logTo := func(write func(...any) (int, error)) backend.Middleware {
 		return backend.NewLayer(backend.Hooks{
 			Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 				reply, err := c.Next(ctx)
-				log(c, err)
+				write(c, err)
 				return reply, err
 			},
 		})
 	}
 
-	s, _ := mutex.NewSession(backend.Wrap(memory.New(nil), logTo(fmt.Println)), nil)
+	s, err := mutex.NewSession(backend.Wrap(memory.New(nil), logTo(fmt.Println)), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer s.Close(context.Background())
-	s.Mutex("report").Do(context.Background(), func(context.Context) error { return nil })
+	err = s.Mutex("report").Do(context.Background(), func(context.Context) error { return nil })
+	if err != nil {
+		log.Fatal(err)
+	}
 	fmt.Println("faults:", conformance.CheckLayer(logTo(func(...any) (int, error) { return 0, nil })))
 	// Output:
 	// acquire ["report"] <nil>
@@ -42,10 +49,18 @@ func ExampleNewLayer_prefix() {
 	})
 
 	ctx, store := context.Background(), memory.New(nil)
-	s, _ := mutex.NewSession(backend.Wrap(store, acme), nil)
+	s, err := mutex.NewSession(backend.Wrap(store, acme), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer s.Close(ctx)
-	s.Mutex("report").Hold(ctx)
-	locks, _ := store.List(ctx, "")
+	if _, err := s.Mutex("report").Hold(ctx); err != nil {
+		log.Fatal(err)
+	}
+	locks, err := store.List(ctx, "")
+	if err != nil {
+		log.Fatal(err)
+	}
 	fmt.Println(locks[0].Key)
 	fmt.Println("faults:", conformance.CheckLayer(acme))
 	// Output:
@@ -66,7 +81,10 @@ func ExampleNewLayer_refuse() {
 		},
 	})
 
-	s, _ := mutex.NewSession(backend.Wrap(memory.New(nil), guard), nil)
+	s, err := mutex.NewSession(backend.Wrap(memory.New(nil), guard), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer s.Close(context.Background())
 	fmt.Println(s.All("report", "system/clock").Do(context.Background(), func(context.Context, *mutex.Holds) error { return nil }))
 	fmt.Println("faults:", conformance.CheckLayer(guard, "system/clock"))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,7 +22,9 @@ func ExampleStack_Inspect() {
 	seen, err := b.Inspect(ctx, "report")
 	fmt.Println(seen.Held, err)
 
-	b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Second})
+	if _, err := b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Second}); err != nil {
+		log.Fatal(err)
+	}
 	seen, err = b.Inspect(ctx, "report")
 	fmt.Println(seen.Held, seen.Token, seen.Waiting, err)
 	// Output:
@@ -31,9 +34,14 @@ func ExampleStack_Inspect() {
 
 func ExampleStack_Describe() {
 	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
-	held, _ := b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Second})
-	err := b.Describe(ctx, held, backend.Holder{Host: "web-3", PID: 4711})
-	seen, _ := b.Inspect(ctx, "report")
+	held, err := b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Second})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := b.Describe(ctx, held, backend.Holder{Host: "web-3", PID: 4711}); err != nil {
+		log.Fatal(err)
+	}
+	seen, err := b.Inspect(ctx, "report")
 	fmt.Println(seen.Holder.Host, seen.Holder.PID, err)
 	// Output: web-3 4711 <nil>
 }

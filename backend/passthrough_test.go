@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -20,9 +21,14 @@ import (
 // A nightly job keeps its lock for the rest of the night, and needs no renewal for that.
 func ExampleStack_Park() {
 	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
-	held, _ := b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Minute})
-	err := b.Park(ctx, held, 8*time.Hour, backend.Holder{Host: "web-3"})
-	seen, _ := b.Inspect(ctx, "report")
+	held, err := b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Minute})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := b.Park(ctx, held, 8*time.Hour, backend.Holder{Host: "web-3"}); err != nil {
+		log.Fatal(err)
+	}
+	seen, err := b.Inspect(ctx, "report")
 	fmt.Println(seen.Parked, seen.Left.Round(time.Hour), seen.Holder.Host, err)
 	// Output: true 8h0m0s web-3 <nil>
 }
@@ -30,9 +36,14 @@ func ExampleStack_Park() {
 func ExampleStack_List() {
 	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
 	for _, key := range []string{"jobs/mail", "users/7", "jobs/backup"} {
-		b.Acquire(ctx, backend.Lease{Key: key, Owner: "a", TTL: time.Minute})
+		if _, err := b.Acquire(ctx, backend.Lease{Key: key, Owner: "a", TTL: time.Minute}); err != nil {
+			log.Fatal(err)
+		}
 	}
-	locks, _ := b.List(ctx, "jobs/")
+	locks, err := b.List(ctx, "jobs/")
+	if err != nil {
+		log.Fatal(err)
+	}
 	for _, l := range locks {
 		fmt.Println(l.Key, l.Held)
 	}

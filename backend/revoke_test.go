@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,7 +18,10 @@ import (
 
 func ExampleStack_Revoke() {
 	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
-	held, _ := b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Minute})
+	held, err := b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Minute})
+	if err != nil {
+		log.Fatal(err)
+	}
 	left, err := b.Revoke(ctx, "report", held.Token)
 	fmt.Println(left.Round(time.Second), err)
 	fmt.Println(b.Renew(ctx, held))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"testing"
 	"time"
 
@@ -13,8 +14,10 @@ import (
 
 func ExampleStack_Transfer() {
 	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
-	from := backend.Lease{Key: "report", Owner: "a", TTL: time.Second}
-	from, _ = b.Acquire(ctx, from)
+	from, err := b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Second})
+	if err != nil {
+		log.Fatal(err)
+	}
 	to, err := b.Transfer(ctx, from, backend.Lease{Key: "report", Owner: "b", TTL: time.Minute})
 	fmt.Println(to.Token, err)
 	fmt.Println(b.Renew(ctx, from))

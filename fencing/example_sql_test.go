@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"log"
 
 	"github.com/distmutex/distmutex/fencing"
 )
@@ -45,7 +46,9 @@ func Example_sql() {
 	fmt.Println(setBalance(context.Background(), db, "anna", 0))
 
 	var balance int
-	db.QueryRow("SELECT balance FROM account").Scan(&balance)
+	if err := db.QueryRow("SELECT balance FROM account").Scan(&balance); err != nil {
+		log.Fatal(err)
+	}
 	fmt.Println(balance)
 	// Output:
 	// <nil>

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -77,7 +78,9 @@ func ExampleMiddleware() {
 		// Repeat the call, as after a lost reply.
 		again, err := b.Acquire(ctx, backend.Lease{Key: "report", Owner: owner, TTL: time.Minute})
 		fmt.Println(owner, again.Token, err)
-		b.Release(ctx, held)
+		if err := b.Release(ctx, held); err != nil {
+			log.Fatal(err)
+		}
 	}
 	// Output:
 	// anna 1 <nil>

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 
 	"github.com/distmutex/distmutex/fencing"
 )
@@ -17,7 +18,9 @@ func ExampleNewCounter() {
 
 func ExampleStaleError() {
 	var g fencing.Gate
-	g.Admit(34)
+	if err := g.Admit(34); err != nil {
+		log.Fatal(err)
+	}
 	err := g.Admit(33)
 	var stale *fencing.StaleError
 	fmt.Println(errors.Is(err, fencing.ErrStale), errors.As(err, &stale), stale.Token, stale.Seen)

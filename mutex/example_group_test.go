@@ -12,7 +12,11 @@ import (
 // Two groups can name the same keys in any order.
 func ExampleSession_All() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	count := 0
 	done := make(chan error)
 	for _, keys := range [][]string{{"ann", "bob"}, {"bob", "ann"}} {
@@ -29,10 +33,14 @@ func ExampleSession_All() {
 
 // A transfer locks both accounts.
 func ExampleGroup_Do() {
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	balance := map[string]int{"ann": 100, "bob": 20}
 
-	err := locks.All("ann", "bob").Do(context.Background(), func(ctx context.Context, hs *mutex.Holds) error {
+	err = locks.All("ann", "bob").Do(context.Background(), func(ctx context.Context, hs *mutex.Holds) error {
 		balance["ann"] -= 30
 		balance["bob"] += 30
 		return ctx.Err() // not nil if one of the locks was lost
@@ -43,23 +51,36 @@ func ExampleGroup_Do() {
 
 func ExampleGroup_Hold() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	both, err := locks.All("ann", "bob").Hold(ctx)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	defer both.Unlock(ctx)
 	fmt.Println("both are locked")
+	if err := both.Unlock(ctx); err != nil { // also reports the loss of either lock
+		fmt.Println(err)
+	}
 	// Output: both are locked
 }
 
 func ExampleGroup_TryHold() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
-	_ = locks.Mutex("bob").Lock(ctx)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	if err := locks.Mutex("bob").Lock(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
 
-	_, err := locks.All("ann", "bob").TryHold(ctx)
+	_, err = locks.All("ann", "bob").TryHold(ctx)
 	fmt.Println(err)
 	fmt.Println(locks.Mutex("ann").TryLock(ctx)) // TryHold has released "ann" again
 	// Output:
@@ -69,37 +90,78 @@ func ExampleGroup_TryHold() {
 
 func ExampleHolds_Token() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
-	both, _ := locks.All("ann", "bob").Hold(ctx)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	both, err := locks.All("ann", "bob").Hold(ctx)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	fmt.Println(both.Token("ann"), both.Token("bob"))
 	// Output: 1 2
 }
 
 func ExampleHolds_Context() {
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
-	both, _ := locks.All("ann", "bob").Hold(context.Background())
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	both, err := locks.All("ann", "bob").Hold(context.Background())
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx, cancel := both.Context(context.Background())
 	defer cancel()
-	_ = locks.Close(context.Background()) // all locks are lost
+	if err := locks.Close(context.Background()); err != nil { // all locks are lost
+		fmt.Println(err)
+		return
+	}
 	<-ctx.Done()
 	fmt.Println(errors.Is(context.Cause(ctx), mutex.ErrLost))
 	// Output: true
 }
 
 func ExampleHolds_Lost() {
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
-	both, _ := locks.All("ann", "bob").Hold(context.Background())
-	_ = locks.Close(context.Background())
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	both, err := locks.All("ann", "bob").Hold(context.Background())
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	if err := locks.Close(context.Background()); err != nil {
+		fmt.Println(err)
+		return
+	}
 	<-both.Lost()
 	fmt.Println("lost")
 	// Output: lost
 }
 
 func ExampleHolds_Err() {
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
-	both, _ := locks.All("ann", "bob").Hold(context.Background())
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	both, err := locks.All("ann", "bob").Hold(context.Background())
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	fmt.Println(both.Err())
-	_ = locks.Close(context.Background())
+	if err := locks.Close(context.Background()); err != nil {
+		fmt.Println(err)
+		return
+	}
 	fmt.Println(errors.Is(both.Err(), mutex.ErrLost))
 	// Output:
 	// <nil>
@@ -108,8 +170,16 @@ func ExampleHolds_Err() {
 
 func ExampleHolds_Unlock() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
-	both, _ := locks.All("ann", "bob").Hold(ctx)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	both, err := locks.All("ann", "bob").Hold(ctx)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	fmt.Println(both.Unlock(ctx))
 	fmt.Println(locks.Mutex("ann").TryLock(ctx))
 	// Output:

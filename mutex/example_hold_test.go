@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"time"
 
 	"github.com/distmutex/distmutex/backend/memory"
@@ -11,15 +12,24 @@ import (
 )
 
 func ExampleLeased_Key() {
-	m, _ := mutex.New(memory.New(nil), "report", nil)
+	m, err := mutex.New(memory.New(nil), "report", nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	fmt.Println(m.Key())
 	// Output: report
 }
 
 func ExampleHold_Key() {
-	m, _ := mutex.New(memory.New(nil), "report", nil)
+	m, err := mutex.New(memory.New(nil), "report", nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	ctx := context.Background()
-	h, _ := m.Hold(ctx)
+	h, err := m.Hold(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer h.Unlock(ctx)
 	fmt.Println(h.Key())
 	// Output: report
@@ -27,12 +37,20 @@ func ExampleHold_Key() {
 
 // Each write carries the token, so that the resource can refuse the writes of an earlier holder.
 func ExampleHold_Token() {
-	m, _ := mutex.New(memory.New(nil), "report", nil)
+	m, err := mutex.New(memory.New(nil), "report", nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	ctx := context.Background()
 	for range 2 {
-		h, _ := m.Hold(ctx)
+		h, err := m.Hold(ctx)
+		if err != nil {
+			log.Fatal(err)
+		}
 		fmt.Printf("UPDATE report SET token = %d WHERE token <= %[1]d AND %[1]d > 0\n", h.Token())
-		h.Unlock(ctx)
+		if err := h.Unlock(ctx); err != nil {
+			log.Fatal(err)
+		}
 	}
 	// Output:
 	// UPDATE report SET token = 1 WHERE token <= 1 AND 1 > 0
@@ -40,8 +58,14 @@ func ExampleHold_Token() {
 }
 
 func ExampleHold_Lost() {
-	m, _ := mutex.New(memory.New(nil), "report", &mutex.Options{TTL: 20 * time.Millisecond, RenewEvery: -1})
-	h, _ := m.Hold(context.Background())
+	m, err := mutex.New(memory.New(nil), "report", &mutex.Options{TTL: 20 * time.Millisecond, RenewEvery: -1})
+	if err != nil {
+		log.Fatal(err)
+	}
+	h, err := m.Hold(context.Background())
+	if err != nil {
+		log.Fatal(err)
+	}
 	select {
 	case <-h.Lost():
 		fmt.Println(h.Err())
@@ -52,20 +76,31 @@ func ExampleHold_Lost() {
 }
 
 func ExampleHold_Err() {
-	m, _ := mutex.New(memory.New(nil), "report", &mutex.Options{TTL: 200 * time.Millisecond, MaxHold: 250 * time.Millisecond})
-	h, _ := m.Hold(context.Background())
+	m, err := mutex.New(memory.New(nil), "report", &mutex.Options{TTL: 200 * time.Millisecond, MaxHold: 250 * time.Millisecond})
+	if err != nil {
+		log.Fatal(err)
+	}
+	h, err := m.Hold(context.Background())
+	if err != nil {
+		log.Fatal(err)
+	}
 	time.Sleep(300 * time.Millisecond) // a holder that hangs
 	fmt.Println(h.Err())
 	// Output: lost "report": max_hold: held for all that MaxHold allows (an hour by default)
 }
 
 func ExampleLostError() {
-	m, _ := mutex.New(memory.New(nil), "report", &mutex.Options{TTL: 20 * time.Millisecond, RenewEvery: -1})
+	m, err := mutex.New(memory.New(nil), "report", &mutex.Options{TTL: 20 * time.Millisecond, RenewEvery: -1})
+	if err != nil {
+		log.Fatal(err)
+	}
 	ctx := context.Background()
-	m.Lock(ctx)
+	if err := m.Lock(ctx); err != nil {
+		log.Fatal(err)
+	}
 	time.Sleep(30 * time.Millisecond)
 
-	err := m.Unlock(ctx)
+	err = m.Unlock(ctx)
 	var lost *mutex.LostError
 	fmt.Println(errors.Is(err, mutex.ErrLost), errors.As(err, &lost), lost.Key, lost.Reason)
 	// Output: true true report expired
@@ -73,16 +108,22 @@ func ExampleLostError() {
 
 // The function passed to Do exports its hold, so the key stays locked after Do has returned.
 func ExampleFromContext() {
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	ctx := context.Background()
 	var message mutex.Credential
-	err := locks.Mutex("order").Do(ctx, func(ctx context.Context) (err error) {
+	err = locks.Mutex("order").Do(ctx, func(ctx context.Context) (err error) {
 		message, _, err = mutex.FromContext(ctx).Export(ctx, time.Minute)
 		return err
 	})
 	fmt.Println(err)
 
-	h, _ := locks.Import(ctx, message) // the worker does this
+	h, err := locks.Import(ctx, message) // the worker does this
+	if err != nil {
+		log.Fatal(err)
+	}
 	fmt.Println(h.Key(), h.Unlock(ctx))
 	// Output:
 	// <nil>

@@ -3,6 +3,7 @@ package mutex_test
 import (
 	"context"
 	"fmt"
+	"log"
 	"time"
 
 	"github.com/distmutex/distmutex/backend/memory"
@@ -10,9 +11,15 @@ import (
 )
 
 func ExampleSession_Inspect() {
-	s, _ := mutex.NewSession(memory.New(nil), &mutex.Options{Label: "nightly report"})
+	s, err := mutex.NewSession(memory.New(nil), &mutex.Options{Label: "nightly report"})
+	if err != nil {
+		log.Fatal(err)
+	}
 	ctx := context.Background()
-	h, _ := s.Mutex("report").Hold(ctx)
+	h, err := s.Mutex("report").Hold(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer h.Unlock(ctx)
 	time.Sleep(1100 * time.Millisecond) // the holder's details are stored after a second
 
@@ -32,13 +39,24 @@ func ExampleSession_Inspect() {
 
 func ExampleSession_Revoke() {
 	b, ctx := memory.New(nil), context.Background()
-	stuck, _ := mutex.New(b, "report", &mutex.Options{TTL: 200 * time.Millisecond})
-	stuck.Lock(ctx)
+	stuck, err := mutex.New(b, "report", &mutex.Options{TTL: 200 * time.Millisecond})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := stuck.Lock(ctx); err != nil {
+		log.Fatal(err)
+	}
 
-	s, _ := mutex.NewSession(b, nil) // the operator's session
-	seen, _ := s.Inspect(ctx, "report")
+	s, err := mutex.NewSession(b, nil) // the operator's session
+	if err != nil {
+		log.Fatal(err)
+	}
+	seen, err := s.Inspect(ctx, "report")
+	if err != nil {
+		log.Fatal(err)
+	}
 	// Revoke waits until the holder can't rely on the lock any more.
-	err := s.Revoke(ctx, "report", seen.Token)
+	err = s.Revoke(ctx, "report", seen.Token)
 	fmt.Println("revoked:", err)
 
 	fmt.Println(s.Mutex("report").TryLock(ctx))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"sync"
 	"time"
 
@@ -13,7 +14,10 @@ import (
 
 // One cron job has a MinHold. The other locks of the session are free as soon as they are unlocked.
 func ExampleLeased_With() {
-	s, _ := mutex.NewSession(memory.New(nil), nil)
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	ctx := context.Background()
 	defer s.Close(ctx)
 
@@ -33,10 +37,13 @@ func ExampleLeased_With() {
 
 // A library that holds locks for a long time turns MaxHold off, unless its user has set MaxHold.
 func ExampleLeased_WithDefaults() {
-	s, _ := mutex.NewSession(memory.New(nil), &mutex.Options{TTL: 100 * time.Millisecond, MaxHold: 200 * time.Millisecond})
+	s, err := mutex.NewSession(memory.New(nil), &mutex.Options{TTL: 100 * time.Millisecond, MaxHold: 200 * time.Millisecond})
+	if err != nil {
+		log.Fatal(err)
+	}
 	upload := s.Mutex("upload").WithDefaults(mutex.LockOptions{MaxHold: mutex.Unlimited})
 
-	err := upload.Do(context.Background(), func(ctx context.Context) error {
+	err = upload.Do(context.Background(), func(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	})
@@ -45,19 +52,28 @@ func ExampleLeased_WithDefaults() {
 }
 
 func ExampleGroup_With() {
-	s, _ := mutex.NewSession(memory.New(nil), nil)
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	accounts := s.All("account/ann", "account/bob").With(mutex.LockOptions{MaxHold: time.Minute})
 
-	err := accounts.Do(context.Background(), func(context.Context, *mutex.Holds) error { return nil })
+	err = accounts.Do(context.Background(), func(context.Context, *mutex.Holds) error { return nil })
 	fmt.Println(err)
 	// Output: <nil>
 }
 
 func ExampleSemaphore_With() {
-	s, _ := mutex.NewSession(memory.New(nil), nil)
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	restarts := s.Semaphore("restarts", 2).With(mutex.LockOptions{TTL: 30 * time.Second})
 
-	hs, _ := restarts.Acquire(context.Background(), 1)
+	hs, err := restarts.Acquire(context.Background(), 1)
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer hs.Unlock(context.Background())
 	fmt.Println(time.Until(hs.Until()) > 10*time.Second)
 	// Output: true
@@ -65,9 +81,12 @@ func ExampleSemaphore_With() {
 
 // A scheduler drops the errors of its jobs, so the job reports them itself.
 func ExampleLeased_Reporter() {
-	s, _ := mutex.NewSession(memory.New(nil), &mutex.Options{Report: func(key string, err error) {
+	s, err := mutex.NewSession(memory.New(nil), &mutex.Options{Report: func(key string, err error) {
 		fmt.Println(key+":", err)
 	}})
+	if err != nil {
+		log.Fatal(err)
+	}
 	m := s.Mutex("report")
 	reporter := m.Reporter()
 
@@ -78,9 +97,12 @@ func ExampleLeased_Reporter() {
 }
 
 func ExampleReporter_Report() {
-	s, _ := mutex.NewSession(memory.New(nil), &mutex.Options{Report: func(_ string, err error) {
+	s, err := mutex.NewSession(memory.New(nil), &mutex.Options{Report: func(_ string, err error) {
 		fmt.Println("is it over:", errors.Is(err, mutex.ErrRecovered))
 	}})
+	if err != nil {
+		log.Fatal(err)
+	}
 	reporter := s.Mutex("report").Reporter()
 
 	failure := errors.New("no printer")
@@ -95,7 +117,10 @@ func ExampleReporter_Report() {
 // With AsyncUnlock, a request handler waits for the server when it locks, but not when it unlocks.
 // Close waits for the pending releases.
 func ExampleOptions_asyncUnlock() {
-	s, _ := mutex.NewSession(memory.New(nil), &mutex.Options{AsyncUnlock: true})
+	s, err := mutex.NewSession(memory.New(nil), &mutex.Options{AsyncUnlock: true})
+	if err != nil {
+		log.Fatal(err)
+	}
 	ctx := context.Background()
 
 	for range 2 {
@@ -111,7 +136,10 @@ func ExampleOptions_asyncUnlock() {
 // A job locks many keys at once. Its store has spare capacity, so the job turns off the limit on
 // requests in flight, and no call waits for another.
 func ExampleOptions_maxInFlight() {
-	s, _ := mutex.NewSession(memory.New(nil), &mutex.Options{MaxInFlight: -1})
+	s, err := mutex.NewSession(memory.New(nil), &mutex.Options{MaxInFlight: -1})
+	if err != nil {
+		log.Fatal(err)
+	}
 	ctx := context.Background()
 	defer s.Close(ctx)
 

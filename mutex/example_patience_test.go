@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"sync/atomic"
 
 	"github.com/distmutex/distmutex/backend"
@@ -22,12 +23,18 @@ func ExampleOptions_patience() {
 	}})
 	server := restarting(memory.New(nil))
 
-	m, _ := mutex.New(server, "report", &mutex.Options{Patience: -1})
-	err := m.Lock(context.Background())
+	m, err := mutex.New(server, "report", &mutex.Options{Patience: -1})
+	if err != nil {
+		log.Fatal(err)
+	}
+	err = m.Lock(context.Background())
 	fmt.Println(err)
 	fmt.Println(errors.Is(err, backend.ErrUnavailable))
 
-	m, _ = mutex.New(server, "report", nil)
+	m, err = mutex.New(server, "report", nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	fmt.Println(m.Lock(context.Background()))
 	// Output:
 	// acquire "report": unavailable: connection refused

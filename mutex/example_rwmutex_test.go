@@ -13,11 +13,15 @@ import (
 // Any number of processes read the catalogue at once, and one at a time rebuilds it.
 func ExampleSession_RWMutex() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	catalogue := locks.RWMutex("catalogue")
 
 	text := "old"
-	err := catalogue.Do(ctx, func(context.Context) error {
+	err = catalogue.Do(ctx, func(context.Context) error {
 		text = "new"
 		return nil
 	})
@@ -36,8 +40,16 @@ func ExampleSession_RWMutex() {
 // While a reader holds a key, a plain Mutex for that key can't be locked.
 func ExampleRWMutex_RLock() {
 	ctx, b := context.Background(), memory.New(nil)
-	here, _ := mutex.NewSession(b, nil)
-	there, _ := mutex.NewSession(b, nil)
+	here, err := mutex.NewSession(b, nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	there, err := mutex.NewSession(b, nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	catalogue := here.RWMutex("catalogue")
 	if err := catalogue.RLock(ctx); err != nil {
 		fmt.Println(err)
@@ -47,7 +59,10 @@ func ExampleRWMutex_RLock() {
 
 	fmt.Println("a writer is refused:", errors.Is(there.Mutex("catalogue").TryLock(ctx), mutex.ErrHeld))
 	fmt.Println("a reader gets in:", there.RWMutex("catalogue").TryRLock(ctx) == nil)
-	_ = there.Close(ctx)
+	if err := there.Close(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
 	// Output:
 	// a writer is refused: true
 	// a reader gets in: true
@@ -57,7 +72,11 @@ func ExampleRWMutex_RLock() {
 // lock, so that no writer replaces the file meanwhile.
 func ExampleRWMutex_RHold() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	h, err := locks.RWMutex("files/report.pdf").RHold(ctx)
 	if err != nil {
 		fmt.Println(err)
@@ -79,13 +98,20 @@ func ExampleRWMutex_RHold() {
 // A report is skipped while the data is being rebuilt.
 func ExampleRWMutex_TryRDo() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	data := locks.RWMutex("data")
-	_ = data.Lock(ctx)
+	if err := data.Lock(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
 	defer data.Unlock(ctx)
 
 	ran := false
-	err := data.TryRDo(ctx, func(context.Context) error {
+	err = data.TryRDo(ctx, func(context.Context) error {
 		ran = true
 		return nil
 	})
@@ -95,7 +121,11 @@ func ExampleRWMutex_TryRDo() {
 
 // To port code that uses a sync.RWMutex, change only the type of its lock.
 func ExampleRWLocker() {
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	mu := mutex.RWLocker(context.Background(), locks.RWMutex("settings"))
 	settings := map[string]string{}
 
@@ -112,7 +142,11 @@ func ExampleRWLocker() {
 // A request reads from the cache, or from the database while a writer is refilling the cache.
 func ExampleRWMutex_TryRLock() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	cache := locks.RWMutex("cache")
 	if err := cache.TryRLock(ctx); err != nil {
 		fmt.Println("from the database:", err)
@@ -125,9 +159,13 @@ func ExampleRWMutex_TryRLock() {
 
 // Each reader may hold the lock for a minute.
 func ExampleRWMutex_With() {
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	index := locks.RWMutex("index").With(mutex.LockOptions{MaxHold: time.Minute})
-	err := index.RDo(context.Background(), func(ctx context.Context) error {
+	err = index.RDo(context.Background(), func(ctx context.Context) error {
 		fmt.Println("token:", mutex.FromContext(ctx).Token())
 		return nil
 	})

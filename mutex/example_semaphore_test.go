@@ -12,8 +12,12 @@ import (
 // At most three callers use a slow service at once, however many processes there are.
 func ExampleSession_Semaphore() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
-	err := locks.Semaphore("geocoder", 3).Do(ctx, 1, func(ctx context.Context) error {
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	err = locks.Semaphore("geocoder", 3).Do(ctx, 1, func(ctx context.Context) error {
 		fmt.Println("calling")
 		return ctx.Err()
 	})
@@ -28,19 +32,35 @@ func ExampleSession_Semaphore() {
 // Session.RWMutex.
 func ExampleSemaphore_Do() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	const readers = 8
 	catalogue := locks.Semaphore("catalogue", readers)
 
 	text := "old"
-	_ = catalogue.Do(ctx, readers, func(context.Context) error { text = "new"; return nil })
-	_ = catalogue.Do(ctx, 1, func(context.Context) error { fmt.Println(text); return nil })
+	err = catalogue.Do(ctx, readers, func(context.Context) error { text = "new"; return nil })
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	err = catalogue.Do(ctx, 1, func(context.Context) error { fmt.Println(text); return nil })
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	// Output: new
 }
 
 func ExampleSemaphore_Acquire() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	slots, err := locks.Semaphore("pool", 3).Acquire(ctx, 2)
 	if err != nil {
 		fmt.Println(err)
@@ -53,9 +73,13 @@ func ExampleSemaphore_Acquire() {
 
 func ExampleSemaphore_TryAcquire() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	pool := locks.Semaphore("pool", 3)
-	_, err := pool.TryAcquire(ctx, 2)
+	_, err = pool.TryAcquire(ctx, 2)
 	fmt.Println(err)
 	_, err = pool.TryAcquire(ctx, 2)
 	fmt.Println(err)
@@ -65,20 +89,40 @@ func ExampleSemaphore_TryAcquire() {
 }
 
 func ExampleSemaphore_Inspect() {
-	s, _ := mutex.NewSession(memory.New(nil), nil)
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx := context.Background()
 	pool := s.Semaphore("geocoder", 3)
-	hs, _ := pool.Acquire(ctx, 2)
+	hs, err := pool.Acquire(ctx, 2)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	defer hs.Unlock(ctx)
 
-	seen, _ := pool.Inspect(ctx)
+	seen, err := pool.Inspect(ctx)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	fmt.Println(len(seen.Held), "in use,", seen.Waiting, "waiting")
 	// Output: 2 in use, 0 waiting
 }
 
 func ExampleHolds_Slots() {
-	s, _ := mutex.NewSession(memory.New(nil), nil)
-	hs, _ := s.Semaphore("shards", 3).Acquire(context.Background(), 3)
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	hs, err := s.Semaphore("shards", 3).Acquire(context.Background(), 3)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	defer hs.Unlock(context.Background())
 	fmt.Println(hs.Slots())
 	// Output: [0 1 2]
@@ -86,17 +130,33 @@ func ExampleHolds_Slots() {
 
 // Each worker has a number that no other worker has at the same time.
 func ExampleHoldsFromContext() {
-	s, _ := mutex.NewSession(memory.New(nil), nil)
-	_ = s.Semaphore("workers", 1).Do(context.Background(), 1, func(ctx context.Context) error {
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	err = s.Semaphore("workers", 1).Do(context.Background(), 1, func(ctx context.Context) error {
 		fmt.Println("worker", mutex.HoldsFromContext(ctx).Slots()[0])
 		return nil
 	})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	// Output: worker 0
 }
 
 func ExampleHolds_Until() {
-	s, _ := mutex.NewSession(memory.New(nil), nil)
-	hs, _ := s.Semaphore("geocoder", 3).Acquire(context.Background(), 2)
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	hs, err := s.Semaphore("geocoder", 3).Acquire(context.Background(), 2)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	defer hs.Unlock(context.Background())
 	fmt.Println("valid:", time.Now().Before(hs.Until()))
 	// Output: valid: true

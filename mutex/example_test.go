@@ -35,6 +35,26 @@ func Example() {
 }
 
 func ExampleNew() {
+	ctx := context.Background()
+	m, err := mutex.New(memory.New(nil), "report", nil) // for a program with only one lock
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	if err := m.Lock(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer func() {
+		if err := m.Unlock(ctx); err != nil { // also reports a lock that was lost
+			fmt.Println(err)
+		}
+	}()
+	fmt.Println("the report is ours")
+	// Output: the report is ours
+}
+
+func ExampleNew_invalid() {
 	_, err := mutex.New(memory.New(nil), "", nil)
 	fmt.Println(err)
 	// Output: invalid Key: it is empty
@@ -50,12 +70,23 @@ func ExampleNewSession() {
 		return
 	}
 	defer s.Close(context.Background())
-	fmt.Println(s.Mutex("invoice-17").TryLock(context.Background()))
-	// Output: <nil>
+
+	err = s.Mutex("invoice-17").Do(context.Background(), func(context.Context) error {
+		fmt.Println("sending the invoice")
+		return nil
+	})
+	if err != nil {
+		fmt.Println(err)
+	}
+	// Output: sending the invoice
 }
 
 func ExampleSession_Mutex() {
-	s, _ := mutex.NewSession(memory.New(nil), nil)
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx := context.Background()
 	fmt.Println(s.Mutex("a").TryLock(ctx))
 	fmt.Println(s.Mutex("a").TryLock(ctx)) // the same mutex
@@ -69,9 +100,17 @@ func ExampleSession_Mutex() {
 }
 
 func ExampleSession_Close() {
-	s, _ := mutex.NewSession(memory.New(nil), nil)
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx := context.Background()
-	h, _ := s.Mutex("report").Hold(ctx)
+	h, err := s.Mutex("report").Hold(ctx)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 
 	fmt.Println(s.Close(ctx))
 	fmt.Println(h.Err())
@@ -83,7 +122,11 @@ func ExampleSession_Close() {
 }
 
 func ExampleLeased_Lock() {
-	m, _ := mutex.New(memory.New(nil), "report", nil)
+	m, err := mutex.New(memory.New(nil), "report", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel() // bounds the wait, not the hold
 
@@ -91,15 +134,27 @@ func ExampleLeased_Lock() {
 		fmt.Println(err)
 		return
 	}
-	defer m.Unlock(ctx)
+	defer func() {
+		if err := m.Unlock(ctx); err != nil { // also reports a lock that was lost
+			fmt.Println(err)
+		}
+	}()
 	fmt.Println("locked")
 	// Output: locked
 }
 
 func ExampleLeased_TryLock() {
 	b := memory.New(nil)
-	one, _ := mutex.New(b, "report", nil)
-	two, _ := mutex.New(b, "report", nil)
+	one, err := mutex.New(b, "report", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	two, err := mutex.New(b, "report", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx := context.Background()
 
 	fmt.Println(one.TryLock(ctx))
@@ -116,20 +171,32 @@ func ExampleLeased_TryLock() {
 }
 
 func ExampleLeased_Unlock() {
-	m, _ := mutex.New(memory.New(nil), "report", nil)
+	m, err := mutex.New(memory.New(nil), "report", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	fmt.Println(m.Unlock(context.Background()))
 	// Output: unlock "report": not locked
 }
 
 func ExampleLeased_Hold() {
-	m, _ := mutex.New(memory.New(nil), "report", nil)
+	m, err := mutex.New(memory.New(nil), "report", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx := context.Background()
 	h, err := m.Hold(ctx)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	defer h.Unlock(ctx)
+	defer func() {
+		if err := h.Unlock(ctx); err != nil { // also reports a lock that was lost
+			fmt.Println(err)
+		}
+	}()
 
 	select {
 	case <-h.Lost():
@@ -141,10 +208,18 @@ func ExampleLeased_Hold() {
 }
 
 func ExampleLeased_TryHold() {
-	m, _ := mutex.New(memory.New(nil), "report", nil)
+	m, err := mutex.New(memory.New(nil), "report", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx := context.Background()
-	h, _ := m.TryHold(ctx)
-	_, err := m.TryHold(ctx)
+	h, err := m.TryHold(ctx)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	_, err = m.TryHold(ctx)
 	fmt.Println(err)
 	fmt.Println(h.Unlock(ctx))
 	// Output:
@@ -153,10 +228,31 @@ func ExampleLeased_TryHold() {
 }
 
 func ExampleLeased_Do() {
-	m, _ := mutex.New(memory.New(nil), "report", &mutex.Options{
+	m, err := mutex.New(memory.New(nil), "report", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	err = m.Do(context.Background(), func(ctx context.Context) error { // this ctx ends if the lock is lost
+		token, _ := fencing.FromContext(ctx)
+		fmt.Println("writing with token", token)
+		return nil
+	})
+	if err != nil { // from the function, or from taking, keeping or releasing the lock
+		fmt.Println(err)
+	}
+	// Output: writing with token 1
+}
+
+func ExampleLeased_Do_lost() {
+	m, err := mutex.New(memory.New(nil), "report", &mutex.Options{
 		TTL: 20 * time.Millisecond, RenewEvery: -1,
 	})
-	err := m.Do(context.Background(), func(ctx context.Context) error {
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	err = m.Do(context.Background(), func(ctx context.Context) error {
 		<-ctx.Done() // work that takes too long
 		return nil
 	})
@@ -168,9 +264,14 @@ func ExampleLeased_Do() {
 }
 
 func ExampleLeased_Current() {
-	m, _ := mutex.New(memory.New(nil), "report", nil)
+	m, err := mutex.New(memory.New(nil), "report", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx := context.Background()
 	if err := m.Lock(ctx); err != nil {
+		fmt.Println(err)
 		return
 	}
 	defer m.Unlock(ctx)
@@ -179,24 +280,43 @@ func ExampleLeased_Current() {
 }
 
 func ExampleHold_Until() {
-	m, _ := mutex.New(memory.New(nil), "report", nil)
+	m, err := mutex.New(memory.New(nil), "report", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx := context.Background()
-	h, _ := m.Hold(ctx)
+	h, err := m.Hold(ctx)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	defer h.Unlock(ctx)
 	fmt.Println(time.Until(h.Until()) > 9*time.Second, h.Err())
 	// Output: true <nil>
 }
 
 func ExampleHold_Context() {
-	m, _ := mutex.New(memory.New(nil), "report", nil)
+	m, err := mutex.New(memory.New(nil), "report", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx := context.Background()
-	h, _ := m.Hold(ctx)
+	h, err := m.Hold(ctx)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	hctx, cancel := h.Context(ctx)
 	defer cancel()
 
 	fmt.Println(fencing.FromContext(hctx))
 	fmt.Println(hctx.Err())
-	h.Unlock(ctx)
+	if err := h.Unlock(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
 	fmt.Println(hctx.Err())
 	// Output:
 	// 1 true
@@ -205,9 +325,18 @@ func ExampleHold_Context() {
 }
 
 func ExampleHold_Unlock() {
-	m, _ := mutex.New(memory.New(nil), "report", nil)
+	m, err := mutex.New(memory.New(nil), "report", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx, cancel := context.WithCancel(context.Background())
-	h, _ := m.Hold(ctx)
+	defer cancel()
+	h, err := m.Hold(ctx)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	cancel()                   // as when the caller's request is cancelled
 	fmt.Println(h.Unlock(ctx)) // still unlocks
 	fmt.Println(h.Unlock(ctx)) // a repeated Unlock returns the first Unlock's result
@@ -217,7 +346,11 @@ func ExampleHold_Unlock() {
 }
 
 func ExampleLocker() {
-	m, _ := mutex.New(memory.New(nil), "counter", nil)
+	m, err := mutex.New(memory.New(nil), "counter", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	var mu sync.Locker = mutex.Locker(context.Background(), m)
 
 	n := 0
@@ -244,10 +377,20 @@ func (l logger) Observe(ctx context.Context, e mutex.Event) (context.Context, fu
 }
 
 func ExampleObserver() {
-	m, _ := mutex.New(logger{memory.New(nil)}, "report", nil)
+	m, err := mutex.New(logger{memory.New(nil)}, "report", nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	ctx := context.Background()
-	m.Lock(ctx)
-	m.Unlock(ctx)
+	if err := m.Lock(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
+	if err := m.Unlock(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
 	// Output:
 	// acquired report <nil>
 	// lock report <nil>

@@ -3,6 +3,7 @@ package mutex_test
 import (
 	"context"
 	"fmt"
+	"log"
 	"log/slog"
 	"os"
 	"time"
@@ -13,13 +14,24 @@ import (
 
 func ExampleHold_Export() {
 	b, ctx := memory.New(nil), context.Background()
-	web, _ := mutex.NewSession(b, nil)
-	h, _ := web.Mutex("order/42").Hold(ctx)
+	web, err := mutex.NewSession(b, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	h, err := web.Mutex("order/42").Hold(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
 	text, until, err := h.Export(ctx, 20*time.Second) // the time allowed until Import
 	fmt.Println(time.Until(until) > 19*time.Second, err)
-	h.Unlock(ctx) // sends no Release, since the hold was exported
+	if err := h.Unlock(ctx); err != nil { // sends no Release, since the hold was exported
+		log.Fatal(err)
+	}
 
-	worker, _ := mutex.NewSession(b, nil) // the session of another process
+	worker, err := mutex.NewSession(b, nil) // the session of another process
+	if err != nil {
+		log.Fatal(err)
+	}
 	h, err = worker.Import(ctx, text)
 	fmt.Println(h.Key(), h.Token(), err)
 	// Output:
@@ -29,10 +41,19 @@ func ExampleHold_Export() {
 
 // A credential that is delivered twice works only once.
 func ExampleSession_Import() {
-	s, _ := mutex.NewSession(memory.New(nil), nil)
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	ctx := context.Background()
-	h, _ := s.Mutex("order/42").Hold(ctx)
-	text, _, _ := h.Export(ctx, 20*time.Second)
+	h, err := s.Mutex("order/42").Hold(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
+	text, _, err := h.Export(ctx, 20*time.Second)
+	if err != nil {
+		log.Fatal(err)
+	}
 	for range 2 {
 		_, err := s.Import(ctx, text)
 		fmt.Println(err)

@@ -3,6 +3,7 @@ package mutex_test
 import (
 	"context"
 	"fmt"
+	"log"
 	"sync"
 	"testing"
 	"time"
@@ -99,10 +100,16 @@ func TestReadersShareARenewalThatBeginsAfterTheirCalls(t *testing.T) {
 
 func ExampleHold_Renew() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer locks.Close(ctx)
 
-	h, _ := locks.Mutex("newsletter").Hold(ctx)
+	h, err := locks.Mutex("newsletter").Hold(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer h.Unlock(ctx)
 	fmt.Println("composing")
 	// Confirm the lock just before sending, since a mail can't be taken back.
@@ -117,7 +124,10 @@ func ExampleHold_Renew() {
 }
 
 func ExampleSession_TTL() {
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer locks.Close(context.Background())
 
 	usual, longest := locks.TTL()
@@ -126,7 +136,10 @@ func ExampleSession_TTL() {
 }
 
 func ExampleSession_MaxHold() {
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer locks.Close(context.Background())
 
 	fmt.Println("a holder that hangs loses its lock after", locks.MaxHold())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"sync"
 	"testing"
 	"time"
@@ -87,18 +88,35 @@ func TestWantedIsUnsupportedWithoutInspect(t *testing.T) {
 // An upload pauses between two parts if somebody else needs the lock.
 func ExampleHold_Wanted() {
 	ctx := context.Background()
-	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	m := locks.Mutex("uplink")
 
-	h, _ := m.Hold(ctx)
+	h, err := m.Hold(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
 	for part := range 2 {
 		fmt.Println("uploading part", part)
-		if wanted, _ := h.Wanted(ctx); wanted {
-			_ = h.Unlock(ctx)
-			h, _ = m.Hold(ctx) // queues behind the waiters
+		wanted, err := h.Wanted(ctx)
+		if err != nil {
+			log.Fatal(err)
+		}
+		if wanted {
+			if err := h.Unlock(ctx); err != nil {
+				log.Fatal(err)
+			}
+			h, err = m.Hold(ctx) // queues behind the waiters
+			if err != nil {
+				log.Fatal(err)
+			}
 		}
 	}
-	_ = h.Unlock(ctx)
+	if err := h.Unlock(ctx); err != nil {
+		log.Fatal(err)
+	}
 	// Output:
 	// uploading part 0
 	// uploading part 1

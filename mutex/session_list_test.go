@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"testing"
 
 	"github.com/distmutex/distmutex/backend"
@@ -14,10 +15,15 @@ import (
 
 func ExampleSession_List() {
 	ctx := context.Background()
-	s, _ := mutex.NewSession(memory.New(nil), nil)
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer s.Close(ctx)
 	for _, key := range []string{"jobs/mail", "users/7", "jobs/backup"} {
-		s.Mutex(key).Lock(ctx)
+		if err := s.Mutex(key).Lock(ctx); err != nil {
+			log.Fatal(err)
+		}
 	}
 
 	locks, err := s.List(ctx, "jobs/")

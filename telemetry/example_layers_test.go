@@ -37,11 +37,17 @@ func ExampleInstrumentation_Middleware() {
 		fmt.Println(err)
 		return
 	}
-	m.Lock(ctx)
+	if err := m.Lock(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
 	defer m.Unlock(ctx)
 
 	var data metricdata.ResourceMetrics
-	reader.Collect(ctx, &data)
+	if err := reader.Collect(ctx, &data); err != nil {
+		fmt.Println(err)
+		return
+	}
 	for _, metric := range data.ScopeMetrics[0].Metrics {
 		if held, ok := metric.Data.(metricdata.Sum[int64]); ok && metric.Name == "distmutex.held" {
 			fmt.Println(metric.Name, held.DataPoints[0].Value)

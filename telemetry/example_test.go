@@ -38,9 +38,15 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
-	m.Lock(ctx)
-	m.TryLock(ctx)
-	m.Unlock(ctx)
+	if err := m.Lock(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
+	fmt.Println(m.TryLock(ctx)) // fails, since the lock is held
+	if err := m.Unlock(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
 
 	for _, s := range spans.Ended() {
 		fmt.Printf("%s:", s.Name())
@@ -50,11 +56,15 @@ func Example() {
 		fmt.Println()
 	}
 	var data metricdata.ResourceMetrics
-	reader.Collect(ctx, &data)
+	if err := reader.Collect(ctx, &data); err != nil {
+		fmt.Println(err)
+		return
+	}
 	for _, metric := range data.ScopeMetrics[0].Metrics {
 		fmt.Println(metric.Name)
 	}
 	// Output:
+	// lock "report": held by another
 	// acquire attempt: distmutex.key=report distmutex.token=1 distmutex.outcome=ok
 	// acquire lock: distmutex.key=report distmutex.try=false distmutex.token=1 distmutex.attempts=1 distmutex.outcome=ok
 	// acquire lock: distmutex.key=report distmutex.try=true distmutex.attempts=0 distmutex.outcome=held
@@ -91,8 +101,14 @@ func ExampleLog() {
 		fmt.Println(err)
 		return
 	}
-	s.Mutex("report").Lock(ctx)
-	s.Close(ctx)
+	if err := s.Mutex("report").Lock(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
+	if err := s.Close(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
 	// Output:
 	// level=DEBUG msg="distmutex: lock acquired" key=report token=1 outcome=ok
 	// level=WARN msg="distmutex: lock lost" key=report token=1 reason=closed error="lost \"report\": closed"
@@ -147,11 +163,17 @@ func ExampleOptions_keySeparators() {
 	}
 	defer locks.Close(ctx)
 	for _, key := range []string{"order/17", "order/18", "user:ann"} {
-		locks.Mutex(key).Lock(ctx)
+		if err := locks.Mutex(key).Lock(ctx); err != nil {
+			fmt.Println(err)
+			return
+		}
 	}
 
 	var data metricdata.ResourceMetrics
-	reader.Collect(ctx, &data)
+	if err := reader.Collect(ctx, &data); err != nil {
+		fmt.Println(err)
+		return
+	}
 	for _, metric := range data.ScopeMetrics[0].Metrics {
 		if metric.Name == "distmutex.held" {
 			for _, point := range metric.Data.(metricdata.Sum[int64]).DataPoints {

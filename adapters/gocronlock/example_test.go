@@ -32,7 +32,9 @@ func ExampleNewLocker() {
 		// With gocron.WithDistributedLocker(locker), the scheduler does this for each run:
 		if lock, err := locker.Lock(ctx, "nightly"); err == nil {
 			fmt.Println("the", host, "host runs the job with token", locks.Mutex("nightly").Current().Token())
-			lock.Unlock(ctx)
+			if err := lock.Unlock(ctx); err != nil {
+				log.Fatal(err)
+			}
 		}
 	}
 	// Output: the first host runs the job with token 1
@@ -57,7 +59,9 @@ func ExampleLocker_With() {
 		// gocron.WithDistributedJobLocker(locker)), the scheduler does this for each run:
 		if lock, err := locker.Lock(ctx, "invoices"); err == nil {
 			fmt.Println("the", host, "host sends the invoices")
-			lock.Unlock(ctx)
+			if err := lock.Unlock(ctx); err != nil {
+				log.Fatal(err)
+			}
 		}
 	}
 	// Output: the first host sends the invoices

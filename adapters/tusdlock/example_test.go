@@ -33,15 +33,23 @@ func ExampleNewWithPrefix() {
 	locker := tusdlock.NewWithPrefix[Lock](locks, "tusd/", ErrLockTimeout)
 
 	// With composer.UseLocker(locker), tusd does this for each request:
-	stalled, _ := locker.NewLock("upload-1")
+	stalled, err := locker.NewLock("upload-1")
+	if err != nil {
+		log.Fatal(err)
+	}
 	err = stalled.Lock(ctx, func() {
 		fmt.Println("the stalled request ends")
-		stalled.Unlock()
+		if err := stalled.Unlock(); err != nil {
+			log.Fatal(err)
+		}
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
-	resumed, _ := locker.NewLock("upload-1")
+	resumed, err := locker.NewLock("upload-1")
+	if err != nil {
+		log.Fatal(err)
+	}
 	if err := resumed.Lock(ctx, func() {}); err != nil {
 		log.Fatal(err)
 	}
@@ -63,7 +71,10 @@ func ExampleLocker_With() {
 	defer locks.Close(ctx)
 
 	locker := tusdlock.NewWithPrefix[Lock](locks, "tusd/", ErrLockTimeout).With(mutex.LockOptions{MaxHold: 6 * time.Hour})
-	lock, _ := locker.NewLock("upload-1")
+	lock, err := locker.NewLock("upload-1")
+	if err != nil {
+		log.Fatal(err)
+	}
 	fmt.Println(lock.Lock(ctx, func() {}), lock.Unlock())
 	// Output: <nil> <nil>
 }

@@ -65,7 +65,10 @@ func Example() {
 type carelessStore struct{ mapStore }
 
 func (s *carelessStore) Swap(ctx context.Context, key, _ string, data []byte) (string, error) {
-	e, _ := s.Get(ctx, key)
+	e, err := s.Get(ctx, key)
+	if err != nil {
+		return "", err
+	}
 	return s.mapStore.Swap(ctx, key, e.Version, data)
 }
 

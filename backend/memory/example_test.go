@@ -40,9 +40,14 @@ func ExampleBackend_Acquire() {
 
 func ExampleBackend_Renew() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, newReportLease("anna"))
+	held, err := b.Acquire(ctx, newReportLease("anna"))
+	if err != nil {
+		panic(err)
+	}
 	fmt.Println(b.Renew(ctx, held))
-	b.Release(ctx, held)
+	if err := b.Release(ctx, held); err != nil {
+		panic(err)
+	}
 	fmt.Println(b.Renew(ctx, held))
 	// Output:
 	// <nil>
@@ -51,11 +56,17 @@ func ExampleBackend_Renew() {
 
 func ExampleBackend_Release() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, newReportLease("anna"))
+	held, err := b.Acquire(ctx, newReportLease("anna"))
+	if err != nil {
+		panic(err)
+	}
 	fmt.Println(b.Release(ctx, held))
 	fmt.Println(b.Release(ctx, held)) // repeated within the term
 
-	next, _ := b.Acquire(ctx, newReportLease("bert"))
+	next, err := b.Acquire(ctx, newReportLease("bert"))
+	if err != nil {
+		panic(err)
+	}
 	fmt.Println(next.Token, b.Release(ctx, held))
 	// Output:
 	// <nil>
@@ -65,8 +76,15 @@ func ExampleBackend_Release() {
 
 func ExampleBackend_Wait() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, newReportLease("anna"))
-	time.AfterFunc(time.Millisecond, func() { b.Release(ctx, held) })
+	held, err := b.Acquire(ctx, newReportLease("anna"))
+	if err != nil {
+		panic(err)
+	}
+	time.AfterFunc(time.Millisecond, func() {
+		if err := b.Release(ctx, held); err != nil {
+			panic(err)
+		}
+	})
 
 	next, err := b.Wait(ctx, newReportLease("bert"))
 	fmt.Println(next.Token, next.TTL, err)
@@ -76,7 +94,10 @@ func ExampleBackend_Wait() {
 func ExampleBackend_AcquireBatch() {
 	invoice := newReportLease("secret 2")
 	invoice.Key = "invoice"
-	results, _ := memory.New(nil).AcquireBatch(context.Background(), []backend.Lease{newReportLease("secret 1"), invoice})
+	results, err := memory.New(nil).AcquireBatch(context.Background(), []backend.Lease{newReportLease("secret 1"), invoice})
+	if err != nil {
+		panic(err)
+	}
 	for _, r := range results {
 		fmt.Println(r.Lease.Key, r.Lease.Token, r.Err)
 	}

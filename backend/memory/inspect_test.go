@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,7 +15,9 @@ import (
 
 func ExampleBackend_Inspect() {
 	ctx, b := context.Background(), memory.New(nil)
-	b.Acquire(ctx, newReportLease("anna"))
+	if _, err := b.Acquire(ctx, newReportLease("anna")); err != nil {
+		log.Fatal(err)
+	}
 	seen, err := b.Inspect(ctx, "report")
 	fmt.Println(seen.Held, seen.Token, err)
 	// Output: true 1 <nil>
@@ -22,9 +25,17 @@ func ExampleBackend_Inspect() {
 
 func ExampleBackend_Describe() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, newReportLease("anna"))
-	b.Describe(ctx, held, backend.Holder{Label: "nightly report"})
-	seen, _ := b.Inspect(ctx, "report")
+	held, err := b.Acquire(ctx, newReportLease("anna"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := b.Describe(ctx, held, backend.Holder{Label: "nightly report"}); err != nil {
+		log.Fatal(err)
+	}
+	seen, err := b.Inspect(ctx, "report")
+	if err != nil {
+		log.Fatal(err)
+	}
 	fmt.Println(seen.Holder.Label)
 	// Output: nightly report
 }

@@ -3,6 +3,7 @@ package memory_test
 import (
 	"context"
 	"fmt"
+	"log"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,9 +14,15 @@ import (
 
 func ExampleBackend_Park() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, newReportLease("anna"))
+	held, err := b.Acquire(ctx, newReportLease("anna"))
+	if err != nil {
+		log.Fatal(err)
+	}
 	fmt.Println(b.Park(ctx, held, 12*time.Hour, backend.Holder{Label: "nightly"}))
-	seen, _ := b.Inspect(ctx, "report")
+	seen, err := b.Inspect(ctx, "report")
+	if err != nil {
+		log.Fatal(err)
+	}
 	fmt.Println(seen.Parked, seen.Left.Round(time.Hour), seen.Holder.Label)
 	// Output:
 	// <nil>
@@ -25,9 +32,14 @@ func ExampleBackend_Park() {
 func ExampleBackend_List() {
 	ctx, b := context.Background(), memory.New(nil)
 	for _, key := range []string{"jobs/mail", "users/7", "jobs/backup"} {
-		b.Acquire(ctx, backend.Lease{Key: key, Owner: "anna", TTL: time.Minute})
+		if _, err := b.Acquire(ctx, backend.Lease{Key: key, Owner: "anna", TTL: time.Minute}); err != nil {
+			log.Fatal(err)
+		}
 	}
-	all, _ := b.List(ctx, "jobs/")
+	all, err := b.List(ctx, "jobs/")
+	if err != nil {
+		log.Fatal(err)
+	}
 	for _, l := range all {
 		fmt.Println(l.Key, l.Token)
 	}

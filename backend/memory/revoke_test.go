@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,7 +15,10 @@ import (
 
 func ExampleBackend_Revoke() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, newReportLease("anna"))
+	held, err := b.Acquire(ctx, newReportLease("anna"))
+	if err != nil {
+		log.Fatal(err)
+	}
 	left, err := b.Revoke(ctx, "report", held.Token)
 	fmt.Println(left.Round(time.Second), err)
 	_, err = b.Acquire(ctx, newReportLease("bert")) // the key stays locked for half a minute
@@ -65,7 +69,10 @@ func TestRevokedKeyStaysLockedUntilItsTermEnds(t *testing.T) {
 
 func ExampleBackend_Transfer() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, newReportLease("anna"))
+	held, err := b.Acquire(ctx, newReportLease("anna"))
+	if err != nil {
+		log.Fatal(err)
+	}
 	next, err := b.Transfer(ctx, held, newReportLease("bert"))
 	fmt.Println(next.Token, err)
 	// Output: 2 <nil>

@@ -51,7 +51,10 @@ func ExampleBackend_Acquire() {
 func ExampleBackend_Renew() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, newReportLease("a"))
+	held, err := q.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
 	held.Start = time.Now() // the new term counts from now
 	fmt.Println(q.Renew(ctx, held))
 	fmt.Println(errors.Is(q.Renew(ctx, newReportLease("b")), backend.ErrLost))
@@ -63,7 +66,10 @@ func ExampleBackend_Renew() {
 func ExampleBackend_Release() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, newReportLease("a"))
+	held, err := q.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
 	fmt.Println(q.Release(ctx, held))
 	fmt.Println(q.Release(ctx, held)) // a repeated call, as after a lost reply
 	// Output:
@@ -76,7 +82,10 @@ func ExampleBackend_Release() {
 func ExampleBackend_Wait() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, newReportLease("a"))
+	held, err := q.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
 	go q.Release(ctx, held)
 
 	ticket := ""
@@ -101,8 +110,13 @@ func ExampleBackend_Wait() {
 // Close waits for the requests that are still running after their calls have returned.
 func ExampleBackend_Close() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
-	held, _ := q.Acquire(ctx, newReportLease("a"))
-	q.Release(ctx, held)
+	held, err := q.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
+	if err := q.Release(ctx, held); err != nil {
+		panic(err)
+	}
 	fmt.Println(q.Close(ctx))
 	// Output: <nil>
 }
@@ -124,20 +138,27 @@ func ExampleIsRepair() {
 	ctx, store := context.Background(), memory.New(nil)
 	acquire := func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		if quorum.IsRepair(ctx) {
-			store.Acquire(ctx, want)
+			if _, err := store.Acquire(ctx, want); err != nil {
+				panic(err)
+			}
 		}
 		return backend.Lease{}, &quorum.UncountedError{Reason: quorum.Recovering}
 	}
-	_, err := acquire(ctx, newReportLease("a"))
-	seen, _ := store.Inspect(ctx, "report")
-	fmt.Println(seen.Held, err)
+	_, refusal := acquire(ctx, newReportLease("a"))
+	seen, err := store.Inspect(ctx, "report")
+	if err != nil {
+		panic(err)
+	}
+	fmt.Println(seen.Held, refusal)
 	// Output: false quarantined: it may have forgotten locks
 }
 
 func ExampleBackend_Inspect() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	q.Acquire(ctx, newReportLease("a"))
+	if _, err := q.Acquire(ctx, newReportLease("a")); err != nil {
+		panic(err)
+	}
 	seen, err := q.Inspect(ctx, "report")
 	fmt.Println(seen.Held, seen.Token, err)
 	// Output: true 1 <nil>
@@ -146,9 +167,17 @@ func ExampleBackend_Inspect() {
 func ExampleBackend_Describe() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, newReportLease("a"))
-	q.Describe(ctx, held, backend.Holder{Label: "nightly"})
-	seen, _ := q.Inspect(ctx, "report")
+	held, err := q.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
+	if err := q.Describe(ctx, held, backend.Holder{Label: "nightly"}); err != nil {
+		panic(err)
+	}
+	seen, err := q.Inspect(ctx, "report")
+	if err != nil {
+		panic(err)
+	}
 	fmt.Println(seen.Holder.Label)
 	// Output: nightly
 }
@@ -156,7 +185,10 @@ func ExampleBackend_Describe() {
 func ExampleBackend_Revoke() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, newReportLease("a"))
+	held, err := q.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
 	left, err := q.Revoke(ctx, "report", held.Token)
 	fmt.Println(left.Round(time.Second), err)
 	fmt.Println(errors.Is(q.Renew(ctx, held), backend.ErrLost))
@@ -168,7 +200,10 @@ func ExampleBackend_Revoke() {
 func ExampleBackend_Transfer() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, newReportLease("a"))
+	held, err := q.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
 	next, err := q.Transfer(ctx, held, newReportLease("b"))
 	fmt.Println(next.Token, err)
 	// Output: 2 <nil>
@@ -177,9 +212,15 @@ func ExampleBackend_Transfer() {
 func ExampleBackend_Park() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, newReportLease("a"))
+	held, err := q.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
 	fmt.Println(q.Park(ctx, held, 12*time.Hour, backend.Holder{Label: "nightly"}))
-	seen, _ := q.Inspect(ctx, "report")
+	seen, err := q.Inspect(ctx, "report")
+	if err != nil {
+		panic(err)
+	}
 	fmt.Println(seen.Parked, seen.Left.Round(time.Hour), seen.Holder.Label)
 	// Output:
 	// <nil>
@@ -189,7 +230,9 @@ func ExampleBackend_Park() {
 func ExampleBackend_List() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	q.Acquire(ctx, newReportLease("a"))
+	if _, err := q.Acquire(ctx, newReportLease("a")); err != nil {
+		panic(err)
+	}
 	all, err := q.List(ctx, "rep")
 	for _, l := range all {
 		fmt.Println(l.Key, l.Held)
@@ -203,8 +246,13 @@ func ExampleBackend_List() {
 func ExampleBackend_AcquireBatch() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	q.Acquire(ctx, newReportLease("a"))
-	results, _ := q.AcquireBatch(ctx, []backend.Lease{newReportLease("b"), {Key: "invoice", Owner: "c", TTL: 10 * time.Second}})
+	if _, err := q.Acquire(ctx, newReportLease("a")); err != nil {
+		panic(err)
+	}
+	results, err := q.AcquireBatch(ctx, []backend.Lease{newReportLease("b"), {Key: "invoice", Owner: "c", TTL: 10 * time.Second}})
+	if err != nil {
+		panic(err)
+	}
 	fmt.Println(errors.Is(results[0].Err, backend.ErrHeld))
 	fmt.Println(results[1].Lease.Key, results[1].Err)
 	// Output:
@@ -215,7 +263,9 @@ func ExampleBackend_AcquireBatch() {
 func ExampleBackend_Probe() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	q.Acquire(ctx, newReportLease("a"))
+	if _, err := q.Acquire(ctx, newReportLease("a")); err != nil {
+		panic(err)
+	}
 	stamps, err := q.Probe(ctx, []string{"report", "invoice"})
 	fmt.Println(stamps[0] == 0, stamps[1] == 0, err)
 	// Output: false true <nil>

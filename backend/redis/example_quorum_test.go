@@ -56,7 +56,11 @@ func ExampleQuorum_AcquireBatch() {
 
 	invoice := newReportLease("b")
 	invoice.Key = "invoice"
-	results, _ := q.AcquireBatch(ctx, []backend.Lease{newReportLease("a"), invoice})
+	results, err := q.AcquireBatch(ctx, []backend.Lease{newReportLease("a"), invoice})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	for _, r := range results {
 		fmt.Println(r.Lease.Key, r.Err)
 	}

@@ -52,10 +52,15 @@ func ExampleBackend_AcquireBatch() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	b.Acquire(ctx, newReportLease("a"))
+	if _, err := b.Acquire(ctx, newReportLease("a")); err != nil {
+		panic(err)
+	}
 	invoice := newReportLease("b")
 	invoice.Key = "invoice"
-	results, _ := b.AcquireBatch(ctx, []backend.Lease{newReportLease("c"), invoice})
+	results, err := b.AcquireBatch(ctx, []backend.Lease{newReportLease("c"), invoice})
+	if err != nil {
+		panic(err)
+	}
 	fmt.Println(errors.Is(results[0].Err, backend.ErrHeld), results[1].Err)
 	// Output: true <nil>
 }
@@ -65,8 +70,13 @@ func ExampleBackend_Probe() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	b.Acquire(ctx, newReportLease("a"))
-	stamps, _ := b.Probe(ctx, []string{"report", "invoice"})
+	if _, err := b.Acquire(ctx, newReportLease("a")); err != nil {
+		panic(err)
+	}
+	stamps, err := b.Probe(ctx, []string{"report", "invoice"})
+	if err != nil {
+		panic(err)
+	}
 	fmt.Println(stamps[0] == 0, stamps[1] == 0)
 	// Output: false true
 }
@@ -75,7 +85,10 @@ func ExampleBackend_Renew() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, newReportLease("a"))
+	held, err := b.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
 	held.Start = time.Now() // when this renewal began
 	fmt.Println(b.Renew(ctx, held))
 	fmt.Println(errors.Is(b.Renew(ctx, newReportLease("b")), backend.ErrLost))
@@ -88,7 +101,10 @@ func ExampleBackend_Release() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, newReportLease("a"))
+	held, err := b.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
 	fmt.Println(b.Release(ctx, held))
 	fmt.Println(b.Release(ctx, held)) // a retry, as after a lost reply
 	// Output:
@@ -134,8 +150,13 @@ func ExampleQuorum_Close() {
 	q, end := newExampleQuorum()
 	defer end()
 	ctx := context.Background()
-	held, _ := q.Acquire(ctx, newReportLease("a"))
-	q.Release(ctx, held)
+	held, err := q.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
+	if err := q.Release(ctx, held); err != nil {
+		panic(err)
+	}
 	fmt.Println(q.Close(ctx))
 	// Output: <nil>
 }
@@ -160,7 +181,10 @@ func ExampleBackend_Inspect() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, newReportLease("a"))
+	held, err := b.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
 	seen, err := b.Inspect(ctx, "report")
 	fmt.Println(seen.Held, seen.Token == held.Token, seen.Waiting, err)
 	// Output: true true 0 <nil>
@@ -170,9 +194,17 @@ func ExampleBackend_Describe() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, newReportLease("a"))
-	b.Describe(ctx, held, backend.Holder{Label: "nightly"})
-	seen, _ := b.Inspect(ctx, "report")
+	held, err := b.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
+	if err := b.Describe(ctx, held, backend.Holder{Label: "nightly"}); err != nil {
+		panic(err)
+	}
+	seen, err := b.Inspect(ctx, "report")
+	if err != nil {
+		panic(err)
+	}
 	fmt.Println(seen.Holder.Label)
 	// Output: nightly
 }
@@ -181,7 +213,10 @@ func ExampleBackend_Revoke() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, newReportLease("a"))
+	held, err := b.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
 	left, err := b.Revoke(ctx, "report", held.Token)
 	fmt.Println(left > 9*time.Second, err)
 	fmt.Println(errors.Is(b.Renew(ctx, held), backend.ErrLost))
@@ -194,7 +229,10 @@ func ExampleBackend_Transfer() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, newReportLease("a"))
+	held, err := b.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
 	next, err := b.Transfer(ctx, held, newReportLease("b"))
 	fmt.Println(next.Token > held.Token, err)
 	// Output: true <nil>
@@ -204,9 +242,14 @@ func ExampleBackend_Park() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, newReportLease("a"))
-	err := b.Park(ctx, held, 12*time.Hour, backend.Holder{Label: "nightly"})
-	seen, _ := b.Inspect(ctx, "report")
+	held, err := b.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
+	if err := b.Park(ctx, held, 12*time.Hour, backend.Holder{Label: "nightly"}); err != nil {
+		panic(err)
+	}
+	seen, err := b.Inspect(ctx, "report")
 	fmt.Println(seen.Parked, seen.Left.Round(time.Hour), err)
 	// Output: true 12h0m0s <nil>
 }
@@ -215,9 +258,17 @@ func ExampleBackend_List() {
 	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, newReportLease("a"))
-	b.Describe(ctx, held, backend.Holder{Host: "web-3"})
-	locks, _ := b.List(ctx, "")
+	held, err := b.Acquire(ctx, newReportLease("a"))
+	if err != nil {
+		panic(err)
+	}
+	if err := b.Describe(ctx, held, backend.Holder{Host: "web-3"}); err != nil {
+		panic(err)
+	}
+	locks, err := b.List(ctx, "")
+	if err != nil {
+		panic(err)
+	}
 	for _, l := range locks {
 		fmt.Println(l.Key, l.Holder.Host)
 	}

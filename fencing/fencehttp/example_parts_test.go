@@ -42,14 +42,22 @@ func ExampleTransport_RoundTrip() {
 	client := &http.Client{Transport: &fencehttp.Transport{}}
 
 	ctx := fencing.NewContext(context.Background(), 34) // Mutex.Do creates such a context
-	r, _ := http.NewRequestWithContext(ctx, http.MethodPut, server.URL, nil)
+	r, err := http.NewRequestWithContext(ctx, http.MethodPut, server.URL, nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	resp, err := client.Do(r)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
 	defer resp.Body.Close()
-	body, _ := io.ReadAll(resp.Body)
+	body, err := io.ReadAll(resp.Body)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
 	fmt.Println(string(body))
 	// Output: the token is 34
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -33,7 +34,11 @@ func (s *objectStore) handler() http.Handler {
 }
 
 func (s *objectStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	text, _ := io.ReadAll(r.Body)
+	text, err := io.ReadAll(r.Body)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
 	s.mu.Lock() // reads bypass the gate, so the text needs its own mutex
 	defer s.mu.Unlock()
 	if r.Method == http.MethodPut {
@@ -49,14 +54,20 @@ func Example() {
 	client := &http.Client{Transport: new(fencehttp.Transport)}
 
 	put := func(ctx context.Context, text string) {
-		r, _ := http.NewRequestWithContext(ctx, http.MethodPut, server.URL, strings.NewReader(text))
+		r, err := http.NewRequestWithContext(ctx, http.MethodPut, server.URL, strings.NewReader(text))
+		if err != nil {
+			log.Fatal(err)
+		}
 		resp, err := client.Do(r)
 		if err != nil {
 			fmt.Println(err)
 			return
 		}
 		defer resp.Body.Close()
-		body, _ := io.ReadAll(resp.Body)
+		body, err := io.ReadAll(resp.Body)
+		if err != nil {
+			log.Fatal(err)
+		}
 		fmt.Printf("%s: %s\n", resp.Status, strings.TrimSpace(string(body)))
 		if err := fencehttp.Stale(resp); err != nil {
 			fmt.Println("somebody else has the lock:", err)

@@ -255,6 +255,8 @@ func Example_gocron() {
 	}
 	scheduler.Start()
 	<-done
-	_ = scheduler.Shutdown()
+	if err := scheduler.Shutdown(); err != nil {
+		panic(err)
+	}
 	// Output: this host has the job, with a token: true
 }
