@@ -16,3 +16,17 @@ func Tracked(b backend.Backend) (n int) {
 	defer l.contention.mu.Unlock()
 	return n + len(l.contention.locks)
 }
+
+const MaxCacheEntries = maxCacheEntries
+
+// LargestCache returns the number of entries in the largest cache of t.
+func LargestCache(t *Instrumentation) (largest int) {
+	for _, c := range []*boundedCache{&t.meters.optionsCache, &t.meters.initializedKeys} {
+		n := 0
+		for range c.entries.Range {
+			n++
+		}
+		largest = max(largest, n)
+	}
+	return largest
+}

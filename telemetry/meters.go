@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel"
@@ -46,12 +47,12 @@ var (
 
 // meters holds the metric instruments, and a cache of their attribute sets.
 type meters struct {
-	wholeKey     bool     // metrics get the whole key
-	separators   string   // if not empty, metrics get the key's first part
-	optionsCache sync.Map // maps metricLabels to *measurementOptions
+	wholeKey     bool         // metrics get the whole key
+	separators   string       // if not empty, metrics get the key's first part
+	optionsCache boundedCache // maps metricLabels to *measurementOptions
 
-	// initializedKeys has the results of keyLabel for which initCounters has run.
-	initializedKeys sync.Map
+	// initializedKeys has the results of keyLabel for which initCounters has run lately.
+	initializedKeys boundedCache
 
 	providerWithoutSDK metric.MeterProvider // the global provider, if it had no SDK when New ran
 
@@ -59,6 +60,25 @@ type meters struct {
 	attempts                                             metric.Int64Histogram
 	waiting, held, nodesSetAside                         metric.Int64UpDownCounter
 	lost, failures                                       metric.Int64Counter
+}
+
+// maxCacheEntries is enough for the attribute sets of a few hundred keys, which take about 4 MB.
+const maxCacheEntries = 8192
+
+// boundedCache is a map that empties itself when it is full, since a program may have any number of
+// keys. The entries that are in use soon come back.
+type boundedCache struct {
+	entries sync.Map
+	stores  atomic.Uint64
+}
+
+func (c *boundedCache) load(key any) (value any, ok bool) { return c.entries.Load(key) }
+
+func (c *boundedCache) store(key, value any) {
+	if c.stores.Add(1)%maxCacheEntries == 0 {
+		c.entries.Clear()
+	}
+	c.entries.Store(key, value)
 }
 
 func newMeters(m metric.Meter, o *Options) (*meters, error) {
@@ -123,10 +143,10 @@ var failureKindByOp = map[mutex.Op]*callKind{mutex.OpLock: acquireCall, mutex.Op
 // alert on an increase would miss the first event, since the series would begin at 1.
 func (m *meters) initCounters(ctx context.Context, key string) {
 	key = m.keyLabel(key)
-	if _, done := m.initializedKeys.Load(key); done {
+	if _, done := m.initializedKeys.load(key); done {
 		return
 	}
-	m.initializedKeys.Store(key, nil)
+	m.initializedKeys.store(strings.Clone(key), nil)
 	for _, reason := range lossReasons {
 		m.lost.Add(ctx, 0, m.optionsFor(metricLabels{key: key, reason: string(reason)}).add...)
 	}
@@ -173,11 +193,11 @@ type measurementOptions struct {
 	add    []metric.AddOption
 }
 
-// optionsFor returns the options for l. It does not cache them for a whole key, since the number of
-// keys is unbounded.
+// optionsFor returns the options for l. It does not cache them for a whole key, since many keys are
+// used only once.
 func (m *meters) optionsFor(l metricLabels) *measurementOptions {
 	l.key = m.keyLabel(l.key)
-	if s, ok := m.optionsCache.Load(l); ok {
+	if s, ok := m.optionsCache.load(l); ok {
 		return s.(*measurementOptions)
 	}
 	l.key = strings.Clone(l.key) // the caller may reuse the buffer behind the key
@@ -193,7 +213,7 @@ func (m *meters) optionsFor(l metricLabels) *measurementOptions {
 	o := metric.WithAttributeSet(attribute.NewSet(kvs...))
 	s := &measurementOptions{[]metric.RecordOption{o}, []metric.AddOption{o}}
 	if l.key == "" || !m.wholeKey {
-		m.optionsCache.Store(l, s)
+		m.optionsCache.store(l, s)
 	}
 	return s
 }

@@ -128,6 +128,32 @@ func TestKeySeparatorsBoundTheSeriesOfEveryInstrument(t *testing.T) {
 
 // The loss counter must be exported as 0 before any loss. Otherwise an alert on its increase would
 // miss the first loss.
+func TestCachesStayBoundedWithAnyNumberOfKeys(t *testing.T) {
+	const seriesLimit = 100
+	provider := sdkmetric.NewMeterProvider(sdkmetric.WithReader(sdkmetric.NewManualReader()), sdkmetric.WithCardinalityLimit(seriesLimit))
+	tel, err := telemetry.New(&telemetry.Options{KeySeparators: "/", MeterProvider: provider})
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		s, err := mutex.NewSession(tel.Middleware(memory.New(nil)), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close(t.Context())
+		formats := []string{"order-%d", "tenant%d/order"}
+		for i := range telemetry.MaxCacheEntries + 1 {
+			key := fmt.Sprintf(formats[i%len(formats)], i)
+			if err := s.Mutex(key).Do(t.Context(), func(context.Context) error { return nil }); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+	if got := telemetry.LargestCache(tel); got > telemetry.MaxCacheEntries {
+		t.Errorf("got %d entries, want at most %d", got, telemetry.MaxCacheEntries)
+	}
+}
+
 func TestLostCounterStartsAtZero(t *testing.T) {
 	newRig(t, nil).wantNoLoss("")
 }
