@@ -88,13 +88,17 @@ func TestExpiryInABusyProcessGivesTheNumberOfWaitingGoroutines(t *testing.T) {
 	}
 }
 
-// The timers and holders of locks that expire together are waiting for a processor too.
+// The timers and holders of locks that expire together are waiting for a processor too. The locks
+// are taken in waves, so that some expire just while others check whether the process is busy.
 func TestExpiryOfManyLocksDoesNotBlameAnIdleProcess(t *testing.T) {
+	const waves, locksPerWave, ttl = 8, 100, time.Minute
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	synctest.Test(t, func(t *testing.T) {
-		s := sessionWithRenewHook(t, time.Minute, func(context.Context) error { return errLinkDown })
+		s := sessionWithRenewHook(t, ttl, func(context.Context) error { return errLinkDown })
 		var all sync.WaitGroup
-		for i := range 100 {
+		for i := range waves * locksPerWave {
 			all.Go(func() {
+				time.Sleep(time.Duration(i/locksPerWave) * ttl / 4)
 				key := fmt.Sprint(i)
 				err := s.Mutex(key).Do(t.Context(), func(ctx context.Context) error {
 					<-ctx.Done()

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -23,7 +24,15 @@ const (
 // leases, since in a busy process many of their timers run too late to check.
 type busyCheck struct {
 	running  atomic.Bool
-	runnable atomic.Uint64 // the waiting goroutines; zero unless the latest check found the process busy
+	yielding atomic.Pointer[busySample] // the running check while it yields, or nil
+	finished atomic.Pointer[busySample] // the last check that has ended; nil if it had no need to yield
+}
+
+// busySample is a count of the goroutines that were waiting to run, and the times of the yield to
+// them.
+type busySample struct {
+	runnable     uint64
+	began, ended time.Duration // ended is zero during the yield
 }
 
 // busyCheckLead returns how long before the end of a hold the process is checked. The check can't
@@ -31,7 +40,7 @@ type busyCheck struct {
 func (m *Manager) busyCheckLead() time.Duration { return m.term.Lease.TTL / 4 }
 
 // run makes a check, unless one is running. It blocks while the process is busy.
-func (c *busyCheck) run() {
+func (c *busyCheck) run(clk *clock.Clock) {
 	if !c.running.CompareAndSwap(false, true) {
 		return
 	}
@@ -39,20 +48,34 @@ func (c *busyCheck) run() {
 	sample := []metrics.Sample{{Name: "/sched/goroutines/runnable:goroutines"}}
 	metrics.Read(sample)
 	runnable := sample[0].Value.Uint64()
-	began := time.Now()
-	if runnable > uint64(busyPerProcessor*runtime.GOMAXPROCS(0)) {
-		c.runnable.Store(runnable) // before the yield, which may outlast the hold
-		sleep.YieldToReplies()
+	if runnable <= uint64(busyPerProcessor*runtime.GOMAXPROCS(0)) {
+		c.finished.Store(nil)
+		return
 	}
-	if time.Since(began) < busyYield {
-		c.runnable.Store(0)
-	}
+	began := clk.Elapsed()
+	c.yielding.Store(&busySample{runnable: runnable, began: began}) // the yield may outlast the hold
+	sleep.YieldToReplies()
+	c.finished.Store(&busySample{runnable: runnable, began: began, ended: clk.Elapsed()})
+	c.yielding.Store(nil)
 }
 
-// expiryCause returns the error that explains why the hold has just expired, or nil. In a busy
-// process it names the waiting goroutines, since the renewal's error blames the store.
-func (m *Manager) expiryCause() error {
-	runnable := m.pool.busy.runnable.Load()
+// waitingBetween returns how many goroutines were waiting for a processor, if a check has found the
+// process busy between since and now. Otherwise it returns zero.
+func (c *busyCheck) waitingBetween(since, now time.Duration) uint64 {
+	if s := c.yielding.Load(); s != nil && now-s.began >= busyYield {
+		return s.runnable
+	}
+	if s := c.finished.Load(); s != nil && s.ended-s.began >= busyYield && s.ended >= since {
+		return s.runnable
+	}
+	return 0
+}
+
+// expiryCause returns the error that explains why the hold has just expired, or nil. If the process
+// was busy during the last term, it names the waiting goroutines, since the renewal's error blames
+// the store.
+func (m *Manager) expiryCause(now clock.Moment) error {
+	runnable := m.pool.busy.waitingBetween(m.term.Start.At, now.At)
 	if runnable == 0 {
 		return m.renewErr
 	}
