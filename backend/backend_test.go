@@ -163,6 +163,23 @@ func TestQuorumErrorMatchesTheVerdictOfTheMajority(t *testing.T) {
 	}
 }
 
+func TestQuorumErrorOfAHeldKeyListsNodesOnlyIfOneHasFailed(t *testing.T) {
+	held := &backend.Error{Op: "acquire", Key: "k", Node: "a", Err: backend.ErrHeld}
+	for _, verdict := range []error{backend.ErrHeld, backend.ErrSplit} {
+		short := `acquire "k": ` + verdict.Error()
+		for third, want := range map[error]string{
+			nil:    short,
+			held:   short,
+			io.EOF: short + ": fewer than 2 of 3 nodes agreed: a: held by another; node 2: EOF",
+		} {
+			err := &backend.QuorumError{Op: "acquire", Key: "k", Need: 2, Verdict: verdict, Nodes: []error{held, nil, third}}
+			if got := err.Error(); got != want {
+				t.Errorf("got  %s\nwant %s", got, want)
+			}
+		}
+	}
+}
+
 // As finds an optional interface of a backend, even below a layer.
 func ExampleAs() {
 	var b backend.Backend = namedLayer{stubWaiter{}, "layer"}
