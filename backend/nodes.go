@@ -47,10 +47,10 @@ type QuorumError struct {
 	Nodes []error
 }
 
-// Error lists what the nodes answered. If the key is held and no node has failed, it gives only the
-// verdict, since no node needs attention.
 func (e *QuorumError) Error() string {
-	if errors.Is(e.Verdict, ErrHeld) && !slices.ContainsFunc(e.Nodes, isNodeFailure) {
+	failed := func(err error) bool { return err != nil && !errors.Is(err, ErrHeld) }
+	if errors.Is(e.Verdict, ErrHeld) && !slices.ContainsFunc(e.Nodes, failed) {
+		// This is ordinary contention, so no node needs attention.
 		return fmt.Sprintf("%s %q: %v", e.Op, e.Key, e.Verdict)
 	}
 	var b strings.Builder
@@ -66,9 +66,6 @@ func (e *QuorumError) Error() string {
 	}
 	return b.String()
 }
-
-// isNodeFailure reports whether a node's answer to an Acquire is neither a grant nor a refusal.
-func isNodeFailure(err error) bool { return err != nil && !errors.Is(err, ErrHeld) }
 
 // Unwrap returns the verdict, and the errors of the nodes that gave no answer. It leaves out node
 // errors that would wrongly make the whole error look definite: ErrHeld, ErrLost and *InvalidError.

@@ -23,7 +23,7 @@ const MaxCacheEntries = maxCacheEntries
 func LargestCache(t *Instrumentation) (largest int) {
 	for _, c := range []*boundedCache{&t.meters.optionsCache, &t.meters.initializedKeys} {
 		n := 0
-		for range c.entries.Range {
+		for range c.Range {
 			n++
 		}
 		largest = max(largest, n)

@@ -62,23 +62,19 @@ type meters struct {
 	lost, failures                                       metric.Int64Counter
 }
 
-// maxCacheEntries is enough for the attribute sets of a few hundred keys, which take about 4 MB.
-const maxCacheEntries = 8192
+const maxCacheEntries = 8192 // the attribute sets of a few hundred keys, which take about 4 MB
 
-// boundedCache is a map that empties itself when it is full, since a program may have any number of
-// keys. The entries that are in use soon come back.
+// boundedCache is a map that empties itself when it is full, since keys can be countless.
 type boundedCache struct {
-	entries sync.Map
-	stores  atomic.Uint64
+	sync.Map
+	stores atomic.Uint64
 }
 
-func (c *boundedCache) load(key any) (value any, ok bool) { return c.entries.Load(key) }
-
-func (c *boundedCache) store(key, value any) {
+func (c *boundedCache) Store(key, value any) {
 	if c.stores.Add(1)%maxCacheEntries == 0 {
-		c.entries.Clear()
+		c.Clear()
 	}
-	c.entries.Store(key, value)
+	c.Map.Store(key, value)
 }
 
 func newMeters(m metric.Meter, o *Options) (*meters, error) {
@@ -143,10 +139,10 @@ var failureKindByOp = map[mutex.Op]*callKind{mutex.OpLock: acquireCall, mutex.Op
 // alert on an increase would miss the first event, since the series would begin at 1.
 func (m *meters) initCounters(ctx context.Context, key string) {
 	key = m.keyLabel(key)
-	if _, done := m.initializedKeys.load(key); done {
+	if _, done := m.initializedKeys.Load(key); done {
 		return
 	}
-	m.initializedKeys.store(strings.Clone(key), nil)
+	m.initializedKeys.Store(strings.Clone(key), nil)
 	for _, reason := range lossReasons {
 		m.lost.Add(ctx, 0, m.optionsFor(metricLabels{key: key, reason: string(reason)}).add...)
 	}
@@ -197,7 +193,7 @@ type measurementOptions struct {
 // used only once.
 func (m *meters) optionsFor(l metricLabels) *measurementOptions {
 	l.key = m.keyLabel(l.key)
-	if s, ok := m.optionsCache.load(l); ok {
+	if s, ok := m.optionsCache.Load(l); ok {
 		return s.(*measurementOptions)
 	}
 	l.key = strings.Clone(l.key) // the caller may reuse the buffer behind the key
@@ -213,7 +209,7 @@ func (m *meters) optionsFor(l metricLabels) *measurementOptions {
 	o := metric.WithAttributeSet(attribute.NewSet(kvs...))
 	s := &measurementOptions{[]metric.RecordOption{o}, []metric.AddOption{o}}
 	if l.key == "" || !m.wholeKey {
-		m.optionsCache.store(l, s)
+		m.optionsCache.Store(l, s)
 	}
 	return s
 }

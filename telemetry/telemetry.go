@@ -29,11 +29,8 @@ type Options struct {
 	MeterProvider  metric.MeterProvider
 
 	// KeyOnMetrics adds the lock's key to metrics as an attribute, as on spans. Set it only in
-	// programs with few keys, since each key adds time series.
-	//
-	// The SDK limits the series of each instrument, to 2,000 by default from version 1.44 on (see
-	// its WithCardinalityLimit). About 280 keys reach that limit. The SDK counts further series
-	// together, without their attributes, so that alerts can't tell their causes apart.
+	// programs with few keys: about 280 reach the SDK's default limit of 2,000 series for each
+	// instrument. Further series lose their attributes, so alerts can't tell their causes apart.
 	KeyOnMetrics bool
 
 	// KeySeparators, if not empty, gives metrics only the first part of the key, whatever

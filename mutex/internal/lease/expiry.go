@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -28,8 +27,7 @@ type busyCheck struct {
 	finished atomic.Pointer[busySample] // the last check that has ended; nil if it had no need to yield
 }
 
-// busySample is a count of the goroutines that were waiting to run, and the times of the yield to
-// them.
+// busySample has the number of goroutines that were waiting to run, and the times of the yield.
 type busySample struct {
 	runnable     uint64
 	began, ended time.Duration // ended is zero during the yield
@@ -40,7 +38,7 @@ type busySample struct {
 func (m *Manager) busyCheckLead() time.Duration { return m.term.Lease.TTL / 4 }
 
 // run makes a check, unless one is running. It blocks while the process is busy.
-func (c *busyCheck) run(clk *clock.Clock) {
+func (c *busyCheck) run(elapsed func() time.Duration) {
 	if !c.running.CompareAndSwap(false, true) {
 		return
 	}
@@ -52,15 +50,14 @@ func (c *busyCheck) run(clk *clock.Clock) {
 		c.finished.Store(nil)
 		return
 	}
-	began := clk.Elapsed()
+	began := elapsed()
 	c.yielding.Store(&busySample{runnable: runnable, began: began}) // the yield may outlast the hold
 	sleep.YieldToReplies()
-	c.finished.Store(&busySample{runnable: runnable, began: began, ended: clk.Elapsed()})
+	c.finished.Store(&busySample{runnable: runnable, began: began, ended: elapsed()})
 	c.yielding.Store(nil)
 }
 
-// waitingBetween returns how many goroutines were waiting for a processor, if a check has found the
-// process busy between since and now. Otherwise it returns zero.
+// waitingBetween returns the count of a check that found the process busy in that time, or zero.
 func (c *busyCheck) waitingBetween(since, now time.Duration) uint64 {
 	if s := c.yielding.Load(); s != nil && now-s.began >= busyYield {
 		return s.runnable
@@ -72,10 +69,9 @@ func (c *busyCheck) waitingBetween(since, now time.Duration) uint64 {
 }
 
 // expiryCause returns the error that explains why the hold has just expired, or nil. If the process
-// was busy during the last term, it names the waiting goroutines, since the renewal's error blames
-// the store.
-func (m *Manager) expiryCause(now clock.Moment) error {
-	runnable := m.pool.busy.waitingBetween(m.term.Start.At, now.At)
+// was busy in the last term, it names the waiting goroutines, since the renewal blames the store.
+func (m *Manager) expiryCause(now time.Duration) error {
+	runnable := m.pool.busy.waitingBetween(m.term.Start.At, now)
 	if runnable == 0 {
 		return m.renewErr
 	}

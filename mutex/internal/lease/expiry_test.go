@@ -37,7 +37,7 @@ func TestExpiryNamesWaitingGoroutinesOnlyAfterASlowYieldInItsTerm(t *testing.T) 
 				time.Sleep(ttl)
 				m.mu.Lock()
 				defer m.mu.Unlock()
-				if got := m.expiryCause(m.now()); (got != nil) != c.want {
+				if got := m.expiryCause(m.elapsed()); (got != nil) != c.want {
 					t.Errorf("got %v, want the waiting goroutines: %v", got, c.want)
 				}
 			})

@@ -78,7 +78,7 @@ func (h *Hold) endIfDue(now clock.Moment) {
 	if end == h.maxHoldEnd {
 		m.lose(at, reasonMaxHold, nil)
 	} else {
-		m.lose(at, reasonExpired, m.expiryCause(now))
+		m.lose(at, reasonExpired, m.expiryCause(now.At))
 	}
 }
 

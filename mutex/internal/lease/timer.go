@@ -77,7 +77,7 @@ func (m *Manager) tick() {
 	}
 	if m.busyCheckAt != 0 && now.At >= m.busyCheckAt {
 		m.busyCheckAt = 0
-		go m.pool.busy.run(m.pool.cfg.Clock)
+		go m.pool.busy.run(m.elapsed)
 	}
 	if m.describeAt != 0 && now.At >= m.describeAt {
 		m.startDescription()

@@ -17,8 +17,7 @@ const (
 	// this much earlier than the time at which a client last saw the old marker.
 	maxMarkerWriteDelay = time.Second
 
-	// maxUptimeError is the most by which a server's uptime is too long. The server computes it
-	// from two readings of its clock, in whole seconds.
+	// maxUptimeError is how much too long an uptime may be, since it is counted in whole seconds.
 	maxUptimeError = 2 * time.Second
 
 	// neverLostAge is the age given to the marker of a server that has never lost locks. It exceeds

@@ -34,12 +34,9 @@ func (s snapshot) newGeneration(server, client time.Time) marker {
 	return marker{runID: s.runID, replID: s.replID, generation: crand.Text(), serverTime: server, clientTime: client}
 }
 
-// generationSinceStart returns a marker for a server that is trusted for its uptime. The marker is
-// as old as the server's process, which may have replaced one that had locks. So a longer MaxTTL,
-// which another node or client may know, still leads to a quarantine.
-//
-// Only the client's time gives that age. The server's time is the earliest possible, so that a
-// client that has seen any other marker here takes this one for older, and starts a quarantine.
+// generationSinceStart returns a marker for a server that is trusted for its uptime. By the client's
+// time it is as old as the server's process, so that a longer MaxTTL still leads to a quarantine. By
+// the server's time it is older than any other marker, so that a client that has seen one notices.
 func (s snapshot) generationSinceStart() marker {
 	age := min(s.uptime-maxUptimeError, neverLostAge)
 	earliest := time.UnixMicro(1) // zero would mean that the server has never lost locks
