@@ -37,10 +37,9 @@ type Options struct {
 	// KeyOnMetrics says. With "/:", both order/17 and order:17 count as "order". Spans keep the
 	// whole key.
 	//
-	// Each character is a separator, and so is the # before a semaphore's slot. Separators at the
-	// start of a key are skipped. A key without a separator stays whole. Each different first part
-	// adds time series, so no key should begin with an ID or a tenant: about 280 first parts reach
-	// the SDK's default limit on series, as described for KeyOnMetrics.
+	// Each character is a separator, and so is the # before a semaphore's slot. Leading separators
+	// are skipped. A key without a separator stays whole. No key should begin with an ID or a
+	// tenant: about 280 first parts reach the SDK's limit on series, as described for KeyOnMetrics.
 	KeySeparators string
 }
 
