@@ -90,7 +90,7 @@ func (p readers) admissionArgs(l backend.Lease, handoffEntry string, more ...any
 	}
 	return append([]any{
 		&secretArg{owner: handoffEntry}, ticketEntry, unordered,
-		passedTerm.Milliseconds(), p.turnLife.Milliseconds(), queueLife.Milliseconds(), heldCounterMargin.Milliseconds(),
+		claimTerm.Milliseconds(), p.turnLife.Milliseconds(), queueLife.Milliseconds(), heldCounterMargin.Milliseconds(),
 	}, more...)
 }
 

@@ -244,10 +244,7 @@ func (c *backgroundWaiter) wantGrant(who string) backend.Lease {
 	c.l.t.Helper()
 	c.l.check(trueWithin(wakeUpLimit, c.done, c.l.admin), "%s does not get the lock at once", who)
 	c.l.check(c.err == nil && c.lease.Shared == c.lease.Reader, "%s: shared %v, %v", who, c.lease.Shared, c.err)
-	if c.lease.TTL < readerTestTTL { // a hand-off grants only a short term
-		c.lease.TTL = readerTestTTL
-		c.l.wantErr("renewal of "+who, c.l.renew(c.lease), nil)
-	}
+	c.l.check(c.lease.TTL == readerTestTTL, "%s: a term of %v, want %v", who, c.lease.TTL, readerTestTTL)
 	return c.lease
 }
 

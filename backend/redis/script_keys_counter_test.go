@@ -153,8 +153,6 @@ func TestHandoffDoesNotShortenCounterTTL(t *testing.T) {
 		b, c := newQuietBackend(t, defaultClient(t, s.Addr), shortCounterOptions()), s.Client()
 		held, passed := mustAcquire(t, b, newLease("k", time.Minute)), make(chan backend.Lease)
 		go func() {
-			// Ask for a term of an hour, which is MaxTTL. The counter then gets the same TTL
-			// whether the waiter accepts the hand-off or, on a slow machine, has to ask again.
 			got, _ := b.Wait(t.Context(), newLease("k", time.Hour))
 			passed <- got
 		}()
@@ -162,9 +160,6 @@ func TestHandoffDoesNotShortenCounterTTL(t *testing.T) {
 		mustRelease(t, b, held)
 		next := <-passed
 		wantCounterLife(t, c, "k", fullCounterTTL+time.Hour, "a hand-over")
-		next.TTL = time.Minute
-		// Acquire again, since the short term of a hand-off may have ended on a slow machine.
-		next = mustAcquire(t, b, next)
 		mustRelease(t, b, next)
 		wantCounterLife(t, c, "k", shortenedCounterTTL, "the last release")
 	})

@@ -61,7 +61,7 @@ var mutants = map[string]mutant{
 	"passed on without a token":              {"lib/handoff", "math.max(last + 1, now, floor)", "math.max(last, floor)", "wait/grant"},
 	"a waiter's floor that is ignored":       {"lib/handoff", "math.max(last + 1, now, floor)", "math.max(last + 1, now)", "floor"},
 	"passed on for ever":                     {"lib/handoff", "redis.pcall('SET', lockKey, owner, 'PX', term)", "redis.pcall('SET', lockKey, owner)", "line/dead-head"},
-	"told for longer than it is":             {"lib/handoff", "{id, token, term, stamp}", "{id, token, term + 1500, stamp}", "wait/term"},
+	"told for longer than it is":             {"lib/handoff", "grant(owner, term, tonumber(floor)", "grant(owner, math.ceil(term / 4), tonumber(floor)", "wait/term"},
 	"had by whoever joins the queue":         {"join", "if not holder then\n  local token,", "if true then\n  local token,", "wait/grant"},
 
 	"described by whoever asks":      {"describe", "if holder ~= owner then", "if not holder then", "inspect/holder"},

@@ -10,9 +10,9 @@ local owner = ARGV[1]         -- with the mark of lib/holder.lua
 local tombstoneLife = ARGV[2] -- how long a tombstone is kept, in milliseconds; 0: none is needed
 local wakeChannel = ARGV[3]   -- of the waiters that are not in the queue
 local entry = ARGV[4]         -- the owner's own entry in the queue; empty: none
-local passedTerm = ARGV[5]    -- the longest term of a lock that is passed on, in milliseconds
-local counterTerm = ARGV[6]   -- how long the counter outlives this call, in milliseconds
-local queueLife = ARGV[7]     -- how long the queue does, if an entry is put back
+local claimTerm = ARGV[5]     -- how long a waiter has to claim a lock that is passed on, in milliseconds
+local counterLife = ARGV[6]   -- how long the counter outlives the lock, in milliseconds
+local queueLife = ARGV[7]     -- how long the queue outlives this call, if an entry is put back
 local keepCounter = ARGV[8]   -- how long the counter is kept if nobody gets the lock, as in lib/counter.lua
 
 -- Returns  {1} released, {0} the lock is free, {-1} it is another's, {-3} readers hold it
@@ -43,7 +43,7 @@ if entry ~= '' then
 end
 local status = 0
 if holder == owner then
-  if not pass(tonumber(passedTerm), counterTerm, queueLife, head) then
+  if not pass(tonumber(claimTerm), counterLife, queueLife, head) then
     redis.call('DEL', lockKey)
     shortenCounter(counterKey, keepCounter)
     redis.pcall('PUBLISH', wakeChannel, '') -- only a hint, which the user may not be allowed to send

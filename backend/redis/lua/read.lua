@@ -123,7 +123,7 @@ elseif not group then
   redis.call('DEL', readersKey, turnKey)
   group = {set = readersKey, token = text, since = ms(), cut = micros(), awaited = 0, changed = true}
   if value then
-    admit(group, invited(value), passedTerm)
+    admit(group, invited(value), claimTerm)
   end
   summon(group)
   alone = redis.call('PTTL', readersKey) == -2

@@ -170,13 +170,7 @@ func testManyWaiters(t *testing.T, s *deployment) {
 			if err != nil {
 				return err
 			}
-			// Ignore an error from Unlock if the hold is about to expire. Redis gives a waiter a
-			// first term of only 2 s, and the machine may stall for longer.
-			until := h.Until()
-			if err := h.Unlock(t.Context()); time.Until(until) > time.Second {
-				return err
-			}
-			return nil
+			return h.Unlock(t.Context())
 		})
 	}
 	mustRunConcurrently(t, n, func(i int) error {

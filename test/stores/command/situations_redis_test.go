@@ -28,6 +28,7 @@ var redisTests = []storeTest{
 	{silentConnections, []string{"Redis"}, "of a cluster", testRedisClusterGoesSilent},
 	{notificationsForbidden, onRedisAndQuorum, "no channels", testRedisWithoutChannels},
 	{formerPrimary, []string{"Redis"}, "switchover", testRedisSwitchover},
+	{holdAfterAWait, []string{"Redis"}, "other kinds", testHoldAfterAWaitOnOtherKindsOfRedis},
 }
 
 // deployRedis starts n servers, on which the user app has all rights.

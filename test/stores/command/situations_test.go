@@ -70,12 +70,13 @@ var (
 	nativeToolSettings     = &situation{"the settings of its own tools", traitToolSettings, nil}
 	tokensFollowClock      = &situation{"tokens follow the clock", 0, testTokensFollowClock}
 	moveBetweenStores      = &situation{"a move without downtime", 0, testMove}
+	holdAfterAWait         = &situation{"a hold begins after a wait", 0, testHoldAfterAWait}
 )
 
 var situations = []*situation{
 	secondTable, splitStatements, formerPrimary, inspectionOnly, besideNativeLock, wrongPassword, credentialsChange, certificatesRenewed,
 	silentConnections, failover, manyHolds, manyWaiters, behindProxy, longUsedKey, notificationsForbidden, endlessConflicts, leastPrivilege,
-	nativeToolSettings, tokensFollowClock, moveBetweenStores,
+	nativeToolSettings, tokensFollowClock, moveBetweenStores, holdAfterAWait,
 }
 
 // storeKind is a kind of store on which the situations are tested.

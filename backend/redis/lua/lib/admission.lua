@@ -18,7 +18,7 @@ local owner = ARGV[1]        -- the reader's, without the mark
 local handoffEntry = ARGV[2] -- the caller's entry in the hand-off queue; empty: none
 local ticket = ARGV[3]       -- its entry in the ticket queue; empty: none
 local outsiders = ARGV[4]    -- the channel of the writers that wait outside a queue, or one of the two modes below
-local passedTerm = ARGV[5]   -- the longest term of a lock that is passed on, in milliseconds
+local claimTerm = ARGV[5]    -- how long a waiter has to claim a lock that is passed on, in milliseconds
 local turnLife = ARGV[6]     -- how long a turn lasts, in milliseconds
 local queueLife = ARGV[7]    -- how long the queues outlive this call, in milliseconds
 local counterLife = ARGV[8]  -- how long the counter outlives the lock, in milliseconds
@@ -84,7 +84,7 @@ end
 
 -- passOn is pass of lib/handoff.lua.
 local function passOn()
-  return pass(passedTerm + 0, decimal(passedTerm + counterLife), queueLife)
+  return pass(claimTerm + 0, counterLife, queueLife)
 end
 
 -- rollCall takes the writers out of the ticket queue that are not known to be subscribed. Those that are
@@ -124,7 +124,7 @@ local function summon(group, silent)
         group.cut = math.max(group.cut, came)
       end
       if reader and alive and waiters == handoffKey then
-        admit(group, reader, passedTerm)
+        admit(group, reader, claimTerm)
       end
       entry, came = first(waiters)
     end

@@ -4,8 +4,9 @@
 -- another library, whose release notifies nobody. A wrong guess only changes how often the waiter polls.
 --
 -- Each of our grants and renewals makes the counter outlive the lock by life milliseconds, and
--- other libraries leave it alone. A lock that was passed to a waiter begins with a short term, which
--- the counter outlives by more. Only our values begin with a NUL.
+-- other libraries leave it alone. A lock that was passed to a waiter may have a short term, which the
+-- counter outlives by more, until the waiter claims it or, in an earlier release, renews it. Only our
+-- values begin with a NUL.
 local function refusal(holder, left, counter, life, mayBePassed)
   if string.byte(holder) == 0 then
     return 0

@@ -165,8 +165,8 @@ func (s *supervisor) enforceDeadlines() time.Duration {
 		// even if a renewal has just succeeded.
 		left = 0
 	case until.Sub(s.guardDeadline) > killMargin: // the lock was renewed
-		// Cap the grace period at half of the time left, since a lock handed over by another holder
-		// begins with a short term.
+		// Cap the grace period at half of the time left, so that a job with a short TTL is not
+		// stopped before the lock's next renewal.
 		s.guardDeadline, s.stopGrace = until, min(s.killAfter, left/2)
 		s.job.KillAt(until)
 	}

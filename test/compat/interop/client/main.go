@@ -29,6 +29,7 @@ var modes = map[string]redis.Options{
 	"plain":     {Plain: true, Unguarded: true},
 	"unguarded": {Unguarded: true},
 	"brief":     {},
+	"long":      {MaxTTL: 5 * time.Minute},
 
 	// In these modes, a layer hides the backend's Wait.
 	"polling":       {Unordered: true},
@@ -52,8 +53,11 @@ func run(ctx context.Context, mode, key string, urls []string) error {
 		return err
 	}
 	held := mutex.Options{TTL: 30 * time.Second, RenewEvery: 10 * time.Millisecond}
-	if mode == "brief" {
+	switch mode {
+	case "brief":
 		held = mutex.Options{TTL: 5 * time.Second}
+	case "long":
+		held = mutex.Options{TTL: o.MaxTTL}
 	}
 	var layered backend.Backend = b
 	if strings.HasSuffix(mode, "polling") {
