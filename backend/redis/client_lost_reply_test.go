@@ -345,8 +345,8 @@ func TestRepeatedReleaseReportsThatItWasSentAgain(t *testing.T) {
 		lost := p.LoseReply(1, held.Owner)
 		err := b.Release(ctx, held)
 		<-lost
-		// Accept a nil error too: if the machine stalls, the waiter's first term may expire before
-		// the retry.
+		// Accept a nil error too: if the machine stalls, the lock that was passed to the waiter may
+		// expire before the retry.
 		if err != nil && !backend.SentAgain(err) {
 			t.Errorf("got %v, which does not say that it was sent again", err)
 		}

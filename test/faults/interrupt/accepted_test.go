@@ -70,15 +70,6 @@ var acceptedGaps = []acceptedGap{
 	}},
 }
 
-// expiredInAnOutage reports whether a hold has expired while two requests in a row timed out. Such
-// a loss is expected: the two timeouts take over two seconds, and the first lease after a hand-over
-// lasts only two seconds (see passedTerm in package redis).
-func (r *run) expiredInAnOutage(err error) bool {
-	lost, ok := errors.AsType[*mutex.LostError](err)
-	p := r.wire.plan
-	return ok && lost.Reason == mutex.Expired && len(p) == 2 && p[0].mishap == silentTimeout && p[1].mishap == silentTimeout
-}
-
 // importLostTwoNodes reports whether an Import has failed after faults on two nodes of a quorum. If
 // one node has missed the Export and another node fails during the Import, the remaining nodes are
 // no majority: see doc/dev/parts/quorum.md.

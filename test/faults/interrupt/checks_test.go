@@ -256,7 +256,7 @@ func (r *run) checkTokens(c *claim) {
 
 // leaveCriticalSection ends a critical section.
 func (r *run) leaveCriticalSection(c *claim) {
-	if err := c.err(); r.wire != nil && errors.Is(err, mutex.ErrLost) && !r.expiredInAnOutage(err) {
+	if err := c.err(); r.wire != nil && errors.Is(err, mutex.ErrLost) {
 		r.failf("%s has lost its hold, although the wire has no outages: %v", c.who, err)
 	}
 	r.checkClaim(c)

@@ -2,15 +2,12 @@ package endtoend
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -54,27 +51,10 @@ type concurrencyChecker struct {
 	limit   int64
 }
 
-// mustRun lets do run one job under a lock. The call may fail only if its lease ran out, and it
-// took so long that a stall of the machine explains that. A stall of about two seconds suffices
-// whatever the TTL, since that is the first term that a server grants when it passes a lock on to a
-// waiter.
+// mustRun lets do run one job under a lock.
 func (u *concurrencyChecker) mustRun(t *testing.T, weight int, do func(work func() error) error) {
 	t.Helper()
-	const passedTerm = 2 * time.Second
-	began, worked := time.Now(), false
-	err := do(func() error {
-		err := u.work(weight)
-		worked = err == nil
-		return err
-	})
-	if err == nil {
-		return
-	}
-	// Unlock waits for its answer only until the lease runs out. That error has no public name.
-	expiredInUnlock := worked && strings.Contains(err.Error(), "the outcome is unknown")
-	expired := errors.Is(err, mutex.ErrLost) || expiredInUnlock
-	stalled := time.Since(began) >= passedTerm-backend.Drift(passedTerm)
-	if !expired || !stalled {
+	if err := do(func() error { return u.work(weight) }); err != nil {
 		t.Errorf("a job of weight %d, with a limit of %d: %v", weight, u.limit, err)
 	}
 }
