@@ -20,6 +20,7 @@ var redisRateRows = []rateRow{
 	{"64 goroutines, free keys", "free", distmutexPeer},
 	{"the same with `Unsharded`", "free", distmutexUnshardedPeer},
 	{"**quorum of three**: 1 goroutine, over 1 ms", "quorum-one-1ms", distmutexPeer},
+	{"64 goroutines, free keys", "quorum-free", distmutexPeer},
 }
 
 // contentionRows has the first row of each group in contentionTable.

@@ -20,7 +20,7 @@ func pageSections() []pageSection {
 		{"waits", namesOf(usualHoldScenarios), func(a results) string { return a.waitTable(usualHoldScenarios) }},
 		{"short holds", namesOf(shortHoldScenarios), func(a results) string { return a.waitTable(shortHoldScenarios) }},
 		{"many keys", namesOf(manyKeyScenarios), func(a results) string { return a.waitTable(manyKeyScenarios) }},
-		{"sick node", namesOf(sickNodeScenarios), sickNodeTable},
+		{"faulty node", namesOf(sickNodeScenarios), sickNodeTable},
 		{"times", scenariosOf(redisRateRows), redisRateTable},
 		{"contention", scenariosOf(contentionRows), contentionTable},
 		{"own locks", scenariosOf(nativeLockRateRows), nativeLockTable},

@@ -89,9 +89,9 @@ func TestPublishRewritesTheReadme(t *testing.T) {
 	}
 	wantContains(t, mustReadFile(t, page), "| **one key, frozen** | **distmutex** | 888 (888–888) |")
 	wantContains(t, mustReadFile(t, readme),
-		"| one key, quorum with a node frozen | 888 / 888 | 888 / 888 | 888 / 888 |",
-		"| one key, quorum of three | 777 / 777 | 777 / 777 | 777 / 777 |",
-		"| many keys, one server, over 1 ms | 777 / 777 | 777 / 777 | 777 / 777 |")
+		"| one key on that quorum, with a frozen node | 888 / 888 | 888 / 888 | 888 / 888 |",
+		"| one key on a quorum of three | 777 / 777 | 777 / 777 | 777 / 777 |",
+		"| many keys on one server | 777 / 777 | 777 / 777 | 777 / 777 |")
 }
 
 func TestSavedResultsRewriteThePage(t *testing.T) {

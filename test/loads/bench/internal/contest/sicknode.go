@@ -17,9 +17,6 @@ var sickNodeScenarios = slices.Concat(
 	besideSickNode("keys", "many keys", quorumScenarioOf(nearManyKeyScenarios), traffic{Calls: 300, PerSecond: 150}),
 )
 
-// readmeSickNodeScenario names the one of sickNodeScenarios that the README shows.
-const readmeSickNodeScenario = "open-frozen"
-
 func quorumScenarioOf(loads []scenario) scenario {
 	return loads[slices.IndexFunc(loads, func(sc scenario) bool { return sc.servers > 1 })]
 }

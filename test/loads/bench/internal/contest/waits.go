@@ -104,29 +104,27 @@ func (a results) waitCells(scenario, peer string) []string {
 // readmeRows returns the rows of the README's table that can be rewritten. A row needs the results
 // of its whole table in doc/performance.md, so that a partial run never updates the README alone.
 func (a results) readmeRows() (rows [][]string) {
-	add := func(load string, table []scenario, shown ...scenario) {
-		if !a.has(namesOf(table)...) {
-			return
-		}
-		for _, sc := range shown {
-			rows = append(rows, a.readmeRow(load, sc))
+	add := func(title string, table []scenario, shown scenario) {
+		if a.has(namesOf(table)...) {
+			rows = append(rows, a.readmeRow(title, shown))
 		}
 	}
-	sick, _ := findScenario(readmeSickNodeScenario)
-	add("one key", usualHoldScenarios, usualHoldScenarios...)
-	add("one key", sickNodeScenarios, sick)
-	add("many keys", manyKeyScenarios, nearManyKeyScenarios...)
+	frozen, _ := findScenario("open-frozen")
+	add("one key on one server", usualHoldScenarios, usualHoldScenarios[0])
+	add("one key on a quorum of three", usualHoldScenarios, quorumScenarioOf(usualHoldScenarios))
+	add("one key on that quorum, with a frozen node", sickNodeScenarios, frozen)
+	add("many keys on one server", manyKeyScenarios, nearManyKeyScenarios[0])
 	return rows
 }
 
 // readmeRow returns a row of the README's table. The best tuned median and the best tuned 99th
 // percentile may come from different libraries.
-func (a results) readmeRow(load string, sc scenario) []string {
+func (a results) readmeRow(title string, sc scenario) []string {
 	cell := func(medianPeer, tailPeer string) string {
 		return fmt.Sprintf("%s / %s", a.waitPercentile(sc.name, medianPeer, p50), a.waitPercentile(sc.name, tailPeer, p99))
 	}
 	return []string{
-		load + ", " + sc.deployment,
+		title,
 		cell(distmutexPeer, distmutexPeer),
 		cell(redsyncPeer, redsyncPeer),
 		cell(a.bestTuned(sc, p50), a.bestTuned(sc, p99)),
