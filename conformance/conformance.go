@@ -7,7 +7,7 @@
 //		})
 //	}
 //
-// If the backend uses no network, also set Around to synctest.Test, so that waiting takes no time.
+// If the store is in memory, also set Around to synctest.Test, so that waiting takes no time.
 //
 // Most authors need only [Run] and [Harness]. The suite consists of cases, each of which is a
 // subtest that checks one rule. A case that fails prints its rule and the calls that broke it. With

@@ -15,7 +15,7 @@ import (
 func testConformance(t *testing.T) {
 	conformance.Run(t, conformance.Harness{
 		New:    func(testing.TB) backend.Backend { return memory.New(nil) },
-		Around: synctest.Test, // only a backend that needs no network can run in virtual time
+		Around: synctest.Test, // virtual time is only for a store in memory
 	})
 }
 

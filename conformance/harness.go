@@ -22,9 +22,9 @@ type Harness struct {
 	// is nil, b acts as both clients, and the report says that two clients were not checked.
 	Peer func(t testing.TB, b backend.Backend) backend.Backend
 
-	// Around wraps each run of a case, including its call of New. Set it to testing/synctest.Test
-	// to run each case in virtual time, where waiting takes no real time. If it is nil, the cases
-	// run in parallel in real time, and take half a minute or more.
+	// Around wraps each run of a case, including its call of New. For a store in memory, set it
+	// to testing/synctest.Test to run each case in virtual time, where waiting takes no real time.
+	// If it is nil, the cases run in parallel in real time, and take half a minute or more.
 	Around func(t *testing.T, run func(t *testing.T))
 
 	// Unfenced and NoExpiry declare features that the backend lacks. Cases that need those features

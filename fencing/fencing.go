@@ -10,8 +10,8 @@
 //	})
 //
 // After Hold, the handle's method Token returns the token. After Lock, call m.Current().Token().
-// Use the call that matches how you took the lock. The wrong call, such as FromContext after Lock,
-// returns 0, so the resource has to refuse the token 0.
+// Use the call that matches how you took the lock. The wrong call usually returns 0, so the resource
+// has to refuse the token 0. Within another lock's Do, FromContext after Lock gives that lock's token.
 //
 // The resource stores the largest token as durably as its data, and refuses a write with a smaller
 // token. It must compare and write in one atomic step. In SQL:

@@ -16,7 +16,7 @@ import (
 func TestConformance(t *testing.T) {
 	conformance.Run(t, conformance.Harness{
 		New:    func(testing.TB) backend.Backend { return new(small.Backend) },
-		Around: synctest.Test, // virtual time; leave it out if your backend uses the network
+		Around: synctest.Test, // virtual time; only for a store in memory
 	})
 }
 

@@ -13,7 +13,7 @@ import (
 func TestConformance(t *testing.T) {
 	conformance.Run(t, conformance.Harness{
 		New:    func(testing.TB) backend.Backend { return memory.New(nil) }, // your backend here
-		Around: synctest.Test,                                               // only if it uses no network
+		Around: synctest.Test,                                               // only for a store in memory
 	})
 }
 
