@@ -17,9 +17,6 @@ const (
 	// this much earlier than the time at which a client last saw the old marker.
 	maxMarkerWriteDelay = time.Second
 
-	// maxUptimeError is how much too long an uptime may be, since it is counted in whole seconds.
-	maxUptimeError = 2 * time.Second
-
 	// neverLostAge is the age given to the marker of a server that has never lost locks. It exceeds
 	// the term of any lock.
 	neverLostAge = 1000 * backend.MaxTTL
@@ -67,19 +64,20 @@ type lastSeen struct {
 }
 
 // judge decides whether the server may have lost data since the client last saw it. It returns the
-// marker to store there, and for how long the server has kept all its locks.
+// marker to store there, and for how long the server has kept all its locks. maxTTL is the longest
+// that this client or any node knows, since an emptied server has forgotten its own.
 func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact time.Duration) {
 	m = s.marker
 	maxTTL = max(maxTTL, m.maxTTL)
 	older := m.generation != known.generation && known.generation != "" && m.serverTime.Add(maxMarkerWriteDelay).Before(known.serverTime)
 	switch {
 	case s.markerText == "" && known.generation == "" && s.hasLongUptime(maxTTL):
-		// The server seems unused, and has been up for longer than this client's locks last.
+		// The server was never used and has been up for long, so it needs no quarantine.
 		//
 		// This case excludes a server on which the client has seen a marker, because the uptime is
 		// weak evidence: a step of the clock changes the uptime, and emptying the server does not
 		// reset it.
-		m = s.generationSinceStart()
+		m = s.newGeneration(time.Time{}, time.Time{})
 	case !s.hasSameData():
 		// The server was restarted, emptied or promoted, so the quarantine begins now.
 		m = s.newGeneration(s.serverTime, s.localTime)
@@ -109,10 +107,11 @@ func (s snapshot) hasSameData() bool {
 	return s.marker.generation != "" && samePrimary && survived
 }
 
-// hasLongUptime reports whether the server has run for longer than any lock lasts. The uptime
-// depends on the server's clock, so that clock has to be close to ours.
+// hasLongUptime reports whether the server has run for longer than any lock lasts. The server
+// computes its uptime from two readings of its clock, in whole seconds. So hasLongUptime requires
+// that clock to be close to ours, and allows for an uptime that is up to two seconds too long.
 func (s snapshot) hasLongUptime(maxTTL time.Duration) bool {
-	return s.uptime >= Quarantine(maxTTL)+maxUptimeError && s.serverTime.Sub(s.localTime).Abs() <= 5*allowedSkew
+	return s.uptime >= Quarantine(maxTTL)+2*time.Second && s.serverTime.Sub(s.localTime).Abs() <= 5*allowedSkew
 }
 
 // age returns the marker's age by whichever clock gives the smaller result.

@@ -91,31 +91,6 @@ func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 	})
 }
 
-// A client with a short MaxTTL is the first to see a server that has restarted empty.
-func TestMarkerOfAShortMaxTTLSparesNoOtherClientItsQuarantine(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const short, long, uptime, rounding = 30 * time.Second, 5 * time.Minute, time.Minute, 2 * time.Second
-		now := time.Now()
-		var never time.Time
-		s := guard.Snapshot{RunID: "run", ReplID: "repl", Uptime: uptime, Server: now, Local: now}
-		s.Marker, _ = guard.Judge(s, "", never, never, short)
-		for name, tc := range map[string]struct {
-			maxTTL     time.Duration
-			generation string    // the generation that the client knows
-			seen       time.Time // when the client last saw that generation
-			want       time.Duration
-		}{
-			"the same MaxTTL":                       {maxTTL: short},
-			"a longer MaxTTL":                       {maxTTL: long, want: guard.Quarantine(long) - uptime + rounding},
-			"has seen a marker before this process": {maxTTL: short, generation: "b", seen: now.Add(-time.Hour), want: guard.Quarantine(short)},
-		} {
-			if _, got := guard.Judge(s, tc.generation, tc.seen, tc.seen, tc.maxTTL); got != tc.want {
-				t.Errorf("%s: got a quarantine of %v, want %v", name, got, tc.want)
-			}
-		}
-	})
-}
-
 // Clients that remember different markers soon agree, and don't keep overwriting each other's
 // markers.
 func TestClientsAgreeOnOneMarker(t *testing.T) {

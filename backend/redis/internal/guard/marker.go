@@ -21,7 +21,7 @@ type marker struct {
 	generation string // random, and new whenever locks may have been lost
 
 	// serverTime is when the generation began, by the server's clock. It is zero if the server has
-	// never lost locks. See also generationSinceStart.
+	// never lost locks.
 	serverTime time.Time
 
 	clientTime time.Time     // the same moment by the clock of the client that began the generation
@@ -32,15 +32,6 @@ type marker struct {
 // server's clock and by the client's. Zero times mean that it has lost none.
 func (s snapshot) newGeneration(server, client time.Time) marker {
 	return marker{runID: s.runID, replID: s.replID, generation: crand.Text(), serverTime: server, clientTime: client}
-}
-
-// generationSinceStart returns a marker for a server that is trusted for its uptime. By the client's
-// time it is as old as the server's process, so that a longer MaxTTL still leads to a quarantine. By
-// the server's time it is older than any other marker, so that a client that has seen one notices.
-func (s snapshot) generationSinceStart() marker {
-	age := min(s.uptime-maxUptimeError, neverLostAge)
-	earliest := time.UnixMicro(1) // zero would mean that the server has never lost locks
-	return s.newGeneration(earliest, s.localTime.Add(-age))
 }
 
 func (m marker) String() string {

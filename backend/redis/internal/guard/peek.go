@@ -23,12 +23,12 @@ func (g *Guard) Peek(ctx context.Context) error {
 func (g *Guard) quarantineOf(s snapshot, now time.Time) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	m, intact := s.judge(g.known, g.MaxTTL)
+	m, intact := s.judge(g.known, g.clocks.longestTTL())
 	g.noteUse(s, g.known)
 	g.clocks.raiseMaxTTL(m.maxTTL)
 	since := g.intactSince
 	switch {
-	case s.marker.runID != s.runID && g.reportedID != s.runID && s.hasLongUptime(g.clocks.longestTTL()):
+	case s.marker.runID != s.runID && g.reportedID != s.runID && s.hasLongUptime(m.maxTTL):
 		// Ignore a restart so old that all lost locks have expired. Peek would otherwise report a
 		// quarantine that might never end, since only an Acquire starts its countdown.
 	case m.generation != g.known.generation && now.Add(-intact).After(since):
