@@ -165,6 +165,10 @@ func TestQuorumErrorMatchesTheVerdictOfTheMajority(t *testing.T) {
 
 func TestQuorumErrorOfAHeldKeyListsNodesOnlyIfOneHasFailed(t *testing.T) {
 	held := &backend.Error{Op: "acquire", Key: "k", Node: "a", Err: backend.ErrHeld}
+	explained := &backend.QuorumError{Need: 1, Verdict: backend.ErrHeld, Nodes: []error{fmt.Errorf("%w: no expiry", backend.ErrHeld)}}
+	if got := explained.Error(); !strings.HasSuffix(got, "node 0: no expiry") {
+		t.Errorf("got %s, want the node's explanation", got)
+	}
 	for _, verdict := range []error{backend.ErrHeld, backend.ErrSplit} {
 		short := `acquire "k": ` + verdict.Error()
 		for third, want := range map[error]string{

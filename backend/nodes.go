@@ -48,8 +48,9 @@ type QuorumError struct {
 }
 
 func (e *QuorumError) Error() string {
-	failed := func(err error) bool { return err != nil && !errors.Is(err, ErrHeld) }
-	if errors.Is(e.Verdict, ErrHeld) && !slices.ContainsFunc(e.Nodes, failed) {
+	causes := e.groupByCause()
+	saysMoreThanHeld := func(g failureGroup) bool { return g.text != ErrHeld.Error() }
+	if errors.Is(e.Verdict, ErrHeld) && !slices.ContainsFunc(causes, saysMoreThanHeld) {
 		// This is ordinary contention, so no node needs attention.
 		return fmt.Sprintf("%s %q: %v", e.Op, e.Key, e.Verdict)
 	}
@@ -60,7 +61,7 @@ func (e *QuorumError) Error() string {
 	}
 	fmt.Fprintf(&b, "fewer than %d of %d nodes agreed", e.Need, len(e.Nodes))
 	sep := ": "
-	for _, cause := range e.groupByCause() {
+	for _, cause := range causes {
 		fmt.Fprintf(&b, "%s%s: %s", sep, strings.Join(cause.nodes, ", "), cause.text)
 		sep = "; "
 	}
