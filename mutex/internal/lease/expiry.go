@@ -69,9 +69,11 @@ func (c *busyCheck) waitingBetween(since, now time.Duration) uint64 {
 }
 
 // expiryCause returns the error that explains why the hold has just expired, or nil. If the process
-// was busy in the last term, it names the waiting goroutines, since the renewal blames the store.
+// was busy in the second half of the term, it names the waiting goroutines, since the renewal's
+// error blames the store. A load that ended earlier has left the renewals enough time.
 func (m *Manager) expiryCause(now time.Duration) error {
-	runnable := m.pool.busy.waitingBetween(m.term.Start.At, now)
+	halfTime := m.term.Start.At + m.term.Lease.TTL/2
+	runnable := m.pool.busy.waitingBetween(halfTime, now)
 	if runnable == 0 {
 		return m.renewErr
 	}

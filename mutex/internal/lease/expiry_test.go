@@ -7,10 +7,11 @@ import (
 )
 
 // A yield takes no time in a bubble, so the test supplies the results of the checks.
-func TestExpiryNamesWaitingGoroutinesOnlyAfterASlowYieldInItsTerm(t *testing.T) {
+func TestExpiryNamesWaitingGoroutinesOnlyAfterASlowYieldLateInItsTerm(t *testing.T) {
 	const (
 		runnable = 64
 		start    = time.Hour // of the term
+		late     = start + ttl*3/4
 		end      = start + ttl
 	)
 	sample := func(began, ended time.Duration) *busySample { return &busySample{runnable, began, ended} }
@@ -18,14 +19,15 @@ func TestExpiryNamesWaitingGoroutinesOnlyAfterASlowYieldInItsTerm(t *testing.T) 
 		yielding, finished *busySample
 		want               bool
 	}{
-		"no check":                          {},
-		"a yield has just begun":            {yielding: sample(end-ms, 0)},
-		"a yield is slow":                   {yielding: sample(end-busyYield, 0), want: true},
-		"a yield outlasts the term":         {yielding: sample(start-ttl, 0), want: true},
-		"a yield was quick":                 {finished: sample(start, start+ms)},
-		"a yield was slow":                  {finished: sample(start, start+busyYield), want: true},
-		"a yield was slow, and another one": {finished: sample(start, start+busyYield), yielding: sample(end-ms, 0), want: true},
-		"a yield was slow before the term":  {finished: sample(start-ttl, start-ms)},
+		"no check":                           {},
+		"a yield has just begun":             {yielding: sample(end-ms, 0)},
+		"a yield is slow":                    {yielding: sample(end-busyYield, 0), want: true},
+		"a yield outlasts the term":          {yielding: sample(start-ttl, 0), want: true},
+		"a yield was quick":                  {finished: sample(late, late+ms)},
+		"a yield was slow":                   {finished: sample(late, late+busyYield), want: true},
+		"a yield was slow, and another one":  {finished: sample(late, late+busyYield), yielding: sample(end-ms, 0), want: true},
+		"a yield was slow early in the term": {finished: sample(start, start+ttl/3)},
+		"a yield was slow before the term":   {finished: sample(start-ttl, start-ms)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
