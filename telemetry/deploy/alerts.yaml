@@ -9,7 +9,8 @@ groups:
     rules:
       # The series of a histogram begin with its first measurement, which increase() misses. For a
       # nightly job that may be the only one. So these two rules also count a series that some
-      # scrapes lack: distmutex_lost_total exists from the program's start.
+      # scrapes lack: distmutex_lost_total exists from the program's start, or with KeyOnMetrics from
+      # its first lock.
       - record: distmutex:late_renewals:increase10m
         expr: >-
           increase(distmutex_renew_validity_bucket{le="0.3"}[10m]) > 0
@@ -109,7 +110,7 @@ groups:
           sum by (job) (rate(distmutex_acquire_duration_seconds_count{error_type!~"|canceled|closed|invalid", distmutex_cause!="blocked"}[5m]))
           / sum by (job) (rate(distmutex_acquire_duration_seconds_count[5m])) > 0.1
           or group by (job) (distmutex:lock_calls:increase15m{error_type!~"|canceled|closed|invalid", distmutex_cause!="blocked"})
-          unless on (job) distmutex:lock_calls:increase15m{error_type=""}
+          unless on (job) distmutex:lock_calls:increase15m{error_type="", otel_metric_overflow=""}
           or sum by (job) (rate(distmutex_failures_total{distmutex_operation=~"acquire|", distmutex_cause!="blocked"}[5m]))
           / sum by (job) (rate(distmutex_acquire_duration_seconds_count[5m])) > 0.1
           and on (job) distmutex_acquire_duration_seconds_count{otel_metric_overflow="true"}

@@ -2,6 +2,7 @@ package monitoring
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -147,6 +148,34 @@ func TestIncidentsFireTheirAlertsBeyondTheLimitOnSeries(t *testing.T) {
 			checkWithPromtool(t, promtool, recordFleetMetrics(t, onlyOverflow, incident.trigger), queries...)
 		})
 	}
+}
+
+// The series without attributes has no error_type, but its calls need not have succeeded.
+func TestRefusedBatchFiresItsAlertBeyondTheLimitOnSeries(t *testing.T) {
+	const seriesLimit, keys = 5, 10
+	promtool := findPromtool(t)
+	var all []series
+	synctest.Test(t, func(t *testing.T) {
+		tel, registry := newTelemetry(t, seriesLimit)
+		refuse := func(context.Context, backend.Call) (backend.Reply, error) {
+			return backend.Reply{}, errors.New("permission denied")
+		}
+		store := backend.NewLayer(backend.Hooks{Around: refuse})(memory.New(nil))
+		session, err := mutex.NewSession(tel.Middleware(store), &mutex.Options{Report: func(string, error) {}})
+		must(t, err)
+		defer session.Close(t.Context())
+		p := &program{Session: session, ctx: t.Context()}
+		p.goroutines.Go(func() {
+			p.runRequest("at the start", 0)
+			p.sleep(2 * troubleStart)
+			for i := range keys {
+				p.runRequest(fmt.Sprint(i), 0)
+			}
+		})
+		all = scrapeAll(t, registry)
+		p.goroutines.Wait()
+	})
+	checkWithPromtool(t, promtool, all, firedAlertsQuery([]string{"DistmutexStoreFails"}))
 }
 
 func TestUsualDayFiresNoAlertBeyondTheLimitOnSeries(t *testing.T) {
