@@ -103,7 +103,7 @@ func TestWaitTablesPoolAllRoundsAndShowEveryPeer(t *testing.T) {
 		redislockPeer:                 {roundWith(4, 777)},
 	}}
 	readmeRow := func() string {
-		return "| " + strings.Join(a.readmeRow("one key", usualHoldScenarios[0]), " | ") + " |"
+		return "| " + strings.Join(a.readmeRow("one key, one server", usualHoldScenarios[0]), " | ") + " |"
 	}
 	table := a.waitTable(usualHoldScenarios)
 	wantContains(t, table,
@@ -153,7 +153,7 @@ func TestReadmeWaitTimesMatchPerformancePage(t *testing.T) {
 		return figures
 	}
 	const pagePath = "../../../../../doc/performance.md"
-	page := slices.Concat(figuresOf(pagePath, "waits"), figuresOf(pagePath, "many keys"), figuresOf(pagePath, "sick node"))
+	page := slices.Concat(figuresOf(pagePath, "waits"), figuresOf(pagePath, "many keys"), figuresOf(pagePath, "faulty node"))
 	readme := figuresOf("../../../../../README.md", "waits")
 	if len(readme) == 0 {
 		t.Fatal("the README has no table of waits")
