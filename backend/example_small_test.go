@@ -117,9 +117,12 @@ func Example() {
 	defer locks.Close(ctx)
 
 	m := locks.Mutex("report")
-	fmt.Println(m.Lock(ctx))
-	fmt.Println(m.Unlock(ctx))
-	// Output:
-	// <nil>
-	// <nil>
+	if err := m.Lock(ctx); err != nil {
+		panic(err)
+	}
+	fmt.Println("the report is ours")
+	if err := m.Unlock(ctx); err != nil {
+		panic(err)
+	}
+	// Output: the report is ours
 }

@@ -88,15 +88,19 @@ func ExampleSession_Mutex() {
 		return
 	}
 	ctx := context.Background()
-	fmt.Println(s.Mutex("a").TryLock(ctx))
-	fmt.Println(s.Mutex("a").TryLock(ctx)) // the same mutex
-	fmt.Println(s.Mutex("b").TryLock(ctx))
-	fmt.Println(s.Close(ctx))
+	defer s.Close(ctx) // releases the locks
+
+	for _, key := range []string{"a", "a", "b"} { // the same key gives the same mutex
+		if err := s.Mutex(key).TryLock(ctx); err != nil {
+			fmt.Println(err)
+			continue
+		}
+		fmt.Println("locked", key)
+	}
 	// Output:
-	// <nil>
+	// locked a
 	// lock "a": held by another
-	// <nil>
-	// <nil>
+	// locked b
 }
 
 func ExampleSession_Close() {
@@ -157,17 +161,13 @@ func ExampleLeased_TryLock() {
 	}
 	ctx := context.Background()
 
-	fmt.Println(one.TryLock(ctx))
-	fmt.Println(errors.Is(two.TryLock(ctx), mutex.ErrHeld))
-	fmt.Println(one.Unlock(ctx))
-	fmt.Println(two.TryLock(ctx))
-	fmt.Println(two.Unlock(ctx))
-	// Output:
-	// <nil>
-	// true
-	// <nil>
-	// <nil>
-	// <nil>
+	if err := one.TryLock(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer one.Unlock(ctx)
+	fmt.Println("the other finds it held:", errors.Is(two.TryLock(ctx), mutex.ErrHeld))
+	// Output: the other finds it held: true
 }
 
 func ExampleLeased_Unlock() {

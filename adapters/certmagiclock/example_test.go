@@ -2,6 +2,7 @@ package certmagiclock_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"time"
@@ -48,8 +49,8 @@ func ExampleNew() {
 	if err := s.Lock(ctx, "issue_cert_example.com"); err != nil {
 		log.Fatal(err)
 	}
-	defer s.Unlock(ctx, "issue_cert_example.com")
-	if err := s.Store(ctx, "example.com.crt", nil); err != nil {
+	err = s.Store(ctx, "example.com.crt", nil)
+	if err := errors.Join(err, s.Unlock(ctx, "issue_cert_example.com")); err != nil {
 		log.Fatal(err)
 	}
 	// Output: stored example.com.crt

@@ -75,6 +75,12 @@ func ExampleLocker_With() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(lock.Lock(ctx, func() {}), lock.Unlock())
-	// Output: <nil> <nil>
+	if err := lock.Lock(ctx, func() {}); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("upload-1 is locked")
+	if err := lock.Unlock(); err != nil {
+		log.Fatal(err)
+	}
+	// Output: upload-1 is locked
 }

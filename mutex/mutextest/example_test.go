@@ -20,12 +20,12 @@ func ExampleStore_Session() {
 	here := store.Session(nil).Mutex("report")
 	there := store.Session(nil).Mutex("report")
 
-	fmt.Println(here.Lock(ctx))
+	if err := here.Lock(ctx); err != nil {
+		t.Fatal(err)
+	}
 	defer here.Unlock(ctx)
 	fmt.Println(errors.Is(there.TryLock(ctx), mutex.ErrHeld))
-	// Output:
-	// <nil>
-	// true
+	// Output: true
 }
 
 func ExampleStore_Down() {
@@ -36,11 +36,14 @@ func ExampleStore_Down() {
 	up := store.Down()
 	fmt.Println(errors.Is(m.TryLock(ctx), backend.ErrUnavailable))
 	up()
-	fmt.Println(m.TryLock(ctx))
+	if err := m.TryLock(ctx); err != nil {
+		t.Fatal(err)
+	}
 	defer m.Unlock(ctx)
+	fmt.Println("locked")
 	// Output:
 	// true
-	// <nil>
+	// locked
 }
 
 func ExampleStore_Lose() {

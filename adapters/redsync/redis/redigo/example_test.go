@@ -23,11 +23,12 @@ func ExampleNewPool() {
 
 	rs := redsync.New(redigo.NewPool(client))
 	m := rs.NewMutex("order-17", redsync.WithExpiry(time.Hour))
-	fmt.Println(m.Lock())
-	fmt.Println(m.TryLock())
+	if err := m.Lock(); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(m.TryLock()) // fails, since the lock is held
 	fmt.Println(m.Unlock())
 	// Output:
-	// <nil>
 	// lock already taken, locked nodes: [0]
 	// true <nil>
 }
