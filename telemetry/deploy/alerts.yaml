@@ -3,7 +3,8 @@
 #
 # With keys on metrics, a program can reach the SDK's limit on series. The SDK then counts what is
 # new in one series, whose only label is otel_metric_overflow. The rules that select a label accept
-# an empty one too, so that they don't go silent. They may then name the wrong cause.
+# an empty one too, so that they don't go silent. They may then name the wrong cause. And if the
+# limit was reached before, DistmutexStoreFails notices only failures that go on for ten minutes.
 groups:
   - name: distmutex
     rules:
@@ -74,7 +75,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} lost a lock while it worked ({{ $labels.distmutex_reason }})'
           description: >-
-            expired: the store did not answer for a whole term, or the process was paused.
+            expired: the store did not answer for a whole TTL, or the process was paused.
             If the store is overloaded, see MaxInFlight under "Calls in flight" in doc/limits.md.
             taken: somebody revoked or deleted the lock, or the store forgot it.
             No reason: the metrics have too many keys, and MaxHold or Close may have ended the lock too.
@@ -89,16 +90,16 @@ groups:
           summary: '{{ $labels.instance }} held a lock until MaxHold ended it'
           description: The job hangs, misses an Unlock, or needs a longer MaxHold.
 
-      # A renewal is due with two thirds of the term left. If your RenewEvery is more than
+      # A renewal is due with two thirds of the TTL left. If your RenewEvery is more than
       # 60 % of the TTL, choose a lower bucket above.
       - alert: DistmutexLockNearlyLost
         expr: distmutex:late_renewals:increase10m
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.instance }} renewed a lock with less than 30 % of its term left'
+          summary: '{{ $labels.instance }} renewed a lock with less than 30 % of its TTL left'
           description: >-
-            The store was slow or away, or the process was paused. Mend that, or raise the TTL.
+            The store was slow or away, or the process was paused. Fix that, or raise the TTL.
             If processes overload the store, set MaxInFlight in each: see "Calls in flight" in doc/limits.md.
 
       # A lock that another process holds is no error, so it has no error_type. A caller that has
