@@ -24,17 +24,21 @@ func testHoldAfterAWait(t *testing.T, s *deployment) {
 func testHoldAfterAWaitOnOtherKindsOfRedis(t *testing.T, _ *deployment) {
 	flavour := redistest.Flavours()[0]
 	redistest.NeedsControl(t, flavour)
-	addr := redistest.Start(t, flavour, 1)[0].Addr
+	servers := redistest.Start(t, flavour, 2)
+	addr := servers[0].Addr
 	sentinels := redistest.StartSentinels(t, flavour, 0, 1)
 	cluster := redistest.StartCluster(t, flavour, 1, 0)
 	oneServer := func() goredis.UniversalClient {
 		return goredis.NewClient(&goredis.Options{Addr: addr, ReadTimeout: waitLimit})
 	}
+	unusedServer := func() goredis.UniversalClient { // only such a server can be declared new
+		return goredis.NewClient(&goredis.Options{Addr: servers[1].Addr, ReadTimeout: waitLimit})
+	}
 	kinds := map[string]struct {
 		connect func() goredis.UniversalClient
 		options redis.Options
 	}{
-		"Quarantine": {oneServer, redis.Options{Quarantine: true}},
+		"Quarantine": {unusedServer, redis.Options{Quarantine: true}},
 		"Unordered":  {oneServer, redis.Options{Unordered: true}},
 		"Plain":      {oneServer, redis.Options{Plain: true}},
 		"wrapped": {connect: func() goredis.UniversalClient {
