@@ -64,7 +64,7 @@
 //   - [ErrNotLocked] and [ErrClosed] report misuse, and a *backend.InvalidError reports bad input.
 //
 // If Lock fails, the caller holds nothing, and the session releases any lease that the store may
-// have granted. If Unlock fails because the store did not answer, you can call Unlock again.
+// have granted. If Unlock fails because the store did not answer, the session repeats the release.
 //
 // # Sessions
 //

@@ -104,10 +104,12 @@ func (h *Hold) Renew(ctx context.Context) error { return h.inner.Renew(ctx) }
 // waits for it (Options.HandOver).
 //
 // It returns nil when the release is confirmed, and a *LostError if the hold was already lost. A
-// key that the store no longer has counts as lost, unless the release had to be sent again. After
-// any other error the outcome is unknown: the key is free at the end of its term at the latest, and
-// you can call Unlock again to retry. Once the outcome is known, a further Unlock returns the same
-// result. With Options.AsyncUnlock, Unlock does not wait for the confirmation.
+// key that the store no longer has counts as lost, unless the release had to be sent again. With
+// Options.AsyncUnlock, Unlock does not wait for the confirmation.
+//
+// After any other error the outcome is unknown, and the session repeats the release every two
+// seconds, until the store answers or the lease ends. A further Unlock returns the outcome if it is
+// known by then. Otherwise it sends the release again, and the session leaves further tries to you.
 //
 // If MinHold has not passed, the key stays locked. Unlock then extends the lease if its term is too
 // short. If that fails, Unlock still returns nil: the session goes on trying, and tells
@@ -177,7 +179,7 @@ func (h *Hold) Wanted(ctx context.Context) (bool, error) {
 	return seen.Waiting > 0, nil
 }
 
-// retryInBackground has the session repeat a release that got no answer, since the caller will not.
+// retryInBackground repeats an unanswered release at once, since the caller will not unlock again.
 func (h *Hold) retryInBackground(ctx context.Context) { h.inner.RetryRelease(ctx) }
 
 // announce tells the observer that the hold has begun. ctx is the context of the OpLock.

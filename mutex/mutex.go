@@ -45,10 +45,9 @@ func (*noCopy) Unlock() {}
 // New returns the mutex of one key, in a session of its own. If the key or the options are invalid,
 // the error is a *backend.InvalidError.
 //
-// There is nothing to close. An Unlock may leave a timer or an unconfirmed release running, but
-// these end by themselves within a TTL. When a Lock gives up, its entry in the store's queue is
-// removed in the background. To wait for such background work before the process exits, use
-// [NewSession] and [Session.Close] instead.
+// If the process exits just after a Lock has given up or an Unlock has failed, other processes may
+// have to wait for a TTL, since the session cleans up in the background. That work ends by itself
+// within a TTL. To wait for it before the process exits, use [NewSession] and [Session.Close].
 func New(b backend.Backend, key string, o *Options) (*Leased, error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return nil, err
@@ -111,12 +110,12 @@ func (l *Leased) TryLock(ctx context.Context) error {
 }
 
 // Unlock ends the hold that Lock or TryLock began, as Hold.Unlock does. It returns ErrNotLocked if
-// there is nothing to unlock. If the outcome of the release is unknown, this session can still lock
-// the key again, and Unlock can be repeated until the session does so.
+// there is nothing to unlock. Don't call it in a loop: if the outcome of the release is unknown,
+// the session repeats the release, and another goroutine may get the lock at any time.
 //
 // Like the Unlock of sync.Mutex, it does not know who calls it. So it can end another goroutine's
 // hold if it is called after a Lock that failed, or repeated after that goroutine has locked the
-// key. Hold.Unlock only ever ends its own hold.
+// key. Only Hold.Unlock is safe to repeat, since it only ever ends its own hold.
 func (l *Leased) Unlock(ctx context.Context) error {
 	if l.opts.Reader {
 		return l.unlockReader(ctx)

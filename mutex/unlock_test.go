@@ -246,8 +246,8 @@ func TestUnlockRetriedAfterTheLeaseExpiredReturnsErrLost(t *testing.T) {
 		n.OnRelease(neverAnswer)
 		h := mustHold(t, newMutex(t, n, nil))
 		wantErr(t, h.Unlock(cancelledContext(t)), context.Canceled)
-		n.OnRelease(nil)
 		time.Sleep(time.Minute)
+		n.OnRelease(nil)
 		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
 	})
 }

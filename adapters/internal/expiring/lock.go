@@ -47,7 +47,7 @@ func newLock(s *mutex.Session, keys []string, holds *mutex.Holds) *Lock {
 	return l
 }
 
-// abandon unlocks on behalf of the program. If that fails, the lease ends with its term.
+// abandon unlocks on behalf of the program. If that fails, the session repeats the release.
 func (l *Lock) abandon() { _ = l.holds.Unlock(context.Background()) }
 
 func (l *Lock) expireAfter(expiry time.Duration) {

@@ -66,6 +66,8 @@ type Manager struct {
 	firstReceipt     receipt.Receipt // see newReceipt
 	releaseUnawaited bool            // Unlock has not waited, so a failure goes to Config.Report
 
+	repeats *repeatedRelease // nil unless the first Unlock has got no answer (repeat.go)
+
 	// unlockSpanBudget is the last Unlock's limit on tracing spans, kept for a release that is sent
 	// later. It may be nil.
 	unlockSpanBudget *spanbudget.Budget
@@ -81,7 +83,7 @@ type Manager struct {
 }
 
 // enter changes the state. It drops the work that was scheduled in the previous state, and cancels
-// a renewal or a Describe call in progress.
+// a renewal, a Describe call or a repeated release in progress.
 func (m *Manager) enter(next state) {
 	if next == m.state {
 		return
@@ -96,6 +98,10 @@ func (m *Manager) enter(next state) {
 	m.stopDescription()
 	if m.cancelRenewal != nil {
 		m.cancelRenewal()
+	}
+	if m.repeats != nil {
+		m.repeats.timer.Stop()
+		m.repeats.cancel()
 	}
 	// Leave the timer running from one hold to the next. If it were restarted for each hold, that
 	// would make up half the cost of a hand-over.

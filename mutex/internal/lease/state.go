@@ -7,7 +7,7 @@ const (
 	stateIdle           state = iota // a hold is about to begin, or the lease awaits a caller
 	stateHeld                        // a hold has the lease, which is being renewed
 	stateReleasePending              // the hold has ended; Unlock or Close must release the lease
-	stateUnconfirmed                 // Unlock's release got no answer; Unlock or Close may retry
+	stateUnconfirmed                 // Unlock's release got no answer, and may be repeated (repeat.go)
 	stateMinHolding                  // the hold has ended, and MinHold keeps the key locked
 	stateDiscarded                   // the pool releases the lease in the background
 	stateDone                        // the lease is released, taken or exported, or left to expire
@@ -37,7 +37,7 @@ var stateTransitions = [...][]state{
 	stateUnconfirmed: {
 		stateReleasePending, // another Unlock, or Close
 		stateDiscarded,      // no caller will repeat the release
-		stateDone,           // the release of a concurrent Unlock was answered
+		stateDone,           // a repeated release, or a concurrent Unlock, was answered
 	},
 	stateMinHolding: {
 		stateDiscarded,      // MinHold has passed

@@ -20,8 +20,8 @@ const UnlockTimeout = time.Second
 // the end of the lease's validity, it waits only until a reply that has arrived can be read.
 //
 // If the hold was lost, Unlock returns the loss error. Any other error means that the release is
-// not confirmed; Unlock or RetryRelease can then repeat the release. Once the release has moved to
-// the background, a further Unlock returns nil without waiting for it.
+// not confirmed. The manager then repeats it until Unlock, RetryRelease or Close takes over. Once
+// the lease is discarded, a further Unlock returns nil without waiting for the release.
 func (h *Hold) Unlock(ctx context.Context, begun time.Time) error {
 	return h.UnlockAndNotify(ctx, begun, func() {})
 }
@@ -96,6 +96,14 @@ func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err err
 	case m.state == stateMinHolding && h.activeCalls > 1:
 		// A concurrent Unlock is still running. Wait for its backend call, which may reveal a loss.
 		_ = m.awaitCallEnd(bound)
+	}
+	if m.repeats != nil {
+		err = cmp.Or(m.repeats.answer, err)
+	}
+	// Repeat only after the first Unlock. If the key became free during a pause of a loop around
+	// Mutex.Unlock, another goroutine could lock it, and the loop would end that goroutine's hold.
+	if endsNow && m.state == stateUnconfirmed {
+		m.beginRepeats(ctx)
 	}
 	if errors.Is(err, backend.ErrLost) {
 		h.noteLoss(reasonTaken, err)
