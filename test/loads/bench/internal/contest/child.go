@@ -29,8 +29,6 @@ func newJob(s *jobSpec) (job, error) {
 		return newClosedLoopJob(s)
 	case "calls":
 		return newOpenLoadJob(s)
-	case "tight":
-		return newTightLoopJob(s)
 	}
 	return nil, fmt.Errorf("there is no job %q", s.Job)
 }

@@ -67,15 +67,13 @@ func (h *fakeTB) startFleet(ctx context.Context, sc scenario, peer, profile stri
 	return f, nil
 }
 
-// spawn starts a child process and sends it the job. If wrapper is given, the child runs under that
-// command, such as valgrind.
-func spawn(ctx context.Context, s jobSpec, wrapper ...string) (*childProcess, error) {
+// spawn starts a child process and sends it the job.
+func spawn(ctx context.Context, s jobSpec) (*childProcess, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	args := append(wrapper, self)
-	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd := exec.CommandContext(ctx, self)
 	cmd.Env = append(os.Environ(), childEnv+"=1")
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()

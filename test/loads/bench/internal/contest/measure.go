@@ -56,10 +56,7 @@ func runRounds(ctx context.Context, s settings, sc scenario, raw io.Writer) (err
 	}
 	h := newFakeTB()
 	defer h.finish(&err)
-	switch sc.name {
-	case instructionsScenario:
-		return h.countInstructions(ctx, s, sc, raw)
-	case everyStoreScenario:
+	if sc.name == everyStoreScenario {
 		return measureEveryStore(ctx, s, sc, raw)
 	}
 	fleets, err := h.startFleets(ctx, s, sc, raw)

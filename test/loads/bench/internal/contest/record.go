@@ -109,7 +109,7 @@ func (r roundRecord) String() string {
 		return failedCell + ": " + r.Err
 	}
 	var s strings.Builder
-	for _, c := range append([]column{rateColumn, cycleMedianColumn, waitMedianColumn, waitP99Column, handOverColumn, longestWaitColumn, clientInstructionsColumn, serverInstructionsColumn}, storeColumns...) {
+	for _, c := range append([]column{rateColumn, cycleMedianColumn, waitMedianColumn, waitP99Column, handOverColumn, longestWaitColumn}, storeColumns...) {
 		if v, ok := r.Values[c.key]; ok && v > 0 {
 			fmt.Fprintf(&s, "%s %s  ", c.heading, c.format(v))
 		}

@@ -40,9 +40,6 @@ var (
 	failedCallsColumn     = column{heading: "failed calls", key: "failed calls", divisor: 1}
 	requestsPerLockColumn = column{heading: "requests for a lock", key: "requests each", divisor: 1, digits: 1}
 	handOverColumn        = column{heading: "hand-over between processes, µs", key: "handover median", divisor: 1}
-
-	clientInstructionsColumn = column{heading: "thousand instructions of the client", key: "client instructions", divisor: 1000, digits: 1}
-	serverInstructionsColumn = column{heading: "thousand instructions of the server", key: "server instructions", divisor: 1000, digits: 1}
 )
 
 // errorCountKeys are the keys of the values that should be 0.

@@ -32,16 +32,10 @@ var (
 	contendingPeers = append(slices.Clone(libraryPeers), distmutexPeer, distmutexLingerPeer)
 	quorumPeers     = []string{barePeer, redsyncPeer, redsyncPeer + tunedSuffix, distmutexPeer}
 
-	// valgrindPeers leaves out rueidislock, which did not finish under valgrind.
-	valgrindPeers = []string{barePeer, redsyncPeer, redislockPeer, distmutexPeer, distmutexNewPeer}
-
 	cycleColumns   = []column{rateColumn, rateRatioColumn, commandsColumn, clientCPUColumn, serverCPUColumn, allocsColumn, allocBytesColumn}
 	contendColumns = []column{rateColumn, rateRatioColumn, commandsColumn, serverReadsColumn, clientCPUColumn, serverCPUColumn, fairnessColumn, longestWaitColumn}
 	nodeColumns    = []column{rateColumn, rateRatioColumn, commandsColumn, clientCPUColumn, serverCPUColumn, cycleMedianColumn, cycleP99Column, slowestCycleColumn, firstCycleColumn}
 )
-
-// instructionsScenario names the scenario that counts CPU instructions under valgrind.
-const instructionsScenario = "instructions"
 
 // These delays model a round trip within a data centre, and one between its zones.
 const (
@@ -124,8 +118,6 @@ var closedLoopScenarios = []scenario{
 	{name: "local", title: "32 goroutines, one key, one process", peers: append(slices.Clone(concurrentPeers), distmutexPeer), servers: 1, processes: 1, minRoundLength: contendedRoundLength,
 		job: jobSpec{Job: "cycles", Clients: 1, Goroutines: 32}, columns: contendColumns},
 	eightProcesses, eightProcesses.withLink(sameZoneDelay),
-	{name: instructionsScenario, title: "instructions of a free cycle", peers: valgrindPeers,
-		job: jobSpec{Job: "tight"}, columns: []column{clientInstructionsColumn, serverInstructionsColumn}},
 
 	freeKeys.withTopology(sentinelTopology), eightProcesses.withTopology(sentinelTopology),
 	freeKeys.withTopology(clusterTopology), eightProcesses.withTopology(clusterTopology),

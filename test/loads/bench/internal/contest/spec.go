@@ -25,7 +25,6 @@ type jobSpec struct {
 	// or leave work for the next round.
 	Patient bool
 
-	Cycles  int // the number of cycles of a tightLoopJob
 	Hold    time.Duration
 	Samples bool   // record the duration of each cycle
 	Profile string // prefix of the profiles' file names; empty for none
