@@ -23,24 +23,24 @@ type plantedFault struct {
 
 var plantedFaults = []plantedFault{
 	{
-		name: "a late Obtain shortens a refreshed lock", // mended by 671f5290
+		name: "a late Obtain shortens a refreshed lock",
 		cell: "plain-resending/redislock.New/ahead-in-a-race",
 		edit: plant.Edit{Dir: rootDir + "/adapters/redislock", InString: true, Old: "left > tonumber(ARGV[3])", New: "false"},
 	},
 	{
 		// This case needs lateReleaseClient. The Redis and cas backends would hide the bug, since
 		// they protect themselves against their own delayed releases.
-		name: "a move grants the key while its undo is under way", // mended by 2bba02e2
+		name: "a move grants the key while its undo is under way",
 		cell: "move-from-careless/Hold/ahead-in-a-race",
 		edit: plant.Edit{Dir: rootDir + "/backend/move", Old: "b.pendingUndos.add(l, f)"},
 	},
 	{
-		name: "all tries of redsync have one value", // fixed in commit 84c62b7e
+		name: "all tries of redsync have one value",
 		cell: "plain/redsync.New/behind-in-a-race",
 		edit: plant.Edit{Dir: rootDir + "/adapters/redsync", Old: "c.valuePrefix, c.tries", New: "c.valuePrefix, 1"},
 	},
 	{
-		name: "the reply to a release hides a copy that is under way", // mended by 6102c371
+		name: "the reply to a release hides a copy that is under way",
 		cell: "redis-resending/Acquire-after-Release/free",
 		edit: plant.Edit{Dir: rootDir + "/backend/redis", Function: "drop", Old: "case s.strayRelease:", New: "case false:"},
 	},
