@@ -7,11 +7,11 @@ import (
 	"io"
 	"net"
 	"os"
-	"slices"
 	"syscall"
 	"time"
 
 	"github.com/distmutex/distmutex/internal/errmask"
+	"github.com/distmutex/distmutex/internal/sockerr"
 )
 
 // WrapError turns err into the error that the contract requires of a failed call: an [*Error] that
@@ -64,18 +64,14 @@ func classifyError(ctx context.Context, err error) error {
 	return err
 }
 
-// connectionErrnos are the errors of a failed connection. They may come without their *net.OpError,
-// which go-redis strips during its handshake.
-var connectionErrnos = []syscall.Errno{syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.ECONNABORTED, syscall.EPIPE, syscall.ETIMEDOUT}
-
 func isConnectionError(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		// Every OpError is a connection error, except for TLS alerts, which crypto/tls reports with
 		// these two values of Op.
 		return op.Op != "remote error" && op.Op != "local error"
 	}
-	if errno, ok := errors.AsType[syscall.Errno](err); ok && slices.Contains(connectionErrnos, errno) {
-		return true
+	if errno, ok := errors.AsType[syscall.Errno](err); ok && sockerr.IsFailure(errno) {
+		return true // go-redis strips the *net.OpError during its handshake
 	}
 	_, lookup := errors.AsType[*net.DNSError](err)
 	return lookup || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, os.ErrDeadlineExceeded)

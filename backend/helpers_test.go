@@ -131,7 +131,16 @@ func TestReleaseAnswerIsErrLostOnlyForATakenOrExpiredGrant(t *testing.T) {
 }
 
 func TestWrapErrorMarksABareConnectionErrnoUnavailable(t *testing.T) {
-	for errno, want := range map[syscall.Errno]bool{syscall.ECONNRESET: true, syscall.EPIPE: true, syscall.EACCES: false} {
+	for errno, want := range map[syscall.Errno]bool{
+		syscall.ECONNREFUSED: true, syscall.ECONNRESET: true, syscall.ECONNABORTED: true, syscall.EPIPE: true, syscall.ETIMEDOUT: true,
+		syscall.EACCES: false,
+
+		10013: false, // WSAEACCES
+		10053: true,  // WSAECONNABORTED
+		10054: true,  // WSAECONNRESET
+		10060: true,  // WSAETIMEDOUT
+		10061: true,  // WSAECONNREFUSED
+	} {
 		err := backend.WrapError(t.Context(), "renew", "k", "", os.NewSyscallError("write", errno))
 		if got := errors.Is(err, backend.ErrUnavailable); got != want {
 			t.Errorf("%v is ErrUnavailable: %v, want %v", err, got, want)

@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -127,13 +126,11 @@ func IsDial(err error) bool {
 // isNetworkError reports whether err comes from the network, or from the client's own pool of
 // connections.
 func isNetworkError(err error) bool {
-	for _, known := range []error{
-		io.EOF, io.ErrUnexpectedEOF, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE, goredis.ErrPoolTimeout, goredis.ErrPoolExhausted,
-	} {
+	for _, known := range []error{io.EOF, io.ErrUnexpectedEOF, goredis.ErrPoolTimeout, goredis.ErrPoolExhausted} {
 		if errors.Is(err, known) {
 			return true
 		}
 	}
-	_, ok := errors.AsType[net.Error](err)
+	_, ok := errors.AsType[net.Error](err) // every syscall.Errno is a net.Error
 	return ok
 }

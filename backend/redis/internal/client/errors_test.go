@@ -3,6 +3,9 @@ package client_test
 import (
 	"errors"
 	"fmt"
+	"net"
+	"os"
+	"syscall"
 	"testing"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -24,6 +27,27 @@ func TestErrorsOfGoRedisAreTemporaryUnlessWaitingCannotHelp(t *testing.T) {
 	} {
 		if got := client.IsTemporary(err); got != want {
 			t.Errorf("%v: got %v, want %v", err, got, want)
+		}
+	}
+}
+
+func TestSocketErrorsOfUnixAndWindowsAreRecognized(t *testing.T) {
+	for errno, wantHangUp := range map[syscall.Errno]bool{
+		syscall.ECONNRESET: true, syscall.EPIPE: true, syscall.ECONNREFUSED: false, syscall.ETIMEDOUT: false,
+
+		10053: true,  // WSAECONNABORTED
+		10054: true,  // WSAECONNRESET
+		10060: false, // WSAETIMEDOUT
+		10061: false, // WSAECONNREFUSED
+	} {
+		bare := os.NewSyscallError("read", errno)
+		for _, err := range []error{bare, &net.OpError{Op: "read", Err: bare}} {
+			if got := client.IsHangUp(err); got != wantHangUp {
+				t.Errorf("IsHangUp(%v): got %v, want %v", err, got, wantHangUp)
+			}
+			if !client.IsTemporary(err) {
+				t.Errorf("IsTemporary(%v): got false, want true", err)
+			}
 		}
 	}
 }

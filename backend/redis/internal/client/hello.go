@@ -7,7 +7,8 @@ import (
 	"io"
 	"net"
 	"strings"
-	"syscall"
+
+	"github.com/distmutex/distmutex/internal/sockerr"
 )
 
 // ErrNoHello is the error for a proxy, such as twemproxy, that closes the connection at HELLO. No
@@ -67,6 +68,4 @@ func exchange(nc net.Conn, command string) (string, error) {
 }
 
 // IsHangUp reports whether err says that the other side has closed the connection.
-func IsHangUp(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-}
+func IsHangUp(err error) bool { return errors.Is(err, io.EOF) || sockerr.IsHangUp(err) }
