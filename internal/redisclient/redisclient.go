@@ -1,8 +1,9 @@
-// Package redisclient finds the go-redis client inside the wrapper that a program passes to us.
+// Package redisclient finds the go-redis client inside a program's wrapper, and makes its scripts.
 package redisclient
 
 import (
 	"context"
+	"crypto/fips140"
 	"reflect"
 	"strings"
 
@@ -83,4 +84,11 @@ func Address(piped *goredis.AutoPipeliner) (addr string, single bool) {
 		return nil
 	})
 	return addr, single
+}
+
+// NewScript is goredis.NewScript, but does not panic with GODEBUG=fips140=only. The script's SHA-1
+// is only its name, and protects nothing.
+func NewScript(text string) (s *goredis.Script) {
+	fips140.WithoutEnforcement(func() { s = goredis.NewScript(text) })
+	return s
 }
