@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -49,6 +50,31 @@ func TestDocumentedRightsSufficeForDefaultOptions(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		as := createUser(t, []*redistest.Server{s}, append(documentedRights(t, "locks"), "~*")...)
 		if err := errors.Join(exerciseLock(t, backendAsUser(t, s, nil, as))...); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// On Redis 6.2 a new user begins with all channels, and the server refuses to add a pattern to them.
+// acl-pubsub-default makes a later version do the same.
+func TestDocumentedUserCanBeCreatedWithTheDefaultsOfRedis6(t *testing.T) {
+	page, err := os.ReadFile("../../doc/security.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	line := regexp.MustCompile(`ACL SETUSER .*`).FindString(string(page))
+	if line == "" {
+		t.Fatal("the page has no ACL SETUSER")
+	}
+	var command []any
+	for word := range strings.FieldsSeq(strings.TrimSuffix(line, "…")) {
+		command = append(command, word)
+	}
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		if err := s.Look().ConfigSet(t.Context(), "acl-pubsub-default", "allchannels").Err(); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.Look().Do(t.Context(), command...).Err(); err != nil {
 			t.Error(err)
 		}
 	})
