@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -134,6 +135,9 @@ func TestFrozenServerTakesConnectionsAndAnswersNothing(t *testing.T) {
 
 // If the test process is killed, the servers that it started must die too.
 func TestServersDieWithTheProcess(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("not checked: only on Linux does the kernel kill the servers of a test that has died")
+	}
 	if os.Getenv("REDISTEST_CHILD") != "" {
 		for _, s := range redistest.Start(t, redistest.Flavours()[0], 2) {
 			s.Freeze()

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -58,6 +59,9 @@ func TestCertificateForAHostOfTheURLIsAccepted(t *testing.T) {
 // The server's TLS alert comes after the handshake, and races with the closing of the connection.
 // The error must always say that a client certificate is needed.
 func TestMissingClientCertificateIsReported(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("not checked: on Windows a reset of the connection can discard the server's alert (doc/stores/redis.md)")
+	}
 	t.Parallel()
 	addr, trust := startTLS(t, tls.RequireAnyClientCert)
 	dial := client.Dialer(time.Minute, trust, "example.com")
