@@ -27,12 +27,12 @@ var outputLinePattern = regexp.MustCompile(`^\S+ host (\d+): (.*)$`)
 // The others must take over its work.
 func TestExamplesOutliveAKill(t *testing.T) {
 	effort.Full(t, "the examples after a kill")
+	f := redistest.Flavours()[0]
+	redistest.NeedsReal(t, f)
 	programs := t.TempDir()
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", programs, "./...").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	f := redistest.Flavours()[0]
-	redistest.NeedsReal(t, f)
 	for name, hasProgressed := range map[string]func(after []outputLine) bool{
 		"cron":   hasSeveralLines,
 		"leader": hasSeveralLines,       // only a new leader prints anything

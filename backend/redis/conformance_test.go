@@ -30,6 +30,7 @@ func TestConformance(t *testing.T) {
 // long.
 func TestConformanceUnderFaults(t *testing.T) {
 	effort.Full(t, "the suite on Redis behind a faulty network")
+	skipSuiteOnMiniredis(t, redistest.Flavours()[0])
 	t.Parallel()
 	h := durableFaultHarness(t, redistest.Flavours()[0], func(t testing.TB, addr string) backend.Backend {
 		return newBackendOwningClient(t, goredis.NewClient(longTimeoutOptions(addr)))
@@ -96,12 +97,15 @@ func TestConformanceOfSentinelsAndClustersUnderFaults(t *testing.T) {
 	})
 }
 
-func durableFaultHarness(t *testing.T, f redistest.Flavour, connect func(t testing.TB, addr string) backend.Backend) conformance.Harness {
-	var args []string
-	if canControl(f) {
-		args = redistest.Durable()
+func skipSuiteOnMiniredis(t *testing.T, f redistest.Flavour) {
+	t.Helper()
+	if f == redistest.Miniredis {
+		t.Skip("not checked: only miniredis is here, on which the suite takes minutes, so it runs only on one server without faults")
 	}
-	servers := redistest.StartClocked(t, f, 1, args...)
+}
+
+func durableFaultHarness(t *testing.T, f redistest.Flavour, connect func(t testing.TB, addr string) backend.Backend) conformance.Harness {
+	servers := redistest.StartClocked(t, f, 1, redistest.Durable()...)
 	return relaxForMiniredis(faultHarness(t, servers, func(t testing.TB, addrs []string) backend.Backend {
 		return connect(t, addrs[0])
 	}), f)
@@ -121,6 +125,7 @@ func runSuite(t *testing.T, f redistest.Flavour, edit func(*goredis.Options)) {
 func TestQuorumConformance(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		skipSuiteOnMiniredis(t, f)
 		if effort.IsLong() {
 			// Run the flavours in parallel, since the run with faults takes longer than all other
 			// tests.
@@ -129,13 +134,13 @@ func TestQuorumConformance(t *testing.T) {
 		servers := redistest.StartClocked(t, f, quorumSize)
 		connect := func(t testing.TB, addrs []string) backend.Backend { return newDeclaredQuorum(t, addrs) }
 		if effort.IsLong() && f == redistest.Flavours()[0] {
-			h := relaxForMiniredis(faultHarness(t, servers, connect), f)
+			h := faultHarness(t, servers, connect)
 			h.Dir = storereport.Dir(t, "redis-quorum")
 			conformance.Run(t, h)
 			return
 		}
-		conformance.Run(t, relaxForMiniredis(clockHarness(t, servers, func(t testing.TB) backend.Backend {
+		conformance.Run(t, clockHarness(t, servers, func(t testing.TB) backend.Backend {
 			return connect(t, redistest.Addrs(servers))
-		}), f))
+		}))
 	})
 }
