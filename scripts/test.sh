@@ -14,7 +14,6 @@ left_out=$PWD/.cache/left-out
 
 # One more than there are cores, since many packages wait for servers.
 at_a_time=${PACKAGES:-$(($(getconf _NPROCESSORS_ONLN) + 1))}
-[ -z "${DISTMUTEX_REDIS_SERVERS:-}" ] || at_a_time=1 # packages would wipe each other's data
 
 # The race detector needs cgo, except on macOS. Go turns cgo off if it finds no C compiler.
 race=-race
@@ -25,7 +24,6 @@ fi
 
 # fetch gets the named servers, or all light ones. Once they are here, no test may skip for lack of one.
 fetch() {
-  [ -z "${DISTMUTEX_REDIS_SERVERS:-}" ] || return 0
   if [ -n "${DISTMUTEX_REDIS_BIN:-}" ] || scripts/servers.sh "$@"; then
     export DISTMUTEX_REQUIRE_SERVERS=1
   else

@@ -35,30 +35,6 @@ jobs:
         if: env.NIGHTLY == 'true'
         env: { DISTMUTEX_REQUIRE_SERVERS: 1 }
 
-  # The images that people run. Tests that kill or freeze servers are skipped.
-  images:
-    runs-on: ubuntu-latest
-    timeout-minutes: 300
-    strategy:
-      fail-fast: false
-      matrix:
-        image: ['redis:7', 'redis:8', 'valkey/valkey:9']
-    services:
-      node1: { image: '${{ matrix.image }}', ports: ['7001:6379'] }
-      node2: { image: '${{ matrix.image }}', ports: ['7002:6379'] }
-      node3: { image: '${{ matrix.image }}', ports: ['7003:6379'] }
-      node4: { image: '${{ matrix.image }}', ports: ['7004:6379'] }
-      node5: { image: '${{ matrix.image }}', ports: ['7005:6379'] }
-    env:
-      DISTMUTEX_REDIS_SERVERS: 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003,127.0.0.1:7004,127.0.0.1:7005
-    steps:
-      - uses: actions/checkout@v5
-        with: { fetch-depth: 0 } # released commits are compared with
-      - uses: actions/setup-go@v6
-        with:
-          go-version: ${{ env.GO }}
-      - run: make ${{ env.NIGHTLY == 'true' && 'long' || 'full' }}
-
   # A developer's first minute: no server is there beforehand, or none at all.
   fresh:
     strategy:

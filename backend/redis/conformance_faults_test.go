@@ -2,7 +2,6 @@ package redis_test
 
 import (
 	"fmt"
-	"os"
 	"sync"
 	"testing"
 	"time"
@@ -51,11 +50,6 @@ func faultyNetworks(servers []*redistest.Server, connect func(t testing.TB, addr
 		found, _ := proxies.Load(b)
 		return found.([]*redistest.Proxy)
 	}
-}
-
-// canControl reports whether a test may kill and freeze the servers of a flavour.
-func canControl(f redistest.Flavour) bool {
-	return f != redistest.Miniredis && os.Getenv("DISTMUTEX_REDIS_SERVERS") == ""
 }
 
 // serverDescription names the servers for the report.
@@ -134,7 +128,7 @@ func faultHarness(t testing.TB, servers []*redistest.Server, connect func(t test
 	if len(servers) == 1 {
 		h.Faults.NotApplicable = []string{"Minority"}
 	}
-	if !canControl(servers[0].Flavour) {
+	if servers[0].Flavour == redistest.Miniredis {
 		return h
 	}
 	h.Faults.Pause = func(testing.TB, backend.Backend) func() { return freezeAll(servers) }

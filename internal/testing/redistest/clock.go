@@ -60,7 +60,7 @@ func (s *Server) setClock(ahead time.Duration) (err error) {
 	case s.proc != nil && s.proc.shim != "":
 		err = s.proc.setClock(ahead)
 	default:
-		return errors.New("it runs already, or was not started by StartClocked")
+		return errors.New("it was not started by StartClocked")
 	}
 	s.clockAhead = ahead
 	return err

@@ -17,8 +17,7 @@ import (
 )
 
 const (
-	serversEnv = "DISTMUTEX_REDIS_SERVERS"
-	binEnv     = "DISTMUTEX_REDIS_BIN"
+	binEnv = "DISTMUTEX_REDIS_BIN"
 
 	// binCache is where scripts/servers.sh puts executables, below the user's cache folder. The 1
 	// in the path is the version of the folder's layout.
@@ -27,17 +26,12 @@ const (
 
 // inventory lists the servers that were found. The search runs once per process.
 type inventory struct {
-	bins    map[Flavour]string          // executables
-	running map[Flavour][]*sharedServer // the servers listed in serversEnv
-	notes   []string                    // why other candidates can't be used
+	bins  map[Flavour]string // executables
+	notes []string           // why other candidates can't be used
 }
 
 var foundServers = sync.OnceValue(func() *inventory {
-	inv := &inventory{bins: map[Flavour]string{}, running: map[Flavour][]*sharedServer{}}
-	if addrs := os.Getenv(serversEnv); addrs != "" {
-		inv.addRunningServers(strings.Split(addrs, ","))
-		return inv
-	}
+	inv := &inventory{bins: map[Flavour]string{}}
 	if dir := os.Getenv(binEnv); dir != "" {
 		inv.scanDir(dir)
 		return inv
@@ -51,11 +45,10 @@ var foundServers = sync.OnceValue(func() *inventory {
 	return inv
 })
 
-func (inv *inventory) has(f Flavour) bool { return inv.bins[f] != "" || len(inv.running[f]) > 0 }
+func (inv *inventory) has(f Flavour) bool { return inv.bins[f] != "" }
 
 func (inv *inventory) String() string {
 	have := slices.Sorted(maps.Keys(inv.bins))
-	have = append(have, slices.Sorted(maps.Keys(inv.running))...)
 	s := fmt.Sprintf("found %v", have)
 	if len(inv.notes) > 0 {
 		s += " (" + strings.Join(inv.notes, "; ") + ")"

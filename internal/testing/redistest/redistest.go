@@ -2,14 +2,8 @@
 // starts as many as a test asks for on free loopback ports, and kills, freezes
 // and wipes them on request. [Proxy] puts a faulty network in front of one.
 //
-// Servers come from, in this order:
-//
-//   - DISTMUTEX_REDIS_SERVERS=addr,addr,… : servers that run already. They are
-//     lent to one test at a time and cannot be killed or frozen. Run packages
-//     one after the other on them (go test -p 1): other processes would share
-//     and wipe them.
-//   - DISTMUTEX_REDIS_BIN, a folder of executables; without it the folder that
-//     scripts/servers.sh fills in the user's cache, then PATH.
+// The executables come from the folder DISTMUTEX_REDIS_BIN. Without it, they come from the folder
+// that scripts/servers.sh fills in the user's cache, then from PATH.
 //
 // Where there is none at all, tests run on miniredis, a simulation.
 package redistest
@@ -58,8 +52,7 @@ func Flavours() []Flavour {
 // Each runs test as a subtest for one flavour, which is chosen by the test's name. In `make long`
 // it runs test for each known flavour. A flavour that is not installed is a skipped subtest, or a
 // failed subtest if DISTMUTEX_REQUIRE_SERVERS is 1. If no flavour is installed, test runs on
-// Miniredis instead. A test that needs more than a simulation begins with [NeedsReal] or
-// [NeedsControl].
+// Miniredis instead. A test that needs more than a simulation begins with [NeedsReal].
 func Each(t *testing.T, test func(t *testing.T, f Flavour)) {
 	t.Helper()
 	runOnFlavours(t, flavoursOf(t), test)
@@ -136,14 +129,10 @@ func NeedsReal(tb testing.TB, f Flavour) {
 	requireFlavour(tb, f)
 }
 
-// NeedsControl skips the test unless this process starts the servers itself. A test needs that to
-// kill, freeze or restart them.
+// NeedsControl is [NeedsReal] for a test that kills, freezes or restarts servers.
 func NeedsControl(tb testing.TB, f Flavour) {
 	tb.Helper()
 	NeedsReal(tb, f)
-	if foundServers().bins[f] == "" {
-		tb.Skipf("not checked: this kills and freezes servers, and those in %s are not ours", serversEnv)
-	}
 }
 
 // Do the first name look-up outside any synctest bubble. The resolver of package net makes a

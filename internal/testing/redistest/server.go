@@ -2,6 +2,7 @@ package redistest
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,7 +18,7 @@ type Server struct {
 	Flavour Flavour
 
 	tb                   testing.TB
-	proc                 *process      // nil if this test did not start the process
+	proc                 *process      // nil for a miniredis
 	miniredisClockOffset *atomic.Int64 // the clock offset of a miniredis, in nanoseconds
 
 	sharedClientOnce sync.Once
@@ -33,7 +34,7 @@ type Server struct {
 func Durable() []string { return []string{"--appendonly", "yes", "--appendfsync", "always"} }
 
 // Start starts n empty servers, which end with the test. Each server gets args, and stores nothing
-// on disk unless they say so. Start skips the test if n servers of the flavour are not available.
+// on disk unless they say so. Start skips the test if the flavour is not available.
 func Start(tb testing.TB, f Flavour, n int, args ...string) []*Server {
 	tb.Helper()
 	return startServers(tb, f, n, "", args)
@@ -47,12 +48,6 @@ func startServers(tb testing.TB, f Flavour, n int, shim string, args []string) [
 		return startMiniredis(tb, n)
 	}
 	bin := foundServers().bins[f]
-	if bin == "" {
-		if len(args) > 0 {
-			tb.Skipf("not checked: this takes servers started with %q, and those in %s run already", args, serversEnv)
-		}
-		return borrowServers(tb, f, n)
-	}
 	var ps []*process
 	for range n {
 		ps = append(ps, &process{bin: bin, args: args, dir: tb.TempDir(), shim: shim})
@@ -116,7 +111,7 @@ func (s *Server) Thaw() { s.control("thaw", (*process).thaw) }
 func (s *Server) control(verb string, f func(*process) error) {
 	s.tb.Helper()
 	if s.proc == nil {
-		s.tb.Errorf("%s %s: it is not this test's process; begin with NeedsControl", verb, s.Addr)
+		s.tb.Errorf("%s %s: miniredis has no process; begin with NeedsReal", verb, s.Addr)
 	} else if err := f(s.proc); err != nil {
 		s.tb.Errorf("%s %s: %v", verb, s.Addr, err)
 	}
@@ -150,4 +145,31 @@ func NewClient(tb testing.TB, addr string) *goredis.Client {
 	c := newClient(addr)
 	tb.Cleanup(func() { c.Close() })
 	return c
+}
+
+// Patience is the time-out of a client in a test that is not about time-outs. A busy machine can
+// stall for longer than go-redis's default.
+const Patience = 30 * time.Second
+
+func newClient(addr string) *goredis.Client {
+	return goredis.NewClient(&goredis.Options{
+		Addr:                  addr,
+		Protocol:              2,
+		MaxRetries:            -1,
+		DialerRetries:         1,
+		DialTimeout:           Patience,
+		ReadTimeout:           Patience,
+		ContextTimeoutEnabled: true,
+		DisableIdentity:       true,
+	})
+}
+
+// infoField returns the value of one field in the output of INFO.
+func infoField(info, name string) string {
+	for line := range strings.Lines(info) {
+		if v, ok := strings.CutPrefix(line, name+":"); ok {
+			return strings.TrimSpace(v)
+		}
+	}
+	return ""
 }
