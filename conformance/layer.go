@@ -60,6 +60,8 @@ func RunLayer(t *testing.T, layer backend.Middleware, refused ...string) {
 		wrong = true
 	}
 	if !wrong {
-		suite.Run(t, suite.LayerHarness(layer))
+		h := suite.LayerHarness(layer)
+		h.LayerName = "the layer in " + t.Name()
+		suite.Run(t, h)
 	}
 }

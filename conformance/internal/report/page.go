@@ -37,7 +37,7 @@ func (p *page) writeFact(name, text string) { p.writeRow(fmt.Sprintf("  %-13s", 
 // String formats the report to fit on one screen.
 func (r *Report) String() string {
 	p := new(page)
-	subject := cmp.Or(r.Backend, "a backend")
+	subject := cmp.Or(r.LayerName, r.Backend, "a backend")
 	if r.Store != "" {
 		subject += " on " + r.Store
 	}
@@ -46,7 +46,7 @@ func (r *Report) String() string {
 		headline = strings.Replace(headline, ": ", ":\n", 1)
 	}
 	p.writeRow("", headline)
-	if r.Verdict == verdictBroken {
+	if r.Verdict == verdictBroken && r.LayerName == "" {
 		p.writeFact("advice", r.Advice)
 	}
 	p.WriteString("\n")
@@ -59,7 +59,7 @@ func (r *Report) String() string {
 	if r.Broken > 1 {
 		p.writeFact("begin with", r.clearestFailure()+": the other failures may follow from it")
 	}
-	if r.Broken == 0 && r.Held > 0 {
+	if r.Broken == 0 && r.Held > 0 && r.LayerName == "" {
 		p.writeFact("next step", r.Advice)
 		r.printNextSteps(p)
 	}

@@ -65,8 +65,9 @@ type Report struct {
 	StorePackage string `json:"store_package,omitempty"`
 	StoreVersion string `json:"store_version,omitempty"`
 
-	Advice   string `json:"-"` // a likely mistake of the harness
-	outcomes []*Outcome
+	Advice    string `json:"-"` // a likely mistake of the harness
+	LayerName string `json:"-"` // if set, the page has this subject, and no advice on the harness
+	outcomes  []*Outcome
 }
 
 // Case is a case of the suite, whether it has run or not.

@@ -259,12 +259,22 @@ var roundsTermsDown = faultyLayer(func(ctx context.Context, l backend.Lease, nex
 	return next(ctx, l)
 }, backendtest.Renew)
 
+// delaysReplies is a correct layer whose hand-overs are so slow that polling could explain them.
+var delaysReplies = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	reply, err := c.Next(ctx)
+	if c.Wait {
+		time.Sleep(2 * time.Millisecond)
+	}
+	return reply, err
+}})
+
 // childProcessLayers are the layers that TestGuest can check in a child process, by name.
 var childProcessLayers = map[string]backend.Middleware{
 	"rounding layer": roundsTermsDown,
 	"wrong layer":    layerMistakes[0].layer,
 	"retry layer":    retry.Middleware(retry.FullJitter(time.Millisecond, 10*time.Millisecond)),
 	"basic layer":    func(b backend.Backend) backend.Backend { return backendtest.New(b) },
+	"slow layer":     delaysReplies,
 }
 
 func TestRunLayer(t *testing.T) {
@@ -280,6 +290,22 @@ func TestRunLayer(t *testing.T) {
 	} {
 		if out, passed := runSuiteInChild(t, name); passed != want.passed || !strings.Contains(out, want.says) {
 			t.Errorf("%s passed: %v, want %v and %q\n%s", name, passed, want.passed, want.says, out)
+		}
+	}
+}
+
+// The caller of RunLayer has no Harness, and does not know the type that wraps the layer.
+func TestLayerReportNamesTheTestAndNoHarnessField(t *testing.T) {
+	effort.Full(t, "the suite on layers")
+	for _, name := range []string{"retry layer", "slow layer"} {
+		out, passed := runSuiteInChild(t, name)
+		if want := "conformance of the layer in TestGuest: the contract is kept"; !passed || !containsWords(out, want) {
+			t.Errorf("%s passed: %v, want true and %q\n%s", name, passed, want, out)
+		}
+		for _, advice := range []string{"Harness.", "next step"} {
+			if strings.Contains(out, advice) {
+				t.Errorf("%s: got %q, want no advice on the harness\n%s", name, advice, out)
+			}
 		}
 	}
 }

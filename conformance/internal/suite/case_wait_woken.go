@@ -71,7 +71,7 @@ func ruleOutPolling(t *trial, handOver time.Duration) {
 		}
 		t.notChecked(fmt.Sprintf("a waiter asks the store more than %d times in %v, so its polls alone explain the quick hand-over", maxWaiterAnswers, window.Round(time.Millisecond)))
 	case !t.h.Wakes:
-		t.end(wakesUnsetFinding("frequent polls may explain the quick hand-over"))
+		t.end(t.h.wakesUnsetFinding("frequent polls may explain the quick hand-over"))
 	}
 }
 

@@ -26,6 +26,7 @@ type Harness struct {
 	Seed           uint64
 	ObservedExpiry bool
 	Progress       bool
+	LayerName      string // set only by RunLayer, whose caller can't change the harness
 
 	terse           bool                 // print skip reasons only in the report, not per case
 	sawEndlessLease bool                 // a lease of an earlier group did not expire

@@ -83,7 +83,7 @@ func (h Harness) forecast(all []check) string {
 // costs real time, so each case that simulates days may take up to wakeUpTimeout.
 func virtualTimeForecast(all []check) string {
 	limit := time.Duration(len(longestChecks)) * wakeUpTimeout
-	return fmt.Sprintf("%d cases take a few seconds if Harness.Around runs them in virtual time, "+
+	return fmt.Sprintf("%d cases take a few seconds if they run in virtual time, "+
 		"plus up to %v if the backend has a ticker or polls, since the cases longest/… let weeks pass", len(all), limit)
 }
 

@@ -10,6 +10,7 @@ import (
 
 func newReport(t *testing.T, h Harness) *report.Report {
 	r := report.New(t.Name())
+	r.LayerName = h.LayerName
 	r.Seed = h.Seed
 	r.Server = h.Server
 	r.Term = h.Term.String()

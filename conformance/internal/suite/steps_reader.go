@@ -60,7 +60,7 @@ func (t readerSteps) awaitKeptOut() {
 		t.mustRelease(t.peer, got)
 		if since = time.Now(); want.Start.Sub(began) > wakeUpTimeout {
 			if !t.h.Wakes {
-				t.end(wakesUnsetFinding("readers overtake a writer, whose Wait may only poll"))
+				t.end(t.h.wakesUnsetFinding("readers overtake a writer, whose Wait may only poll"))
 			}
 			t.timingFatalf("a reader got the key although a writer had waited for %v, want ErrHeld", wakeUpTimeout)
 		}

@@ -129,8 +129,11 @@ func (t waiterSteps) waitAndCancel(b backend.Backend) {
 	t.wantError("a cancelled Wait", errorOf(t.lock(ctx, b, longTTL, 0)), context.Canceled)
 }
 
-// wakesUnsetFinding returns a "not checked" finding that asks the author to set Harness.Wakes.
-func wakesUnsetFinding(seen string) report.Finding {
+// wakesUnsetFinding returns a "not checked" finding. It asks a backend's author to set Wakes.
+func (h Harness) wakesUnsetFinding(seen string) report.Finding {
+	if h.LayerName != "" {
+		return report.Unchecked(seen)
+	}
 	f := report.NeedsField("Harness.Wakes")
 	f.Why += " if a Release wakes the waiters: " + seen
 	return f
