@@ -112,7 +112,10 @@ func TestWaitTablesPoolAllRoundsAndShowEveryPeer(t *testing.T) {
 		"| redsync/relaxed | 2 (2–2) | 55 (55–55) | 1 | 3.0 |",
 		"| redislock | 4 (4–4) | 777 (777–777) | 1 | 3.0 |")
 	wantContains(t, readmeRow(), "| one key, one server | 8 / 22 | 1 / 888 | 2 / 11 |")
-	wantContains(t, plot(a), ">22<", ">11<", ">33<", "from the best round to the worst")
+	wantContains(t, plot(a), ">22<", ">11<", ">33<", ">redsync's defaults<", ">888<", "from the best round to the worst")
+	if svg := plot(a); strings.Contains(svg, "relaxed") {
+		t.Errorf("want no bar for redsync/relaxed:\n%s", svg)
+	}
 
 	// Percentiles must be computed over the calls of all rounds together. The median round alone
 	// would give a 99th percentile of 1.
@@ -121,6 +124,7 @@ func TestWaitTablesPoolAllRoundsAndShowEveryPeer(t *testing.T) {
 
 	a[usualHoldScenarios[0].name][redsyncPeer+slowRetrySuffix] = []roundRecord{{Err: "it hung"}}
 	wantContains(t, readmeRow(), "| one key, one server | 1 / 50 | 1 / 888 | failed / failed |")
+	a[usualHoldScenarios[0].name][redsyncPeer] = []roundRecord{{Err: "it hung"}}
 	if svg := plot(a); strings.Contains(svg, "NaN") || !strings.Contains(svg, ">failed<") {
 		t.Errorf("the plot does not show that a lock has failed:\n%s", svg)
 	}

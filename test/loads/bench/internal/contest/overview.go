@@ -21,6 +21,7 @@ var redisRateRows = []rateRow{
 	{"the same with `Unsharded`", "free", distmutexUnshardedPeer},
 	{"**quorum of three**: 1 goroutine, over 1 ms", "quorum-one-1ms", distmutexPeer},
 	{"64 goroutines, free keys", "quorum-free", distmutexPeer},
+	{"the same with `Unsharded`", "quorum-free", distmutexUnshardedPeer},
 }
 
 // contentionRows has the first row of each group in contentionTable.
@@ -144,26 +145,37 @@ func tableHeader(corner string, heads []string) string {
 	return s.String() + "|---|" + strings.Repeat("--:|", len(heads)) + "\n"
 }
 
-// describeSetup returns the note below a table: the number of rounds, the server and the machine,
-// and the latency that the delay proxies really added.
+// describeMachine returns a line that names the server and the machine on which the scenarios ran.
+// It returns "" if there are no results.
+func (a results) describeMachine(all []scenario) string {
+	for _, sc := range all {
+		for _, r := range a.rounds(sc) {
+			if r.Peer != idealPeer { // the ideal lock has no server
+				return fmt.Sprintf("The run used %s, %s.\n", r.Server, r.Machine)
+			}
+		}
+	}
+	return ""
+}
+
+// describeSetup returns the note below a table: the number of rounds, and the latency that the
+// delay proxies really added.
 func (a results) describeSetup(names []string) string {
-	var machine string
 	var rounds int
 	added := map[time.Duration][]float64{}
 	for _, name := range names {
 		sc, _ := findScenario(name)
 		for _, r := range a.rounds(sc) {
-			if r.Peer == idealPeer { // the ideal lock has no server and no link
+			if r.Peer == idealPeer { // the ideal lock has no link
 				continue
 			}
-			machine = r.Server + ", " + r.Machine
 			rounds = max(rounds, r.Round)
 			if sc.linkDelay > 0 {
 				added[sc.linkDelay] = append(added[sc.linkDelay], r.Values["link"]/1000)
 			}
 		}
 	}
-	text := fmt.Sprintf("%d rounds. %s.\n", rounds, machine)
+	text := fmt.Sprintf("%d rounds.\n", rounds)
 	for _, link := range slices.Sorted(maps.Keys(added)) {
 		text += fmt.Sprintf("The link of %g ms added %.2f to %.2f ms to a `PING`.\n", micros(link)/1000, slices.Min(added[link]), slices.Max(added[link]))
 	}

@@ -17,7 +17,9 @@ type pageSection struct {
 
 func pageSections() []pageSection {
 	return []pageSection{
-		{"waits", namesOf(usualHoldScenarios), func(a results) string { return a.waitTable(usualHoldScenarios) }},
+		{"waits", namesOf(usualHoldScenarios), func(a results) string {
+			return a.waitTable(usualHoldScenarios) + a.describeMachine(usualHoldScenarios)
+		}},
 		{"short holds", namesOf(shortHoldScenarios), func(a results) string { return a.waitTable(shortHoldScenarios) }},
 		{"many keys", namesOf(manyKeyScenarios), func(a results) string { return a.waitTable(manyKeyScenarios) }},
 		{"faulty node", namesOf(sickNodeScenarios), sickNodeTable},

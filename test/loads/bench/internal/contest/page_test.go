@@ -45,7 +45,7 @@ func wantContains(t *testing.T, text string, parts ...string) {
 func uniformResults(v float64) results {
 	a := results{}
 	for _, sc := range pageScenarios() {
-		r := roundRecord{Round: 1, Waits: []float64{1000 * v}, Values: map[string]float64{}}
+		r := roundRecord{Round: 1, Machine: "an abacus", Waits: []float64{1000 * v}, Values: map[string]float64{}}
 		for _, c := range sc.columns {
 			r.Values[c.key] = v * c.divisor
 		}
@@ -72,6 +72,16 @@ func TestPublishSkipsTablesWithMissingResults(t *testing.T) {
 		t.Errorf("the page keeps a table that was replaced:\n%s", page)
 	}
 	wantContains(t, mustReadFile(t, strings.TrimSuffix(path, "md")+"svg"), "111,000,000")
+}
+
+func TestPageNamesTheMachineOnce(t *testing.T) {
+	path := copyOfPage(t)
+	if err := publish(uniformResults(7), path, ""); err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Count(mustReadFile(t, path), "an abacus"); got != 1 {
+		t.Errorf("the page names the machine %d times, want once", got)
+	}
 }
 
 func TestPublishRewritesTheReadme(t *testing.T) {

@@ -122,7 +122,7 @@ var closedLoopScenarios = []scenario{
 	freeKeys.withTopology(sentinelTopology), eightProcesses.withTopology(sentinelTopology),
 	freeKeys.withTopology(clusterTopology), eightProcesses.withTopology(clusterTopology),
 	oneGoroutine.onQuorum(), eightProcesses.onQuorum(),
-	{name: "quorum-free", title: "3 nodes, " + freeKeys.title, peers: append(allTunings(redsyncPeer), distmutexPeer), servers: 3, processes: 1,
+	{name: "quorum-free", title: "3 nodes, " + freeKeys.title, peers: append(allTunings(redsyncPeer), distmutexPeer, distmutexUnshardedPeer), servers: 3, processes: 1,
 		job: freeKeys.job, columns: cycleColumns},
 
 	{name: "nodes", title: "5 nodes, 1 goroutine, free key", peers: quorumPeers, servers: 5, processes: 1,
