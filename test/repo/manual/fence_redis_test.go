@@ -22,8 +22,9 @@ end
 redis.call('MSET', KEYS[1], ARGV[1], KEYS[2], ARGV[2])
 return 1`)
 
-func setReport(ctx context.Context, client *goredis.Client, text string, token backend.Token) (written bool, err error) {
-	return setFenced.Run(ctx, client, []string{"{report}", "{report}/token"}, text, int64(token)).Bool()
+func setReport(ctx context.Context, client *goredis.Client, text string, token backend.Token) (bool, error) {
+	written, err := setFenced.Run(ctx, client, []string{"{report}", "{report}/token"}, text, int64(token)).Bool()
+	return written, err
 }
 
 func TestRedisFenceScriptRefusesStaleTokens(t *testing.T) {
