@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -42,6 +43,7 @@ type attempt struct {
 	// leasesToRevoke lists the etcd leases of requests that may be in flight and would give the
 	// owner an entry.
 	leasesToRevoke []leaseID
+	lastWriteErr   error // the error of the last such request
 
 	// pendingRevocation is the lease from leasesToRevoke whose revocation may be in flight, or
 	// zero.
@@ -140,6 +142,15 @@ func (a *attempt) cleanUp(ctx context.Context, holder *entry) error {
 	a.dropReaderGrant()
 	if !left.reuseLease {
 		a.lease = lease{}
+	}
+	// Don't overtake a write that is still running: it would fail, and etcd's client would log that.
+	if write, ok := errors.AsType[abandonedError](a.lastWriteErr); ok {
+		a.lastWriteErr = nil
+		select {
+		case <-write.ended:
+		case <-time.After(abandonedRequestTimeout / 4):
+		case <-ctx.Done():
+		}
 	}
 	// Complete a pending revocation before the loop overwrites a.pendingRevocation.
 	if err := a.settleRevocation(ctx); err != nil {

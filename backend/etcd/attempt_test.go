@@ -48,3 +48,43 @@ func TestAttemptIsRememberedWhileItsLeaseMayLast(t *testing.T) {
 		wantEqual(t, "much later", isRememberedAfter(3*time.Hour), false)
 	})
 }
+
+// A write fails if the revocation of its etcd lease overtakes it, and etcd's client logs that.
+func TestCleanUpWaitsBrieflyForAnAbandonedWrite(t *testing.T) {
+	const late = 100 * time.Millisecond
+	for name, c := range map[string]struct {
+		writeTakes, patience, wantWait time.Duration
+		wantRevocations                int64
+	}{
+		"the write is late":     {late, time.Hour, late, 1},
+		"the member is silent":  {time.Hour, time.Hour, abandonedRequestTimeout / 4, 1},
+		"the clean-up gives up": {time.Hour, late, late, 0},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			caller, giveUp := context.WithCancel(t.Context())
+			defer giveUp()
+			began := time.Now()
+			server := &fakeEtcdServer{answer: func(ctx context.Context, n int) error {
+				if n == 0 {
+					giveUp()
+					return pauseFor(ctx, c.writeTakes)
+				}
+				wantEqual(t, "the time until the revocation", time.Since(began), c.wantWait)
+				return nil
+			}}
+			b := &Backend{cluster: server.connect(t, "a")}
+			a := b.beginCall(backend.Lease{Key: "key", Owner: "owner"})
+			a.lease = lease{id: 1}
+			_, err := a.create(caller, false)
+			wantErrorIs(t, "the write", err, backend.ErrUnavailable)
+			wantEqual(t, "the caller's time", time.Since(began), 0)
+
+			ctx, cancel := context.WithTimeout(t.Context(), c.patience)
+			defer cancel()
+			err = a.cleanUp(ctx, nil)
+			wantErrorIs(t, "the clean-up", err, ctx.Err())
+			wantEqual(t, "the clean-up's time", time.Since(began), c.wantWait)
+			wantEqual(t, "the revocations", server.requests.Load()-1, c.wantRevocations)
+		})
+	}
+}

@@ -74,6 +74,10 @@ func (m *fakeEtcdServer) LeaseGrant(ctx context.Context, _ *pb.LeaseGrantRequest
 	return &pb.LeaseGrantResponse{}, m.nextAnswer(ctx)
 }
 
+func (m *fakeEtcdServer) LeaseRevoke(ctx context.Context, _ *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	return &pb.LeaseRevokeResponse{}, m.nextAnswer(ctx)
+}
+
 func (m *fakeEtcdServer) LeaseTimeToLive(ctx context.Context, _ *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	return &pb.LeaseTimeToLiveResponse{Header: &pb.ResponseHeader{RaftTerm: m.raftTerm}, TTL: m.ttl}, m.nextAnswer(ctx)
 }

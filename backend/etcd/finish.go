@@ -59,8 +59,16 @@ func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any,
 	} else {
 		cancel()
 	}
-	return status.FromContextError(ctx.Err()).Err()
+	return abandonedError{status.FromContextError(ctx.Err()).Err(), own.Done()}
 }
+
+// abandonedError is the error of a request whose caller has given up.
+type abandonedError struct {
+	error
+	ended <-chan struct{} // closed when the request has ended
+}
+
+func (e abandonedError) Unwrap() error { return e.error }
 
 // admitOverdueRequest reports whether one more request may keep running after its caller's
 // deadline. If so, the request occupies one of the overdueSlots until its context ends.

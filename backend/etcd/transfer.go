@@ -52,6 +52,7 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 		out, err := a.write(ctx, e, append(a.storeOps(&next, v), mark)...)
 		if out.inFlight {
 			a.markLeaseForRevocation()
+			a.lastWriteErr = err
 		}
 		if isLeaseGone(err) {
 			err = errEntryKeepsChanging

@@ -147,6 +147,7 @@ func (a *attempt) create(ctx context.Context, join bool) (queueView, error) {
 	})
 	if inFlight {
 		a.markLeaseForRevocation()
+		a.lastWriteErr = err
 	}
 	if err != nil {
 		return queueView{}, err
