@@ -93,7 +93,7 @@ func TestQuarantineUsesLargestMaxTTLOfAllClients(t *testing.T) {
 }
 
 // Servers remember the largest MaxTTL, so lowering it later must not shorten a quarantine. That is
-// why doc/stores/redis.md tells users to choose MaxTTL before the first use.
+// why doc/stores/quorum.md tells users to choose MaxTTL before the first use.
 func TestLoweredMaxTTLShortensNoQuarantine(t *testing.T) {
 	const lowered = time.Minute
 	for _, first := range []time.Duration{lowered, time.Hour} {
@@ -104,18 +104,75 @@ func TestLoweredMaxTTLShortensNoQuarantine(t *testing.T) {
 					server.Restart()
 				}
 				later := newQuorumClient(t, redis.Options{MaxTTL: lowered}, s...)
-				var left time.Duration
-				eventually(t, "the client learns of the quarantine", func() bool {
-					_, err := later.Acquire(t.Context(), newLease("k", time.Second))
-					left = backend.UnavailableFor(err)
-					return left > 0
-				})
+				left := later.awaitQuarantine(t)
 				if left <= (first-lowered)/2 || left > guard.Quarantine(first) {
 					t.Errorf("the quarantine lasts for %v, want about %v", left, guard.Quarantine(first))
 				}
 			}, redistest.Durable()...)
 		})
 	}
+}
+
+// awaitQuarantine tries to lock until a quarantine refuses it, and returns the time that is left.
+func (p *quorumClient) awaitQuarantine(t *testing.T) (left time.Duration) {
+	t.Helper()
+	eventually(t, "the client learns of the quarantine", func() bool {
+		_, err := p.Acquire(t.Context(), newLease("k", time.Second))
+		left = backend.UnavailableFor(err)
+		return left > 0
+	})
+	return left
+}
+
+func TestClientDoesNotCopyAMistakenMaxTTLToEmptiedNodes(t *testing.T) {
+	usual, mistaken := redis.Options{MaxTTL: time.Hour}, redis.Options{MaxTTL: 24 * time.Hour}
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
+		mustDeclareNew(t, newQuorumClient(t, mistaken, s...).Quorum)
+		running := newQuorumClient(t, usual, s...)
+		running.lockAndUnlockOnAll(t)
+		for _, server := range s {
+			server.Restart()
+		}
+		eventually(t, "the running client marks every node, and judges by the largest MaxTTL", func() bool {
+			left := running.awaitQuarantine(t)
+			return left > guard.Quarantine(usual.MaxTTL) && !slices.ContainsFunc(s, lacksKey(guard.MarkerKey))
+		})
+		if got, want := newQuorumClient(t, usual, s...).awaitQuarantine(t), guard.Quarantine(usual.MaxTTL); got > want {
+			t.Errorf("a new client got a quarantine of %v, want at most %v", got, want)
+		}
+	})
+}
+
+// These are the steps of "Lowering MaxTTL" in doc/stores/quorum.md.
+func TestDeletingTheMarkersLowersMaxTTLAndKeepsLocks(t *testing.T) {
+	usual, mistaken := redis.Options{MaxTTL: time.Second}, redis.Options{MaxTTL: 24 * time.Hour}
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
+		old := newQuorumClient(t, mistaken, s...)
+		mustDeclareNew(t, old.Quorum)
+		old.lockAndUnlockOnAll(t)
+		awaitLockOnAll(mustAcquire(t, old, newLease("left behind", time.Hour)), s)
+
+		mustClose(t, old.Quorum)
+		for _, server := range s {
+			if n, err := server.Client().Del(t.Context(), "distmutex:1:node\x00").Result(); n != 1 {
+				t.Fatalf("DEL: got %d, %v, want 1", n, err)
+			}
+		}
+		restarted := newQuorumClient(t, usual, s...)
+
+		eventually(t, "the old lock is found held", func() bool {
+			_, err := restarted.Acquire(t.Context(), newLease("left behind", time.Second))
+			if err == nil {
+				t.Fatal("the lock has two holders")
+			}
+			return errors.Is(err, backend.ErrHeld)
+		})
+		s[0].Restart()
+		s[1].Restart()
+		if _, at, told := restarted.retryAcquire(t, "k", time.Second, time.Minute); at.IsZero() || told.maxLeft > guard.Quarantine(usual.MaxTTL) {
+			t.Errorf("let in at %v, told %+v, want a quarantine of at most %v", at, told, guard.Quarantine(usual.MaxTTL))
+		}
+	})
 }
 
 // This test documents a limit. A client can't learn another client's larger MaxTTL if only a

@@ -64,7 +64,7 @@ type lastSeen struct {
 }
 
 // judge decides whether the server may have lost data since the client last saw it. It returns the
-// marker to store there, and for how long the server has kept all its locks. maxTTL is the longest
+// server's next marker, and for how long the server has kept all its locks. maxTTL is the longest
 // that this client or any node knows, since an emptied server has forgotten its own.
 func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact time.Duration) {
 	m = s.marker

@@ -25,7 +25,7 @@ type marker struct {
 	serverTime time.Time
 
 	clientTime time.Time     // the same moment by the clock of the client that began the generation
-	maxTTL     time.Duration // the largest MaxTTL of all clients
+	maxTTL     time.Duration // the largest MaxTTL of all clients that have used this data
 }
 
 // newGeneration returns a marker for a server that may have lost locks at the given time, by the
