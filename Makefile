@@ -1,6 +1,7 @@
 # make quick   the core packages, in virtual time, without servers and without the race detector
 # make test    mutex, memory, Redis, its quorum and the middleware, under the race detector, on servers that it fetches
 # make full    make test, then make rest: their slower tests, and every other package, module and store
+# make lint    gofmt, go vet and staticcheck on every module; part of make check
 # make check   what must pass before a change lands: make full, linters and promises (.ci/run)
 # make compare seeded loads on today's code and on releases, in virtual time; part of make check
 # make search  gives each request of short programs each fault, in virtual time; part of make check
@@ -34,7 +35,7 @@ LONG_PARTS = long-core long-redis long-sim long-interrupt long-search long-model
 # Tests on real servers need the machine for themselves.
 .NOTPARALLEL:
 
-.PHONY: quick test rest compare search full long $(LONG_PARTS) check bench micro fuzz soak chaos servers
+.PHONY: quick test rest compare search full long $(LONG_PARTS) lint check bench micro fuzz soak chaos servers
 
 # The target alone sets the level.
 unexport DISTMUTEX_LONG
@@ -55,6 +56,9 @@ long: $(LONG_PARTS)
 
 rest compare search $(LONG_PARTS):
 	@scripts/test.sh $@
+
+lint:
+	@scripts/lint.sh
 
 check:
 	.ci/run
