@@ -2,9 +2,9 @@
 # OpenTelemetry's Prometheus exporter gives them by default.
 #
 # With keys on metrics, a program can reach the SDK's limit on series. The SDK then counts what is
-# new in one series, whose only label is otel_metric_overflow. The rules that select a label accept
-# an empty one too, so that they don't go silent. They may then name the wrong cause. And if the
-# limit was reached before, DistmutexStoreFails notices only failures that go on for ten minutes.
+# new in one series, whose only label is otel_metric_overflow. DistmutexLockLost and
+# DistmutexStoreSlow count that series too. Rules that need a failure's cause can't, so
+# DistmutexTooManySeries warns of the limit.
 groups:
   - name: distmutex
     rules:
@@ -45,16 +45,14 @@ groups:
 
       - alert: DistmutexStoreUnavailable
         expr: >-
-          sum by (job) (rate(distmutex_failures_total{distmutex_operation=~"acquire|", distmutex_cause=~"unavailable|"}[3m]))
+          sum by (job) (rate(distmutex_failures_total{distmutex_operation="acquire", distmutex_cause="unavailable"}[3m]))
           / sum by (job) (rate(distmutex_acquire_duration_seconds_count[3m])) > 0.1
         for: 5m
         labels:
           severity: critical
         annotations:
           summary: 'the store is unavailable to {{ $value | humanizePercentage }} of the calls of {{ $labels.job }} to lock'
-          description: >-
-            It is down, unreachable, or slower than the callers' deadlines. Run dmutex doctor.
-            If distmutex_failures_total has otel_metric_overflow, callers may be blocked by a holder instead.
+          description: It is down, unreachable, or slower than the callers' deadlines. Run dmutex doctor.
 
       # Renewals and releases never wait for a holder, so their time is the store's.
       - alert: DistmutexStoreSlow
@@ -103,26 +101,20 @@ groups:
             If processes overload the store, set MaxInFlight in each: see "Calls in flight" in doc/limits.md.
 
       # A lock that another process holds is no error, so it has no error_type. A caller that has
-      # spent its time behind a holder may have one, and is blocked. The second part is for a program
-      # that locks too rarely to have a rate for ten minutes. The third is for one beyond the limit on
-      # series, where a call that has failed has no error_type either.
+      # spent its time behind a holder may have one, and is blocked. The part after
+      # "or" is for a program that locks too rarely to have a rate for ten minutes.
       - alert: DistmutexStoreFails
         expr: >-
           sum by (job) (rate(distmutex_acquire_duration_seconds_count{error_type!~"|canceled|closed|invalid", distmutex_cause!="blocked"}[5m]))
           / sum by (job) (rate(distmutex_acquire_duration_seconds_count[5m])) > 0.1
           or group by (job) (distmutex:lock_calls:increase15m{error_type!~"|canceled|closed|invalid", distmutex_cause!="blocked"})
-          unless on (job) distmutex:lock_calls:increase15m{error_type="", otel_metric_overflow=""}
-          or sum by (job) (rate(distmutex_failures_total{distmutex_operation=~"acquire|", distmutex_cause!="blocked"}[5m]))
-          / sum by (job) (rate(distmutex_acquire_duration_seconds_count[5m])) > 0.1
-          and on (job) distmutex_acquire_duration_seconds_count{otel_metric_overflow="true"}
+          unless on (job) distmutex:lock_calls:increase15m{error_type=""}
         for: 10m
         labels:
           severity: critical
         annotations:
           summary: '{{ $value | humanizePercentage }} of the attempts of {{ $labels.job }} to lock fail'
-          description: >-
-            The store is unavailable, or refuses the program. Run dmutex doctor.
-            If distmutex_failures_total has otel_metric_overflow, callers may be blocked by a holder instead.
+          description: The store is unavailable, or refuses the program. Run dmutex doctor.
 
       - alert: DistmutexNodeAside
         expr: max by (job, distmutex_node) (distmutex_node_aside) > 0
@@ -144,3 +136,13 @@ groups:
         annotations:
           summary: 'more and more callers of {{ $labels.job }} wait for a lock, now {{ $value }}'
           description: A lock is stuck, or has more callers than it can serve. Run dmutex list.
+
+      - alert: DistmutexTooManySeries
+        expr: group by (job) ({__name__=~"distmutex_.+", otel_metric_overflow="true"})
+        labels:
+          severity: warning
+        annotations:
+          summary: 'the lock metrics of {{ $labels.job }} have reached the limit on series, so other alerts may miss faults'
+          description: >-
+            Turn KeyOnMetrics off, set KeySeparators so that few first parts remain, or raise the limit
+            with the SDK's WithCardinalityLimit. Then restart the program.

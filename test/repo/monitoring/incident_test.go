@@ -127,18 +127,27 @@ func TestIncidentsFireTheirAlertsAndShowOnTheDashboard(t *testing.T) {
 	}
 }
 
-// Beyond the SDK's limit on series, measurements have no attributes. An incident may then fire
-// further alerts, but it must still fire its own.
+const seriesLimitAlert = "DistmutexTooManySeries"
+
+// alertsBeyondTheLimit returns what fires instead of the given alerts if no measurement has
+// attributes: the warning about the limit, and the alerts that don't need a failure's cause.
+func alertsBeyondTheLimit(usual []string) []string {
+	needsCause := func(alert string) bool { return alert == "DistmutexStoreFails" || alert == "DistmutexStoreUnavailable" }
+	return append(slices.DeleteFunc(slices.Clone(usual), needsCause), seriesLimitAlert)
+}
+
+// Beyond the SDK's limit on series, measurements have no attributes. A fault may then fire further
+// alerts, but a healthy day must fire only the warning about the limit.
 func TestIncidentsFireTheirAlertsBeyondTheLimitOnSeries(t *testing.T) {
 	promtool := findPromtool(t)
 	for _, incident := range incidents {
-		if len(incident.alerts) == 0 {
-			continue
-		}
 		t.Run(incident.name, func(t *testing.T) {
 			t.Parallel()
-			fired := firedAlertsQuery(incident.alerts)
-			fired.Expr = fmt.Sprintf(`group by (alertname) (max_over_time(ALERTS{alertstate="firing", alertname=~%q}[1h]))`, strings.Join(incident.alerts, "|"))
+			want := alertsBeyondTheLimit(incident.alerts)
+			fired := firedAlertsQuery(want)
+			if len(incident.alerts) > 0 {
+				fired.Expr = fmt.Sprintf(`group by (alertname) (max_over_time(ALERTS{alertstate="firing", alertname=~%q}[1h]))`, strings.Join(want, "|"))
+			}
 			queries := []query{fired}
 			if slices.Equal(incident.alerts, outageAlerts) {
 				for _, curve := range []string{unavailableCallsCurve, failedRenewalsCurve} {
@@ -150,8 +159,9 @@ func TestIncidentsFireTheirAlertsBeyondTheLimitOnSeries(t *testing.T) {
 	}
 }
 
-// The series without attributes has no error_type, but its calls need not have succeeded.
-func TestRefusedBatchFiresItsAlertBeyondTheLimitOnSeries(t *testing.T) {
+// The series without attributes has no error_type, so DistmutexStoreFails takes its calls for
+// successes. The operator has to learn of that gap.
+func TestRefusedBatchThatReachesTheLimitOnSeriesFiresTheWarning(t *testing.T) {
 	const seriesLimit, keys = 5, 10
 	promtool := findPromtool(t)
 	var all []series
@@ -175,12 +185,22 @@ func TestRefusedBatchFiresItsAlertBeyondTheLimitOnSeries(t *testing.T) {
 		all = scrapeAll(t, registry)
 		p.goroutines.Wait()
 	})
-	checkWithPromtool(t, promtool, all, firedAlertsQuery([]string{"DistmutexStoreFails"}))
+	checkWithPromtool(t, promtool, all, firedAlertsQuery([]string{seriesLimitAlert}))
 }
 
-func TestUsualDayFiresNoAlertBeyondTheLimitOnSeries(t *testing.T) {
+func TestHealthyProgramsFireOnlyTheWarningBeyondTheLimitOnSeries(t *testing.T) {
 	promtool := findPromtool(t)
-	checkWithPromtool(t, promtool, recordFleetMetrics(t, onlyOverflow, func(*testing.T, *fleet) {}), firedAlertsQuery(nil))
+	onlyWarning := firedAlertsQuery([]string{seriesLimitAlert})
+	t.Run("a usual day", func(t *testing.T) {
+		checkWithPromtool(t, promtool, recordFleetMetrics(t, onlyOverflow, func(*testing.T, *fleet) {}), onlyWarning)
+	})
+	for i, s := range slices.Concat(situations, nightlySituations) {
+		if len(s.alerts) == 0 {
+			t.Run(s.name, func(t *testing.T) {
+				checkWithPromtool(t, promtool, recordMetrics(t, onlyOverflow, i < len(situations), s.trigger), onlyWarning)
+			})
+		}
+	}
 }
 
 // fleet is three processes on one store.

@@ -89,7 +89,7 @@ func exerciseAllMetrics(p *program) {
 func TestRulesAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 	name := regexp.MustCompile(`\b(distmutex|error)_\w+`)
 	var exported []string
-	for _, s := range recordMetrics(t, true, exerciseAllMetrics) {
+	for _, s := range recordMetrics(t, noSeriesLimit, true, exerciseAllMetrics) {
 		exported = append(exported, name.FindAllString(s.Series, -1)...)
 	}
 	for _, file := range []string{rulesFile, dashboardFile} {
@@ -111,11 +111,11 @@ func TestEachAlertFiresOnlyInItsSituation(t *testing.T) {
 	for i, s := range slices.Concat(situations, nightlySituations) {
 		fired = append(fired, s.alerts...)
 		t.Run(s.name, func(t *testing.T) {
-			checkWithPromtool(t, promtool, recordMetrics(t, i < len(situations), s.trigger), firedAlertsQuery(s.alerts))
+			checkWithPromtool(t, promtool, recordMetrics(t, noSeriesLimit, i < len(situations), s.trigger), firedAlertsQuery(s.alerts))
 		})
 	}
 	for _, i := range incidents {
-		fired = append(fired, i.alerts...)
+		fired = slices.Concat(fired, i.alerts, alertsBeyondTheLimit(i.alerts))
 	}
 	for _, rule := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(mustReadFile(t, rulesFile), -1) {
 		if !slices.Contains(fired, rule[1]) {
@@ -167,7 +167,7 @@ func TestEachQueryOfTheDashboardHasData(t *testing.T) {
 	if len(all) == 0 {
 		t.Fatal("the dashboard has no query")
 	}
-	checkWithPromtool(t, promtool, recordMetrics(t, true, exerciseAllMetrics), all...)
+	checkWithPromtool(t, promtool, recordMetrics(t, noSeriesLimit, true, exerciseAllMetrics), all...)
 }
 
 // query is a PromQL expression and its expected result. By default it is evaluated at the time of

@@ -109,9 +109,9 @@ type series struct {
 // recordMetrics runs a program on a quorum of three, and returns what Prometheus would have scraped
 // from the program. If busy is set, the program runs a job each minute, so that its counters
 // already exist when inTrouble is called.
-func recordMetrics(t *testing.T, busy bool, inTrouble func(*program)) (all []series) {
+func recordMetrics(t *testing.T, seriesLimit int, busy bool, inTrouble func(*program)) (all []series) {
 	synctest.Test(t, func(t *testing.T) {
-		tel, registry := newTelemetry(t, noSeriesLimit)
+		tel, registry := newTelemetry(t, seriesLimit)
 		ctx, stop := context.WithCancel(t.Context())
 		p := &program{ctx: ctx}
 		var measured []backend.Backend
