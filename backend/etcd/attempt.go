@@ -45,8 +45,7 @@ type attempt struct {
 	leasesToRevoke []leaseID
 	lastWriteErr   error // the error of the last such request
 
-	// pendingRevocation is the lease from leasesToRevoke whose revocation may be in flight, or
-	// zero.
+	// pendingRevocation is the lease in leasesToRevoke whose revocation may be in flight, or zero.
 	pendingRevocation leaseID
 
 	// parkLeases lists the etcd leases that Park has created or replaced, so that the unused ones
@@ -123,9 +122,8 @@ func (a *attempt) newLease(ctx context.Context, ttl seconds) error {
 	return err
 }
 
-// markLeaseForRevocation schedules a.lease to be revoked when the attempt ends. That is needed if a
-// request with this etcd lease may still give the owner an entry: the revocation undoes the
-// request, or makes it fail.
+// markLeaseForRevocation schedules a.lease to be revoked when the attempt ends. If a request with
+// this etcd lease may still give the owner an entry, that undoes the request or makes it fail.
 func (a *attempt) markLeaseForRevocation() {
 	if !slices.Contains(a.leasesToRevoke, a.lease.id) {
 		a.leasesToRevoke = append(a.leasesToRevoke, a.lease.id)
@@ -145,7 +143,6 @@ func (a *attempt) cleanUp(ctx context.Context, holder *entry) error {
 	}
 	// Don't overtake a write that is still running: it would fail, and etcd's client would log that.
 	if write, ok := errors.AsType[abandonedError](a.lastWriteErr); ok {
-		a.lastWriteErr = nil
 		select {
 		case <-write.ended:
 		case <-time.After(abandonedRequestTimeout / 4):
