@@ -96,6 +96,7 @@ func (e *LostError) Unwrap() error        { return e.Err }
 var (
 	errOtherCallerAwaitsServer = errors.New("another goroutine is waiting for the server")
 	errOtherCallerBacklogged   = fail.WithText("another goroutine asks for it first, and is waiting to send its request", ErrHeld)
+	errHolderInSession         = errors.New("this session has locked it, and not unlocked it yet")
 	errNested                  = fmt.Errorf("%w: the caller's context is that of a hold of the same key, and locks are not re-entrant", ErrHeld)
 	errUpgrade                 = fmt.Errorf("%w: the caller's context is that of a reader of the same key, which can't become a writer: unlock first", ErrHeld)
 	errReaderExport            = fmt.Errorf("%w: a reader's hold can't be exported", errors.ErrUnsupported)

@@ -113,6 +113,9 @@ func (c *lockCall) explainError(err error, found acquire.Findings) error {
 	}
 	if found.Contended {
 		all = append(all, ErrHeld)
+		if !c.isTry() && !c.ofSemaphore && c.s.locals.hasConflictingHold(c.local.lock, c.opts) {
+			all = append(all, errHolderInSession)
+		}
 	}
 	unsent := errors.Is(err, ErrBacklog) && backend.Unsent(err)
 	return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine(all), Unsent: unsent}

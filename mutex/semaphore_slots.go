@@ -277,7 +277,7 @@ func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 	defer func() { c.awaitsQueueLock = false }()
 
 	lockQueue := func(ctx context.Context) {
-		c.queueHold, err = c.gathered.lock(ctx, request{key: c.queueLockKey(), opts: c.opts.forAuxiliaryLock(c.opts.Label), skipObserver: true})
+		c.queueHold, err = c.gathered.lock(ctx, request{key: c.queueLockKey(), opts: c.opts.forAuxiliaryLock(c.opts.Label), skipObserver: true, ofSemaphore: true})
 	}
 	lookAround := func(ctx context.Context) {
 		for c.weight < c.n && sleep.For(ctx, rescanInterval) {
@@ -448,7 +448,7 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 	}
 
 	lock := func(ctx context.Context, i int, batched *localGrant) {
-		h, err := c.gathered.lock(ctx, request{key: keys[i], opts: c.opts, waits: waits, skipObserver: true, batched: batched})
+		h, err := c.gathered.lock(ctx, request{key: keys[i], opts: c.opts, waits: waits, skipObserver: true, ofSemaphore: true, batched: batched})
 		held := errors.Is(err, ErrHeld)
 		refused := onlyTries && held
 		queuesLater := waits == acquire.ForServer && errors.Is(err, errOtherCallerAwaitsServer)
@@ -527,8 +527,22 @@ func (c *slotCall) explainError(ctx context.Context, err error) error {
 		}
 	}
 	explained := errors.Is(err, ErrHeld) || errors.Is(err, backend.ErrUnavailable)
-	if ctx.Err() == nil || cause == nil || explained {
-		return err
+	if ctx.Err() != nil && cause != nil && !explained {
+		err = &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine([]error{c.withOwnKey(err), cause})}
 	}
-	return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine([]error{c.withOwnKey(err), cause})}
+	if !c.try && errors.Is(err, ErrHeld) && c.blockedBySession() {
+		return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine([]error{c.withOwnKey(err), errHolderInSession})}
+	}
+	return err
+}
+
+// blockedBySession reports whether the session's own holds leave too few slots for the caller.
+func (c *slotCall) blockedBySession() bool {
+	usable := 0
+	for i := 0; i < c.n && usable < c.weight; i++ {
+		if !c.s.locals.state(c.slotKey(i)).held {
+			usable++
+		}
+	}
+	return usable < c.weight
 }

@@ -125,7 +125,7 @@ type Options struct {
 	//   - a Locker has lost its hold, its release was not confirmed, or its Lock has to try again;
 	//   - Lead or Follow finds the server unavailable, or the leader has lost its lock;
 	//   - a release has failed with AsyncUnlock;
-	//   - MinHold may end early, or has done so;
+	//   - MinHold may end early, has done so, or is below a millisecond (once for each session);
 	//   - a call has bypassed a layer, with a wrong result (backend.Resolve);
 	//   - the backend has panicked in a wait whose caller had given up;
 	//   - another process uses a different n for a Semaphore;

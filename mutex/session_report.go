@@ -2,12 +2,15 @@ package mutex
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
 // Reporter passes errors to Options.Report. It is for work that has no caller to return an error
@@ -36,6 +39,14 @@ func (r *Reporter) Report(err error) {
 	known := isLoss && lost.Reason == MaxHold && lost.Key == r.key
 	if news != nil && !known {
 		r.report(r.key, news)
+	}
+}
+
+// reportShortMinHold reports the session's first MinHold that seems to lack a unit.
+func (s *Session) reportShortMinHold(key string, minHold time.Duration) {
+	if 0 < minHold && minHold < time.Millisecond && !s.shortMinHoldReported.Swap(true) {
+		err := fmt.Errorf("MinHold is only %v, so a job may run twice: check its unit", minHold)
+		s.opts.Report(key, fail.WithHeadline(lease.MinHoldAtRiskHeadline, err))
 	}
 }
 

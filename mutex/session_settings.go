@@ -125,7 +125,7 @@ func (o *settings) check() error {
 	validity := o.TTL - backend.Drift(o.TTL)
 	switch {
 	case o.TTL > o.maxTTL:
-		return newInvalidError("TTL", "is %v, more than the %v that the backend allows. "+
+		return newInvalidError("TTL", "is %v, more than the %v that the backend allows (its MaxTTL). "+
 			"A lock is renewed, so a long job needs no long term", o.TTL, o.maxTTL)
 	case o.MaxHold < o.TTL:
 		return newInvalidError("MaxHold", "is %v, less than TTL, %v", o.MaxHold, o.TTL)

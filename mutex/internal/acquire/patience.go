@@ -246,6 +246,9 @@ func (p *patience) timeOutText(err error) string {
 		return text
 	}
 	text = fmt.Sprintf("%v: %s", backend.ErrUnavailable, text)
+	if p.limit() < fail.SlowCall { // too short to tell a silent server from a healthy one
+		text += fmt.Sprintf(" (Patience is only %v)", p.limit())
+	}
 	if call, ok := errors.AsType[*backend.Error](err); ok && call.Node != "" {
 		return call.Node + ": " + text
 	}

@@ -20,9 +20,9 @@ import (
 // repeated for ever.
 const maxMinHoldRenewals = 3
 
-// minHoldAtRiskHeadline is the log message for reports that a key may become free before its
+// MinHoldAtRiskHeadline is the log message for reports that a key may become free before its
 // MinHold ends.
-const minHoldAtRiskHeadline = "distmutex: a job's lock may end early"
+const MinHoldAtRiskHeadline = "distmutex: a job's lock may end early"
 
 // renewToCoverMinHold renews a new grant until its term covers MinHold. No caller knows of the
 // grant yet, so renewToCoverMinHold returns the errors that an Acquire would return.
@@ -119,7 +119,7 @@ func (m *Manager) reportMinHold(err error) {
 	var doubt error
 	if err != nil && m.lockedUntil(m.now()) < m.hold.minHoldEnd {
 		doubt = fmt.Errorf("MinHold is not confirmed, and may end early: %w", err)
-		doubt = fail.WithHeadline(minHoldAtRiskHeadline, doubt)
+		doubt = fail.WithHeadline(MinHoldAtRiskHeadline, doubt)
 	}
 	if news := m.minHoldFailures.Note(doubt, m.pool.cfg.Errors.Recovered); news != nil {
 		m.report(news)
@@ -138,6 +138,6 @@ func (m *Manager) warnIfUnparked(r renewal) {
 	if !warnedBefore {
 		err := fmt.Errorf("MinHold ends at most %v after the program does, since the backend or a layer over it can't "+
 			"park (%w): keep the program running, or make the layer with backend.NewLayer", maxTTL, errors.ErrUnsupported)
-		m.report(fail.WithHeadline(minHoldAtRiskHeadline, err))
+		m.report(fail.WithHeadline(MinHoldAtRiskHeadline, err))
 	}
 }

@@ -26,6 +26,9 @@ var phrases = []string{
 	"all that MaxHold allows (an hour by default)", "all that --max-hold allows",
 	"MinHold has ended early", "--min-hold has ended early",
 	"MinHold is not confirmed", "--min-hold is not confirmed",
+	"MinHold is only", "--min-hold is only",
+	"Patience is only", "--patience is only",
+	"(its MaxTTL)", "(on Redis, max_ttl in the URL)",
 }
 
 var replaceGoNames = strings.NewReplacer(phrases...).Replace

@@ -1,0 +1,118 @@
+package mutex_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+func wantMention(t *testing.T, err error, words string, want bool) {
+	t.Helper()
+	if got := strings.Contains(fmt.Sprint(err), words); got != want {
+		t.Errorf("the error %q mentions %q: %v; want %v", err, words, got, want)
+	}
+}
+
+func TestTimedOutLockSaysWhetherItsOwnSessionIsTheHolder(t *testing.T) {
+	type call func(context.Context, *mutex.Session) error
+	write := func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").Lock(ctx) }
+	read := func(ctx context.Context, s *mutex.Session) error { return s.RWMutex("k").RLock(ctx) }
+	group := func(ctx context.Context, s *mutex.Session) error {
+		_, err := s.All("k", "l").Hold(ctx)
+		return err
+	}
+	slots := func(weight, n int) call {
+		return func(ctx context.Context, s *mutex.Session) error {
+			_, err := s.Semaphore("k", n).Acquire(ctx, weight)
+			return err
+		}
+	}
+	for name, c := range map[string]struct{ hold, wait call }{
+		"writers":                {write, write},
+		"writer behind a reader": {read, write},
+		"reader behind a writer": {write, read},
+		"group":                  {write, group},
+		"semaphore":              {slots(2, 2), slots(1, 2)},
+		"large semaphore":        {slots(100, 100), slots(1, 100)},
+	} {
+		for _, own := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s, own %v", name, own), func(t *testing.T) {
+				runInBubble(t, func(t *testing.T) {
+					b := memory.New(nil)
+					s := newSession(t, b, nil)
+					defer s.Close(t.Context())
+					wantNoErr(t, c.hold(t.Context(), s))
+					if !own {
+						s = newSession(t, b, nil)
+						defer s.Close(t.Context())
+					}
+					// The second waiter gives up behind the first, which is no holder.
+					errs := make(chan error)
+					for _, d := range []time.Duration{2500 * ms, 1500 * ms} {
+						ctx, cancel := context.WithTimeout(t.Context(), d)
+						defer cancel()
+						go func() { errs <- c.wait(ctx, s) }()
+						time.Sleep(100 * ms)
+					}
+					for range 2 {
+						err := <-errs
+						wantErr(t, err, mutex.ErrHeld, context.DeadlineExceeded)
+						wantMention(t, err, "this session", own)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestMinHoldWithoutAUnitIsReportedOnce(t *testing.T) {
+	for name, c := range map[string]struct {
+		session, lock time.Duration
+		want          int
+	}{
+		"of the session": {session: 3600, want: 1},
+		"of a lock":      {lock: 3600, want: 1},
+		"a millisecond":  {lock: ms},
+		"none":           {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				reports := 0
+				s := newSession(t, memory.New(nil), &mutex.Options{MinHold: c.session, Report: func(_ string, err error) {
+					reports++
+					wantMention(t, err, "MinHold is only 3.6µs", true)
+				}})
+				defer s.Close(t.Context())
+				for _, key := range []string{"a", "b"} {
+					wantNoErr(t, s.Mutex(key).With(mutex.LockOptions{MinHold: c.lock}).Lock(t.Context()))
+				}
+				if reports != c.want {
+					t.Errorf("%d reports; want %d", reports, c.want)
+				}
+			})
+		})
+	}
+}
+
+func TestTimeOutNamesAPatienceBelowASecond(t *testing.T) {
+	for patience, named := range map[time.Duration]bool{30: true, 999 * ms: true, time.Second: false} {
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
+			n.OnAcquire(silentAcquire)
+			err := newMutex(t, n, &mutex.Options{Patience: patience}).Lock(t.Context())
+			wantErr(t, err, backend.ErrUnavailable)
+			wantMention(t, err, fmt.Sprint("Patience is only ", patience), named)
+		})
+	}
+}
+
+func TestErrorOfALongTTLNamesMaxTTL(t *testing.T) {
+	_, err := mutex.NewSession(limitedTTLDouble{newDouble()}, &mutex.Options{TTL: time.Minute})
+	wantMention(t, err, "MaxTTL", true)
+}
