@@ -38,16 +38,14 @@ func (c detachedConn) Invoke(ctx context.Context, method string, req, reply any,
 	began := time.Now()
 	own, cancel := sleep.WithYieldingDeadline(context.WithoutCancel(ctx), c.deadline)
 	done := make(chan error, 1)
-	// Begin can't fail, since this counter is never closed.
-	c.cluster.running.Begin()
-	go func() {
-		defer c.cluster.running.End()
+	// Go can't fail, since this counter is never closed.
+	c.cluster.running.Go(func() {
 		defer cancel()
 		// Cancel the request when the etcd client is closed. Otherwise the closed client would keep
 		// retrying it.
 		defer context.AfterFunc(c.cluster.client.Ctx(), cancel)()
 		done <- c.ClientConnInterface.Invoke(own, method, req, reply, opts...)
-	}()
+	})
 	select {
 	case err := <-done:
 		return err

@@ -169,7 +169,7 @@ func (c *client) sendOnce(ctx context.Context, r *rest.Request, reply runtime.Ob
 	var header http.Header
 	done := make(chan error, 1)
 	sent := c.noteRequest()
-	started := c.start(func() {
+	started := c.running.Go(func() {
 		defer slot.Leave()
 		defer cancel()
 		defer context.AfterFunc(c.lifetime, cancel)()
@@ -234,19 +234,6 @@ func (c *client) closeConnsIfSilent(sent time.Time) {
 		c.lastReply = time.Now()
 		c.conns.CloseAll()
 	}
-}
-
-// start runs f in a goroutine that Close waits for. If the client is closed, start returns false
-// without running f.
-func (c *client) start(f func()) bool {
-	if !c.running.Begin() {
-		return false
-	}
-	go func() {
-		defer c.running.End()
-		f()
-	}()
-	return true
 }
 
 // Close ends the requests and watches, refuses further ones, and closes the connections.

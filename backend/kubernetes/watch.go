@@ -106,7 +106,7 @@ func (s *store) joinWatch(key string) (*leaseWatch, *leaseState, error) {
 	if w == nil {
 		ctx, stop := context.WithCancel(s.lifetime)
 		w = &leaseWatch{leases: make(map[string]*leaseState), ended: make(chan struct{}), idle: time.AfterFunc(watchLinger, stop)}
-		if !s.start(func() { defer stop(); s.runWatch(ctx, key, watched, w) }) {
+		if !s.running.Go(func() { defer stop(); s.runWatch(ctx, key, watched, w) }) {
 			return nil, nil, errClosed
 		}
 		s.watches[watched] = w

@@ -154,16 +154,14 @@ func (c guardedHTTPClient) send(req *http.Request, slot limit.Slot, sent *atomic
 	} else {
 		cancel()
 	}
-	c.abandoned.Begin()
-	go func() {
-		defer c.abandoned.End()
+	c.abandoned.Go(func() {
 		defer cancel()
 		if o := <-done; o.err == nil && o.resp.Body != nil {
 			// net/http reuses a connection only if the reply was read to its end.
 			_, _ = io.Copy(io.Discard, o.resp.Body)
 			o.resp.Body.Close()
 		}
-	}()
+	})
 	return nil, ctx.Err()
 }
 

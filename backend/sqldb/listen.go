@@ -82,7 +82,7 @@ func (l *listeningStore) subscribe(waiter string) (chan struct{}, error) {
 		ctx, stop := context.WithCancel(context.Background())
 		l.stop = stop
 		l.generation = generation
-		l.pool.startGoroutine(func() { l.run(ctx, stop) })
+		l.pool.running.Go(func() { l.run(ctx, stop) })
 	}
 	// The pool has discarded its connections as stale since the listener started. Stop the
 	// listener, whose connection is probably stale too.

@@ -92,7 +92,7 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	}
 	began := time.Now()
 	done := make(chan error, 1)
-	started := p.startGoroutine(func() {
+	started := p.running.Go(func() {
 		defer leave()
 		p.withTag(func(t statementTag) (unanswered bool) {
 			defer cancel()
@@ -218,7 +218,7 @@ func (p *pool) retire(generation int, age time.Duration) bool {
 		return generation != p.generation
 	}
 	drained := make(chan struct{})
-	if p.startGoroutine(func() { p.drain(drained) }) {
+	if p.running.Go(func() { p.drain(drained) }) {
 		p.generation = generation + 1
 		p.refreshedAt = time.Now()
 		p.drained = drained
@@ -246,19 +246,6 @@ func (p *pool) drain(drained chan<- struct{}) {
 		})
 	}
 	wg.Wait()
-}
-
-// startGoroutine runs f in a goroutine, which close will wait for. If the pool is already closed,
-// it returns false without running f.
-func (p *pool) startGoroutine(f func()) bool {
-	if !p.running.Begin() {
-		return false
-	}
-	go func() {
-		defer p.running.End()
-		f()
-	}()
-	return true
 }
 
 // close refuses further statements, and waits for those that are running.

@@ -27,6 +27,18 @@ func (c *Counter) Begin() bool {
 	return !c.closed.Load()
 }
 
+// Go runs f in a goroutine, as one unit of work. After Close it runs nothing and returns false.
+func (c *Counter) Go(f func()) bool {
+	if !c.Begin() {
+		return false
+	}
+	go func() {
+		defer c.End()
+		f()
+	}()
+	return true
+}
+
 // Join is like Begin, but also succeeds after Close while other work is running. It is for work
 // that cleans up after the running work.
 func (c *Counter) Join() bool {

@@ -27,6 +27,23 @@ func TestAfterCloseOnlyCleanUpIsAdmitted(t *testing.T) {
 	}
 }
 
+func TestGoCountsItsFunctionAndIsRefusedAfterClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c Counter
+		begin := time.Now()
+		if !c.Go(func() { time.Sleep(time.Second) }) {
+			t.Fatal("an open counter refuses work")
+		}
+		c.Close()
+		if c.Go(func() { t.Error("a function runs after Close") }) {
+			t.Error("Go succeeds after Close")
+		}
+		if running := c.Wait(t.Context()); running != 0 || time.Since(begin) != time.Second {
+			t.Errorf("Wait = %d after %v; want 0 after 1s", running, time.Since(begin))
+		}
+	})
+}
+
 func TestWaitReturnsWhatIsStillRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c Counter
