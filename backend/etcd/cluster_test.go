@@ -23,6 +23,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/limit"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 const testTimeout = 10 * time.Second
@@ -387,4 +388,12 @@ func TestMemberIsNotSilentWhileItsReplyWaitsForAProcessor(t *testing.T) {
 			t.Errorf("got %v after %d tries, want the reply to the first", err, tries)
 		}
 	})
+}
+
+// pauseFor imitates a request that takes the time d.
+func pauseFor(ctx context.Context, d time.Duration) error {
+	if !sleep.For(ctx, d) {
+		return ctx.Err()
+	}
+	return nil
 }

@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // queueFrontSize is how many waiters at the front of a queue watch the whole queue. The events of
@@ -136,20 +137,11 @@ func (w *waiter) awaitTurn(ctx context.Context) error {
 			return err
 		}
 		w.stopWatch()
-		if err := pauseFor(ctx, retryPause); err != nil {
-			return err
+		if !sleep.For(ctx, retryPause) {
+			return ctx.Err()
 		}
 	}
 	return nil
-}
-
-func pauseFor(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // step waits for one event or renewal.

@@ -8,6 +8,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // watch is a subscription to the deletions of a key, or of all keys with a prefix. For a prefix,
@@ -108,7 +110,7 @@ func (w *watcher) run(ctx context.Context) {
 		if time.Since(began) > w.timeout {
 			pause = retryPause
 		}
-		if !w.continueOrStop(pauseFor(ctx, pause) == nil) {
+		if !w.continueOrStop(sleep.For(ctx, pause)) {
 			return
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // The bounds of a pause after a 429.
@@ -99,9 +100,7 @@ func (t *throttle) wait(ctx context.Context, key string) error {
 		if deadline, ok := ctx.Deadline(); ok && deadline.Before(p.until) {
 			return backend.Unavailable(fmt.Errorf("the API server has asked for a pause, which lasts another %v: %w", left.Round(time.Millisecond), p.cause))
 		}
-		select {
-		case <-time.After(left):
-		case <-ctx.Done():
+		if !sleep.For(ctx, left) {
 			return ctx.Err()
 		}
 	}

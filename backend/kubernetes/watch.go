@@ -13,6 +13,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 const (
@@ -156,10 +157,7 @@ func (s *store) runWatch(ctx context.Context, key, watched string, w *leaseWatch
 	// Allow no new watch until watchLinger has passed since this one began. That delays only the
 	// replacement of a watch that ended early, not of one that the server has ended routinely after
 	// a while.
-	select {
-	case <-time.After(watchLinger - time.Since(began)):
-	case <-ctx.Done():
-	}
+	sleep.For(ctx, watchLinger-time.Since(began))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w.idle.Stop()
