@@ -1,6 +1,7 @@
 package oddkeys
 
 import (
+	"crypto/fips140"
 	"crypto/md5"
 	"crypto/sha1"
 	"crypto/sha256"
@@ -58,7 +59,8 @@ func findCollision(name, prefix string, hash func([]byte) [4]byte) Collision {
 	text := []byte(prefix)
 	for n := uint32(1); ; n++ {
 		text = strconv.AppendUint(text[:len(prefix)], uint64(n), 36)
-		bytes := hash(text)
+		var bytes [4]byte
+		fips140.WithoutEnforcement(func() { bytes = hash(text) }) // the hash protects nothing
 		sum := binary.BigEndian.Uint32(bytes[:])
 		earlier := &tried[sum%uint32(len(tried))]
 		if earlier.number != 0 && earlier.sum == sum {

@@ -1,6 +1,7 @@
 package oddkeys_test
 
 import (
+	"crypto/fips140"
 	"crypto/md5"
 	"crypto/sha1"
 	"crypto/sha256"
@@ -10,6 +11,8 @@ import (
 	"hash/crc32"
 	"hash/crc64"
 	"hash/fnv"
+	"os"
+	"os/exec"
 	"strings"
 	"testing"
 
@@ -60,5 +63,18 @@ func TestCollisionsCollide(t *testing.T) {
 		if c.A == c.B || sum(c.A) != sum(c.B) || !strings.Contains(c.A, "unique") || !strings.Contains(c.B, "unique") {
 			t.Errorf("%s: %q and %q are no collision of unique keys", c.Hash, c.A, c.B)
 		}
+	}
+}
+
+// With GODEBUG=fips140=only, SHA-1 and MD5 panic. A process reads that setting at its start.
+func TestCollisionsAreFoundInStrictFIPSMode(t *testing.T) {
+	if fips140.Enforced() {
+		oddkeys.Collisions("unique")
+		return
+	}
+	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	child.Env = append(os.Environ(), "GODEBUG=fips140=only")
+	if out, err := child.CombinedOutput(); err != nil {
+		t.Errorf("%v:\n%s", err, out)
 	}
 }
