@@ -71,6 +71,37 @@ func TestTimedOutLockSaysWhetherItsOwnSessionIsTheHolder(t *testing.T) {
 	}
 }
 
+// A call for several locks has the first ones while it waits for the others, but is no holder.
+func TestTimedOutLockDoesNotBlameACallThatStillCollectsItsLocks(t *testing.T) {
+	for name, take := range map[string]func(ctx context.Context, s *mutex.Session, count int) (*mutex.Holds, error){
+		"group": func(ctx context.Context, s *mutex.Session, count int) (*mutex.Holds, error) {
+			return s.All([]string{"b", "a"}[:count]...).Hold(ctx)
+		},
+		"semaphore": func(ctx context.Context, s *mutex.Session, count int) (*mutex.Holds, error) {
+			return s.Semaphore("k", 2).Acquire(ctx, count)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				b := memory.New(nil)
+				s, other := newSession(t, b, nil), newSession(t, b, nil)
+				defer s.Close(t.Context())
+				held, err := take(t.Context(), other, 1)
+				wantNoErr(t, err)
+				defer held.Unlock(t.Context())
+				go take(t.Context(), s, 2)
+				time.Sleep(time.Second)
+
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				_, err = take(ctx, s, 2)
+				wantErr(t, err, mutex.ErrHeld)
+				wantMention(t, err, "this session", false)
+			})
+		})
+	}
+}
+
 func TestMinHoldWithoutAUnitIsReportedOnce(t *testing.T) {
 	for name, c := range map[string]struct {
 		session, lock time.Duration

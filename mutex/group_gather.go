@@ -125,6 +125,7 @@ func (g *gatheredLocks) lock(ctx context.Context, r request) (*Hold, error) {
 
 // add adds a provisional hold to the set.
 func (g *gatheredLocks) add(h *Hold) {
+	h.gathering.Store(true)
 	g.mu.Lock()
 	g.holds[h] = struct{}{}
 	g.mu.Unlock()

@@ -57,6 +57,7 @@ func (hs *Holds) begin(parts []*Hold) bool {
 	}
 	for _, h := range hs.parts {
 		h.inner.Deliver()
+		h.gathering.Store(false)
 	}
 	context.AfterFunc(hs.lost, hs.loseAll)
 	return true

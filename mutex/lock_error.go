@@ -113,7 +113,7 @@ func (c *lockCall) explainError(err error, found acquire.Findings) error {
 	}
 	if found.Contended {
 		all = append(all, ErrHeld)
-		if !c.isTry() && !c.ofSemaphore && c.s.locals.hasConflictingHold(c.local.lock, c.opts) {
+		if !c.isTry() && !c.isSlot && c.s.locals.state(c.key).held {
 			all = append(all, errHolderInSession)
 		}
 	}

@@ -290,7 +290,7 @@ type localState struct {
 	current *Hold // the hold that Lock or TryLock began, or nil
 	waiters int   // if the session holds read locks, only waiting writers are counted
 	inUse   bool  // a goroutine holds or awaits the local lock, or holds a read lock
-	held    bool  // a writer has a hold, or has not unlocked it
+	held    bool  // the program has got a hold, and has not unlocked it
 	lingers bool  // an idle lease waits for the next caller
 }
 
@@ -302,14 +302,16 @@ func (t *localLockTable) state(key string) localState {
 	if l == nil {
 		return localState{}
 	}
-	s := localState{waiters: l.waiters.Len(), inUse: l.inUse(), held: l.holder != nil, lingers: l.idleLease != nil}
+	s := localState{waiters: l.waiters.Len(), inUse: l.inUse(), lingers: l.idleLease != nil}
 	// Report l.current only while the lock has a holder. Without a holder, l.current is kept just
 	// so that Unlock can be repeated.
 	if l.holder != nil {
 		s.current = l.current
+		s.held = !l.holder.gathering.Load()
 	}
 	if l.reading != nil {
 		s.waiters = l.waitingWriters()
+		s.held = true
 	}
 	return s
 }

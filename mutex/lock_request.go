@@ -12,7 +12,7 @@ type request struct {
 	waits        acquire.WaitFor
 	kind         holdKind
 	skipObserver bool // don't tell the observer
-	ofSemaphore  bool // the key is a slot or a queue lock, so its holder does not explain a wait
+	isSlot       bool // the key is a slot of a semaphore, so its holder alone does not explain a wait
 
 	// oneOfMany is set if the request comes from a Group or a Semaphore, which do their own check
 	// for nested locks.

@@ -57,17 +57,6 @@ func newProber(m *Semaphore, size *sizeWatch) prober {
 	return p
 }
 
-// allUsedLocally reports whether every slot is held or awaited by a goroutine of this session.
-// TryAcquire is then refused without a request to the backend.
-func (p *prober) allUsedLocally() bool {
-	for i := range p.n {
-		if !p.s.locals.state(p.slotKey(i)).inUse {
-			return false
-		}
-	}
-	return true
-}
-
 // probe returns the slots that look free, in the given order, and whether the queue lock is held.
 // If ok is false, the caller tries to lock the slots instead, which also reveals any error.
 func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok bool) {

@@ -277,7 +277,7 @@ func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 	defer func() { c.awaitsQueueLock = false }()
 
 	lockQueue := func(ctx context.Context) {
-		c.queueHold, err = c.gathered.lock(ctx, request{key: c.queueLockKey(), opts: c.opts.forAuxiliaryLock(c.opts.Label), skipObserver: true, ofSemaphore: true})
+		c.queueHold, err = c.gathered.lock(ctx, request{key: c.queueLockKey(), opts: c.opts.forAuxiliaryLock(c.opts.Label), skipObserver: true})
 	}
 	lookAround := func(ctx context.Context) {
 		for c.weight < c.n && sleep.For(ctx, rescanInterval) {
@@ -327,7 +327,8 @@ type slotSearch struct {
 func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 	mayProbe := c.probes.state != probesOff
 	if mayProbe && !how.widenAfterRefusals {
-		mayProbe = c.try && !c.probes.allUsedLocally()
+		// A slot that the session holds or awaits is refused without a request, and needs no probe.
+		mayProbe = c.try && c.hasSlots(1, func(s localState) bool { return !s.inUse })
 	}
 	var (
 		left     = c.otherSlotCount() // slots that were not tried, nor seen to be held
@@ -448,7 +449,7 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 	}
 
 	lock := func(ctx context.Context, i int, batched *localGrant) {
-		h, err := c.gathered.lock(ctx, request{key: keys[i], opts: c.opts, waits: waits, skipObserver: true, ofSemaphore: true, batched: batched})
+		h, err := c.gathered.lock(ctx, request{key: keys[i], opts: c.opts, waits: waits, skipObserver: true, isSlot: true, batched: batched})
 		held := errors.Is(err, ErrHeld)
 		refused := onlyTries && held
 		queuesLater := waits == acquire.ForServer && errors.Is(err, errOtherCallerAwaitsServer)
@@ -530,19 +531,18 @@ func (c *slotCall) explainError(ctx context.Context, err error) error {
 	if ctx.Err() != nil && cause != nil && !explained {
 		err = &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine([]error{c.withOwnKey(err), cause})}
 	}
-	if !c.try && errors.Is(err, ErrHeld) && c.blockedBySession() {
+	if !c.try && errors.Is(err, ErrHeld) && !c.hasSlots(c.weight, func(s localState) bool { return !s.held }) {
 		return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine([]error{c.withOwnKey(err), errHolderInSession})}
 	}
 	return err
 }
 
-// blockedBySession reports whether the session's own holds leave too few slots for the caller.
-func (c *slotCall) blockedBySession() bool {
-	usable := 0
-	for i := 0; i < c.n && usable < c.weight; i++ {
-		if !c.s.locals.state(c.slotKey(i)).held {
-			usable++
+// hasSlots reports whether the local locks of at least count slots are in a usable state.
+func (c *slotCall) hasSlots(count int, usable func(localState) bool) bool {
+	for i := 0; i < c.n && count > 0; i++ {
+		if usable(c.s.locals.state(c.slotKey(i))) {
+			count--
 		}
 	}
-	return usable < c.weight
+	return count == 0
 }
