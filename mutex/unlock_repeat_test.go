@@ -223,3 +223,25 @@ func TestManyRepeatedReleasesShareFewGoroutines(t *testing.T) {
 		}
 	})
 }
+
+func TestRepeatedReleasesOnASilentShardDelayNoOtherRelease(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		s := newSession(t, n, nil)
+		for i := range 1000 {
+			unlockInOutage(t, n, s.Mutex(strconv.Itoa(i)))
+		}
+		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
+			if l.Key != "k" {
+				return neverAnswer(ctx, l)
+			}
+			n.OnRelease(nil)
+			return failUnsent(ctx, l)
+		})
+		time.Sleep(3 * time.Second)
+		wantErr(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { return nil }), errLinkDown)
+		time.Sleep(time.Second)
+		wantKeyFree(t, n.Inner)
+		wantNoErr(t, s.Close(t.Context()))
+	})
+}

@@ -28,7 +28,7 @@ func (m *Manager) beginRepeats(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, m.term.validFor(m.now()))
 	timer := time.AfterFunc(repeatInterval, func() {
 		if m.pool.cfg.Work.Begin() {
-			m.pool.releases.Start(m.repeatRelease)
+			m.pool.repeatedReleases.Start(m.repeatRelease)
 		}
 	})
 	m.repeats = &repeatedRelease{ctx: ctx, cancel: cancel, timer: timer}
