@@ -33,7 +33,7 @@
 //	  a loss        ends the hold; the release waits for Unlock       loss.go, reason.go
 //	  no Unlock     is reported, and changes nothing                  forgotten.go
 //	Hold.Unlock     ends the hold, and then the lease is              unlock.go
-//	                released, if need be in several attempts,         release.go, repeat.go
+//	                released, if need be in several attempts,         release.go
 //	                or passed to the next hold,                       handover.go
 //	                or left locked for the rest of Policy.MinHold     minhold.go
 //

@@ -63,10 +63,9 @@ type Manager struct {
 	// the backend call in progress uses it.
 	releaseSent bool
 
-	firstReceipt     receipt.Receipt // see newReceipt
-	releaseUnawaited bool            // Unlock has not waited, so a failure goes to Config.Report
-
-	repeats *repeatedRelease // nil unless the first Unlock has got no answer (repeat.go)
+	firstReceipt     receipt.Receipt  // see newReceipt
+	releaseUnawaited bool             // Unlock has not waited, so a failure goes to Config.Report
+	repeats          *repeatedRelease // nil unless the first Unlock has got no answer
 
 	// unlockSpanBudget is the last Unlock's limit on tracing spans, kept for a release that is sent
 	// later. It may be nil.

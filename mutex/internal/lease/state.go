@@ -7,7 +7,7 @@ const (
 	stateIdle           state = iota // a hold is about to begin, or the lease awaits a caller
 	stateHeld                        // a hold has the lease, which is being renewed
 	stateReleasePending              // the hold has ended; Unlock or Close must release the lease
-	stateUnconfirmed                 // Unlock's release got no answer, and may be repeated (repeat.go)
+	stateUnconfirmed                 // Unlock's release got no answer, and may be repeated
 	stateMinHolding                  // the hold has ended, and MinHold keeps the key locked
 	stateDiscarded                   // the pool releases the lease in the background
 	stateDone                        // the lease is released, taken or exported, or left to expire
