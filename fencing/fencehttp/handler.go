@@ -83,8 +83,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.next.ServeHTTP(w, r)
 		return nil
 	})
-	var stale *fencing.StaleError
-	if errors.As(err, &stale) {
+	if stale, ok := errors.AsType[*fencing.StaleError](err); ok {
 		w.Header().Set(Header, strconv.FormatInt(int64(stale.Seen), 10))
 		http.Error(w, err.Error(), http.StatusPreconditionFailed)
 	}
