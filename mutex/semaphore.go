@@ -182,19 +182,25 @@ func (m *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Holds, 
 // processes that use a different n.
 func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, err error) {
 	size := m.s.sizeWatches.join(m)
+	c := &slotCall{Semaphore: m, weight: weight, try: try, sizeWatch: size}
 	defer func() {
 		if hs == nil {
+			c.leaveGate()
 			size.leave()
 		}
 	}()
-	c := &slotCall{Semaphore: m, weight: weight, try: try, sizeWatch: size}
 	hs, err = m.s.gather(ctx, m.key, c)
 	if err != nil {
 		return nil, m.withOwnKey(c.explainError(ctx, err))
 	}
-	// Stop watching for a different n when the first slot's hold ends. The holds of all slots end
-	// together.
-	hs.parts[0].inner.Listen(&lease.Listener{Ended: func(error) { size.leave() }})
+	if !c.passedGate {
+		size.gate.add(weight)
+	}
+	// The holds of all slots end together, so it is enough to listen to the first.
+	hs.parts[0].inner.Listen(&lease.Listener{Ended: func(error) {
+		size.gate.add(-weight)
+		size.leave()
+	}})
 	for _, h := range hs.parts {
 		i, _ := m.slotNumber(h.Key())
 		hs.slots = append(hs.slots, i)

@@ -45,6 +45,8 @@ type sizeWatch struct {
 	// last check. It is guarded by sizeWatches.mu.
 	usedAt time.Time
 
+	gate slotGate
+
 	scannedAt time.Time // when a waiter last tried all slots; guarded by sizeWatches.mu
 
 	// mostSlotsHeld is set if the last probe found most slots held. Trying a random slot would then
@@ -74,7 +76,7 @@ func (all *sizeWatches) join(m *Semaphore) *sizeWatch {
 	id := semaphoreID{m.key, m.n}
 	w := all.byID[id]
 	if w == nil {
-		w = &sizeWatch{m: m, began: time.Now()}
+		w = &sizeWatch{m: m, began: time.Now(), gate: slotGate{n: m.n}}
 		all.byID[id] = w
 		time.AfterFunc(time.Millisecond, w.check)
 	}

@@ -56,6 +56,7 @@ type slotCall struct {
 	nextSlot        int
 	probes          prober
 	awaitsQueueLock bool // while this is set, the holder of the queue lock has priority
+	passedGate      bool // the session's slotGate counts the caller's weight
 	lostRaceForSlot bool // a slot that a probe had shown to be free was refused
 
 	mu        sync.Mutex // guards the fields below during parallel requests
@@ -87,6 +88,7 @@ func (c *slotCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, erro
 		err = c.waitForAll(ctx)
 	}
 	if err != nil {
+		c.leaveGate() // gather may wait for long before it calls collect again
 		return nil, err
 	}
 	var parts []*Hold
@@ -263,10 +265,10 @@ func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
 // waitForQueueLock returns when the caller holds the queue lock, or has got all its slots while
 // waiting for that lock.
 //
-// Each waiter tries a few slots now and then, and one waiter of the session tries all slots, since
-// slots can be free even while callers queue. That has two causes: the holder of the queue lock may
-// use a smaller n, and on a distant server the queue lock admits callers more slowly than slots
-// become free.
+// Each waiter that has passed the session's slotGate tries a few slots now and then, and one of
+// them tries all slots, since slots can be free even while callers queue. That has two causes: the
+// holder of the queue lock may use a smaller n, and on a distant server the queue lock admits
+// callers more slowly than slots become free.
 //
 // When 64 processes share 32 slots on a distant store of package cas, 2 % of the calls wait for
 // 5 s. Without those tries, 18 % do.
@@ -280,11 +282,8 @@ func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 		c.queueHold, err = c.gathered.lock(ctx, request{key: c.queueLockKey(), opts: c.opts.forAuxiliaryLock(c.opts.Label), skipObserver: true})
 	}
 	lookAround := func(ctx context.Context) {
-		for c.weight < c.n && sleep.For(ctx, rescanInterval) {
-			if c.takeWithoutQueueLock(ctx) {
-				found()
-				return
-			}
+		if c.weight < c.n && c.lookForSlots(ctx) {
+			found()
 		}
 	}
 	parallel.Alongside(ctx, lockQueue, lookAround)
@@ -294,20 +293,44 @@ func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 	return err
 }
 
-// takeWithoutQueueLock takes all the slots that the caller needs, or none. It reports whether it
-// took them.
-func (c *slotCall) takeWithoutQueueLock(ctx context.Context) bool {
+// lookForSlots waits at the session's slotGate, and then tries to take the caller's slots until ctx
+// ends. It reports whether it took them.
+func (c *slotCall) lookForSlots(ctx context.Context) bool {
+	var waited bool
+	c.passedGate, waited = c.sizeWatch.gate.enter(ctx, c.weight, c.ownSlots(ctx) > 0)
+	// The usual reason for passing after a wait is that a hold has just ended, so look at once.
+	if waited && ctx.Err() == nil {
+		if c.weight == 1 {
+			_ = c.takeAsNewcomer(ctx) // after an error, the caller just keeps waiting
+		} else {
+			c.takeWithoutQueueLock(ctx)
+		}
+	}
+	for !c.hasEnough() && sleep.For(ctx, rescanInterval) {
+		c.takeWithoutQueueLock(ctx)
+	}
+	return c.hasEnough()
+}
+
+// leaveGate lets another waiter look for slots in place of this caller, which has got none.
+func (c *slotCall) leaveGate() {
+	if c.passedGate {
+		c.passedGate = false
+		c.sizeWatch.gate.add(-c.weight)
+	}
+}
+
+// takeWithoutQueueLock takes all the slots that the caller needs, or none.
+func (c *slotCall) takeWithoutQueueLock(ctx context.Context) {
 	spare := c.n - c.weight // the number of refused slots that the caller can afford
 	how := slotSearch{maxRefusals: min(maxNewcomerTries/2-1, spare)}
 	if c.sizeWatch.claimFullScan() {
 		how = slotSearch{maxRefusals: spare, widenAfterRefusals: true}
 	}
 	_ = c.takeFree(ctx, how) // after an error, the caller just keeps waiting for the queue lock
-	if c.hasEnough() {
-		return true
+	if !c.hasEnough() {
+		c.giveBack(ctx)
 	}
-	c.giveBack(ctx)
-	return false
 }
 
 // slotSearch says how takeFree looks for slots.
