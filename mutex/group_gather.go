@@ -6,9 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"time"
 
-	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
@@ -22,10 +20,6 @@ type collector interface {
 	// blockedBy reports whether collect needs one of these keys in order to succeed.
 	blockedBy(keys []string) bool
 }
-
-// overdueCheckInterval is how often a caller that waits for several locks looks for overdue holds,
-// which have ended but were not unlocked.
-const overdueCheckInterval = 250 * time.Millisecond
 
 var (
 	errInterrupted = errors.New("collecting starts again")
@@ -56,10 +50,9 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 		}
 		// Before trying again, wait until the overdue holders have unlocked. This call holds no
 		// lock while it waits.
-		for c.blockedBy(s.locals.overdueKeys()) && !s.closed() {
-			if !sleep.For(ctx, overdueCheckInterval) {
-				return nil, fail.WithKey("lock", name, joinInOneLine([]error{ctx.Err(), ErrHeld, errOverdue}))
-			}
+		mayGoOn := func(overdue []string) bool { return !c.blockedBy(overdue) || s.closed() }
+		if !s.locals.awaitOverdue(ctx, mayGoOn) {
+			return nil, fail.WithKey("lock", name, joinInOneLine([]error{ctx.Err(), ErrHeld, errOverdue}))
 		}
 	}
 }
@@ -72,9 +65,11 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 	g := &gatheredLocks{s: s, hs: hs, holds: make(map[*Hold]struct{})}
 	defer g.giveBackAll(ctx)
 
-	stop := context.AfterFunc(hs.lost, func() { interrupt(errInterrupted) })
+	startAgain := func() { interrupt(errInterrupted) }
+	stop := context.AfterFunc(hs.lost, startAgain)
 	defer stop()
-	go s.watchOverdue(whole, c, interrupt)
+	stopWatch := s.locals.watchOverdue(&overdueWatch{isMet: c.blockedBy, notify: startAgain})
+	defer stopWatch()
 
 	parts, err := c.collect(whole, g)
 	if err != nil {
@@ -89,15 +84,6 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 	}
 	clear(g.holds) // the holds belong to the caller now
 	return hs.copyForCaller(), false, nil
-}
-
-// watchOverdue calls interrupt if c is blocked by overdue holds before ctx ends.
-func (s *Session) watchOverdue(ctx context.Context, c collector, interrupt context.CancelCauseFunc) {
-	for sleep.For(ctx, overdueCheckInterval) {
-		if c.blockedBy(s.locals.overdueKeys()) {
-			interrupt(errInterrupted)
-		}
-	}
 }
 
 // gatheredLocks is the set of locks that a collector has acquired so far. Its methods may be called

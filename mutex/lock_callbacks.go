@@ -53,7 +53,7 @@ func (c holdCallbacks) Overdue() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if l := c.h.localLock; l != nil {
-		t.overdue[l.key] = struct{}{}
+		t.addOverdue(l.key)
 	}
 }
 
@@ -111,7 +111,7 @@ func (c holdCallbacks) Unlock(repeatable bool) {
 		return
 	}
 	if l.holder == c.h {
-		delete(t.overdue, l.key)
+		t.removeOverdue(l.key)
 		l.passToFirst(nil)
 	}
 	if !repeatable {

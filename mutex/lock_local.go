@@ -5,8 +5,6 @@ import (
 	"container/list"
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -36,11 +34,20 @@ type localLockTable struct {
 
 	mu      sync.Mutex // guards the local locks, their waiters and Hold.localLock too
 	byKey   map[string]*localLock
-	overdue map[string]struct{} // the keys whose holds are over, but not unlocked
+	overdue map[string]struct{} // the keys whose holds are over, but not unlocked (lock_overdue.go)
+
+	overdueWatches map[*overdueWatch]struct{}
+	overdueCheck   *time.Timer // nil unless a check of the watches is pending
 }
 
 func newLocalLockTable(clock *clock.Clock, work *inflight.Counter) localLockTable {
-	return localLockTable{clock: clock, work: work, byKey: make(map[string]*localLock), overdue: make(map[string]struct{})}
+	return localLockTable{
+		clock:          clock,
+		work:           work,
+		byKey:          make(map[string]*localLock),
+		overdue:        make(map[string]struct{}),
+		overdueWatches: make(map[*overdueWatch]struct{}),
+	}
 }
 
 // localLock is the lock of one key among the goroutines of one session. A goroutine takes it before
@@ -324,13 +331,6 @@ func (t *localLockTable) hasConflictingHold(l *localLock, opts *settings) bool {
 	return l.holder != nil || l.reading != nil && !opts.Reader
 }
 
-// overdueKeys returns the keys whose holds are over, but not unlocked.
-func (t *localLockTable) overdueKeys() []string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return slices.Collect(maps.Keys(t.overdue))
-}
-
 // close wakes all waiters, ends all grace periods, and returns the contexts of the backend calls in
 // flight, for the caller to cancel. It drops the idle leases, which lease.Pool.Close releases.
 func (t *localLockTable) close() (calls []*lazy.Context) {
@@ -349,6 +349,7 @@ func (t *localLockTable) close() (calls []*lazy.Context) {
 		}
 		t.takeIdle(l)
 	}
+	t.scheduleOverdueCheck() // callers that wait for overdue holds give up at that check
 	return calls
 }
 

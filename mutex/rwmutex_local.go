@@ -102,7 +102,7 @@ func (rs *localReaders) Overdue(reader *lease.Hold) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	rs.localLock.reading.overdue[reader] = struct{}{}
-	t.overdue[rs.localLock.key] = struct{}{}
+	t.addOverdue(rs.localLock.key)
 }
 
 // Returned notes that an overdue reader has unlocked at last.
@@ -113,7 +113,7 @@ func (rs *localReaders) Returned(reader *lease.Hold) {
 	overdue := rs.localLock.reading.overdue
 	delete(overdue, reader)
 	if len(overdue) == 0 {
-		delete(t.overdue, rs.localLock.key)
+		t.removeOverdue(rs.localLock.key)
 	}
 }
 
