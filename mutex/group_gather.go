@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
@@ -34,9 +35,10 @@ var (
 // unlocked. That goroutine may be stuck, and the locks that c has collected would then block other
 // processes for ever.
 func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds, error) {
+	began := s.clock.Elapsed()
 	ctx = spanbudget.Share(ctx)
 	for {
-		hs, again, err := s.gatherOnce(ctx, c)
+		hs, again, err := s.gatherOnce(ctx, c, began)
 		if !again {
 			return hs, err
 		}
@@ -58,11 +60,11 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 }
 
 // gatherOnce runs c once. It releases every lock that it does not return, even after a panic.
-func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again bool, _ error) {
+func (s *Session) gatherOnce(ctx context.Context, c collector, began time.Duration) (_ *Holds, again bool, _ error) {
 	whole, interrupt := context.WithCancelCause(ctx)
 	defer interrupt(nil)
 	hs := newHolds()
-	g := &gatheredLocks{s: s, hs: hs, holds: make(map[*Hold]struct{})}
+	g := &gatheredLocks{s: s, hs: hs, began: began, holds: make(map[*Hold]struct{})}
 	defer g.giveBackAll(ctx)
 
 	startAgain := func() { interrupt(errInterrupted) }
@@ -89,8 +91,9 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 // gatheredLocks is the set of locks that a collector has acquired so far. Its methods may be called
 // concurrently.
 type gatheredLocks struct {
-	s  *Session
-	hs *Holds
+	s     *Session
+	hs    *Holds
+	began time.Duration // when the call of the Group or Semaphore began
 
 	mu    sync.Mutex
 	holds map[*Hold]struct{}
@@ -101,6 +104,7 @@ type gatheredLocks struct {
 func (g *gatheredLocks) lock(ctx context.Context, r request) (*Hold, error) {
 	r.kind = provisionalHold
 	r.oneOfMany = true
+	r.began = g.began
 	h, err := g.s.lock(ctx, r)
 	if err != nil {
 		return nil, err
@@ -111,7 +115,6 @@ func (g *gatheredLocks) lock(ctx context.Context, r request) (*Hold, error) {
 
 // add adds a provisional hold to the set.
 func (g *gatheredLocks) add(h *Hold) {
-	h.gathering.Store(true)
 	g.mu.Lock()
 	g.holds[h] = struct{}{}
 	g.mu.Unlock()

@@ -57,7 +57,6 @@ func (hs *Holds) begin(parts []*Hold) bool {
 	}
 	for _, h := range hs.parts {
 		h.inner.Deliver()
-		h.gathering.Store(false)
 	}
 	context.AfterFunc(hs.lost, hs.loseAll)
 	return true

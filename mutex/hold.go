@@ -34,8 +34,6 @@ type holdState struct {
 	// delaysClose is set if the next Unlock has to end one of localLockTable.lockerHolds.
 	delaysClose atomic.Bool
 
-	gathering atomic.Bool // the hold's Group or Semaphore call has not returned yet
-
 	kind   holdKind // not set for readers
 	reader bool     // the hold belongs to a reader group
 }

@@ -87,7 +87,7 @@ func (c *lockCall) localError(err error) error {
 func (c *lockCall) silentServerError() error {
 	l := c.local.lock
 	awaitsHolder := l.lastRequest.SawHolder.Load() && !l.outage.Backlogged()
-	if awaitsHolder || c.s.locals.hasConflictingHold(l, c.opts) {
+	if awaitsHolder || len(c.s.locals.conflictingHolds(l.key, c.opts)) > 0 {
 		return nil
 	}
 	return c.silence()
@@ -113,12 +113,22 @@ func (c *lockCall) explainError(err error, found acquire.Findings) error {
 	}
 	if found.Contended {
 		all = append(all, ErrHeld)
-		if !c.isTry() && !c.isSlot && c.s.locals.state(c.key).held {
+		if !c.isTry() && !c.isSlot && c.waitedForOwnHold() {
 			all = append(all, errHolderInSession)
 		}
 	}
 	unsent := errors.Is(err, ErrBacklog) && backend.Unsent(err)
 	return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine(all), Unsent: unsent}
+}
+
+// waitedForOwnHold reports whether one hold of the session has kept the caller out for its whole
+// wait, which suggests a missing Unlock. A newer hold only shows that the key is busy.
+func (c *lockCall) waitedForOwnHold() bool {
+	since := c.local.waitingSince
+	if c.oneOfMany {
+		since = c.began
+	}
+	return c.s.locals.excludedSince(c.key, c.opts, since)
 }
 
 // withOutage adds the error outage to err, unless outage is nil. err is the error of a call whose

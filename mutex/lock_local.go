@@ -5,6 +5,7 @@ import (
 	"container/list"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -110,6 +111,10 @@ type localGrant struct {
 	pending       *pendingAcquisition // left by a caller that has given up; may be nil
 	behindReaders bool                // the caller is a writer, and the session still has readers
 
+	// waitingSince is when the caller began to wait for other goroutines of the session, or zero if
+	// it has not had to.
+	waitingSince time.Duration
+
 	// joined is set if the reader ahead has admitted this reader to its group. It is this reader's
 	// hold, so the call has nothing more to do.
 	joined *Hold
@@ -122,8 +127,12 @@ type localGrant struct {
 func (t *localLockTable) lock(ctx context.Context, key string, opts *settings, waits acquire.WaitFor) (localGrant, error) {
 	g, me, err := t.lockOrQueue(ctx, key, opts, waits)
 	if me == nil {
+		if g.behindReaders {
+			g.waitingSince = t.clock.Elapsed()
+		}
 		return g, err
 	}
+	g.waitingSince = me.since
 	granted := false
 	for !granted && err == nil {
 		select {
@@ -144,6 +153,7 @@ func (t *localLockTable) lock(ctx context.Context, key string, opts *settings, w
 		t.unlock(ctx, me.grant)
 		return g, err
 	}
+	me.grant.waitingSince = me.since
 	return me.grant, nil
 }
 
@@ -297,7 +307,6 @@ type localState struct {
 	current *Hold // the hold that Lock or TryLock began, or nil
 	waiters int   // if the session holds read locks, only waiting writers are counted
 	inUse   bool  // a goroutine holds or awaits the local lock, or holds a read lock
-	held    bool  // the program has got a hold, and has not unlocked it
 	lingers bool  // an idle lease waits for the next caller
 }
 
@@ -314,21 +323,35 @@ func (t *localLockTable) state(key string) localState {
 	// so that Unlock can be repeated.
 	if l.holder != nil {
 		s.current = l.current
-		s.held = !l.holder.gathering.Load()
 	}
 	if l.reading != nil {
 		s.waiters = l.waitingWriters()
-		s.held = true
 	}
 	return s
 }
 
-// hasConflictingHold reports whether a goroutine of the session has a hold that excludes a caller
-// with opts.
-func (t *localLockTable) hasConflictingHold(l *localLock, opts *settings) bool {
+// conflictingHolds returns the session's holds of key that exclude a caller with opts. For a reader
+// group, that is the hold on its shared lease.
+func (t *localLockTable) conflictingHolds(key string, opts *settings) (holds []*Hold) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return l.holder != nil || l.reading != nil && !opts.Reader
+	switch l := t.byKey[key]; {
+	case l == nil:
+	case l.holder != nil:
+		holds = append(holds, l.holder)
+	case l.reading != nil && !opts.Reader:
+		for _, readers := range l.reading.groups {
+			holds = append(holds, readers.sharedLease)
+		}
+	}
+	return holds
+}
+
+// excludedSince reports whether the program has a hold of key that excludes a caller with opts, and
+// got that hold at or before since.
+func (t *localLockTable) excludedSince(key string, opts *settings, since time.Duration) bool {
+	holds := t.conflictingHolds(key, opts) // a copy, since HeldSince must be called without mu
+	return slices.ContainsFunc(holds, func(h *Hold) bool { return h.inner.HeldSince(since) })
 }
 
 // close wakes all waiters, ends all grace periods, and returns the contexts of the backend calls in

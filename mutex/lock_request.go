@@ -1,6 +1,8 @@
 package mutex
 
 import (
+	"time"
+
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
 )
@@ -17,6 +19,7 @@ type request struct {
 	// oneOfMany is set if the request comes from a Group or a Semaphore, which do their own check
 	// for nested locks.
 	oneOfMany bool
+	began     time.Duration // when the call of the Group or Semaphore began; only set with oneOfMany
 
 	batched  *localGrant    // the local lock, if a batch has taken it (group_batch.go); or nil
 	exported *backend.Lease // the lease that an Import takes over; or nil

@@ -140,7 +140,7 @@ func (rs *localReaders) currentDrain(now time.Duration) (left, length time.Durat
 	// Skip this drain if a current reader, when the drain began, had already held the lock for
 	// longer than the drain's length. That reader would probably outlast the drain, so the key
 	// would not become free anyway.
-	if left <= 0 || rs.members.HasReaderSince(began-length) {
+	if left <= 0 || rs.sharedLease.inner.HeldSince(began-length) {
 		return 0, 0
 	}
 	return left, length

@@ -351,7 +351,7 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 	mayProbe := c.probes.state != probesOff
 	if mayProbe && !how.widenAfterRefusals {
 		// A slot that the session holds or awaits is refused without a request, and needs no probe.
-		mayProbe = c.try && c.hasSlots(1, func(s localState) bool { return !s.inUse })
+		mayProbe = c.try && c.hasSlots(1, func(key string) bool { return !c.s.locals.state(key).inUse })
 	}
 	var (
 		left     = c.otherSlotCount() // slots that were not tried, nor seen to be held
@@ -554,16 +554,17 @@ func (c *slotCall) explainError(ctx context.Context, err error) error {
 	if ctx.Err() != nil && cause != nil && !explained {
 		err = &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine([]error{c.withOwnKey(err), cause})}
 	}
-	if !c.try && errors.Is(err, ErrHeld) && !c.hasSlots(c.weight, func(s localState) bool { return !s.held }) {
+	notHeldThroughout := func(key string) bool { return !c.s.locals.excludedSince(key, c.opts, c.gathered.began) }
+	if !c.try && errors.Is(err, ErrHeld) && !c.hasSlots(c.weight, notHeldThroughout) {
 		return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine([]error{c.withOwnKey(err), errHolderInSession})}
 	}
 	return err
 }
 
-// hasSlots reports whether the local locks of at least count slots are in a usable state.
-func (c *slotCall) hasSlots(count int, usable func(localState) bool) bool {
+// hasSlots reports whether at least count slots are usable.
+func (c *slotCall) hasSlots(count int, usable func(key string) bool) bool {
 	for i := 0; i < c.n && count > 0; i++ {
-		if usable(c.s.locals.state(c.slotKey(i))) {
+		if usable(c.slotKey(i)) {
 			count--
 		}
 	}

@@ -82,6 +82,19 @@ func (h *Hold) Status() Status {
 	return Status{Over: h.over, Loss: h.lossError(), Until: wall.Add(end - now.At), Since: h.since, Limit: limit}
 }
 
+// HeldSince reports whether a caller got h at or before t, and has not called Unlock yet. For the
+// hold on a shared lease, it reports whether that is true of any of the readers.
+func (h *Hold) HeldSince(t time.Duration) bool {
+	m := h.manager
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.group != nil {
+		return m.group.hasReaderSince(t)
+	}
+	unlocking := h.over && h.activeCalls > 0
+	return !h.provisional && !unlocking && h.since <= t
+}
+
 // Deliver marks a provisional hold as returned to the caller. MaxHold and MinHold count from now.
 func (h *Hold) Deliver() {
 	m := h.manager

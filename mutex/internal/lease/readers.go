@@ -125,10 +125,8 @@ func (g *ReaderGroup) Unpin(ctx context.Context) {
 
 func (g *ReaderGroup) isEmpty() bool { return len(g.readers) == 0 && !g.leasePinned }
 
-// HasReaderSince reports whether any reader that began at or before t has yet to unlock.
-func (g *ReaderGroup) HasReaderSince(t time.Duration) bool {
-	g.manager.mu.Lock()
-	defer g.manager.mu.Unlock()
+// hasReaderSince reports whether any reader that began at or before t has yet to unlock.
+func (g *ReaderGroup) hasReaderSince(t time.Duration) bool {
 	for h := range g.readers {
 		if h.since <= t {
 			return true
