@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/nohandle"
 	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
@@ -26,7 +27,10 @@ type Holds struct {
 	onEnd    lease.Listener // listens for the end of each part
 
 	handle lease.Handle
+	noHandleMark
 }
+
+type noHandleMark = nohandle.Mark // the alias keeps the embedded field private
 
 // newHolds returns a Holds without parts. It can already listen for losses while the parts are
 // being collected.
@@ -140,6 +144,9 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 	errs := make([]error, len(hs.parts))
 	parallel.Each(ctx, len(hs.parts), func(ctx context.Context, i int) {
 		errs[i] = hs.parts[i].inner.Unlock(ctx, begun)
+		if errs[i] != nil && !nohandle.IsSet(hs) {
+			hs.parts[i].inner.ResumeRepeats(ctx)
+		}
 	})
 
 	// Return only the first loss, since the loss of one key is a loss of all. But return the error

@@ -109,7 +109,8 @@ func (h *Hold) Renew(ctx context.Context) error { return h.inner.Renew(ctx) }
 //
 // After any other error the outcome is unknown, and the session repeats the release every two
 // seconds, until the store answers or the lease ends. A further Unlock returns the outcome if it is
-// known by then. Otherwise it sends the release again, and the session leaves further tries to you.
+// known by then. Otherwise it sends the release again, and if that fails too, the session goes on
+// repeating it. For a hold from Leased.Current, the session leaves further tries to you instead.
 //
 // If MinHold has not passed, the key stays locked. Unlock then extends the lease if its term is too
 // short. If that fails, Unlock still returns nil: the session goes on trying, and tells
@@ -124,7 +125,11 @@ func (h *Hold) Unlock(ctx context.Context) error {
 	if h.delaysClose.Swap(false) {
 		return h.inner.UnlockAndNotify(ctx, time.Now(), h.s.locals.lockerHolds.End)
 	}
-	return h.inner.Unlock(ctx, time.Now())
+	err := h.inner.Unlock(ctx, time.Now())
+	if err != nil && !h.kind.keptForUnlock() {
+		h.inner.ResumeRepeats(ctx)
+	}
+	return err
 }
 
 // Export gives the hold to another process, which takes it with Session.Import: from a web request

@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,8 +41,9 @@ func wantReleasesAt(t *testing.T, n *backendtest.Double, begin time.Time, want .
 	}
 }
 
+type unlocker interface{ Unlock(context.Context) error }
+
 func TestSessionRepeatsTheReleaseOfEachKindOfLock(t *testing.T) {
-	type unlocker interface{ Unlock(context.Context) error }
 	ctx := context.Background()
 	for name, lock := range map[string]func(*mutex.Session) (unlocker, error){
 		"Lock":      func(s *mutex.Session) (unlocker, error) { return s.Mutex("k"), s.Mutex("k").Lock(ctx) },
@@ -72,6 +74,59 @@ func TestSessionRepeatsTheReleaseOfEachKindOfLock(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFurtherUnlocksOfAHandleDoNotStopTheRepeats(t *testing.T) {
+	ctx := context.Background()
+	for name, lock := range map[string]func(*mutex.Session) (unlocker, error){
+		"Hold":      func(s *mutex.Session) (unlocker, error) { return s.Mutex("k").Hold(ctx) },
+		"reader":    func(s *mutex.Session) (unlocker, error) { return s.RWMutex("k").RHold(ctx) },
+		"group":     func(s *mutex.Session) (unlocker, error) { return s.All("j", "k").Hold(ctx) },
+		"semaphore": func(s *mutex.Session) (unlocker, error) { return s.Semaphore("k", 2).Acquire(ctx, 2) },
+	} {
+		for fault, answer := range map[string]backendtest.Answer{"refused": failUnsent, "silent": neverAnswer} {
+			t.Run(name+", "+fault, func(t *testing.T) {
+				runInBubble(t, func(t *testing.T) {
+					n := newDouble()
+					h, err := lock(newSession(t, n, nil))
+					if err != nil {
+						t.Fatal(err)
+					}
+					n.OnRelease(answer)
+					unlock := func() {
+						if h.Unlock(cancelledContext(t)) == nil {
+							t.Error("Unlock = nil; want an error")
+						}
+					}
+					unlock()
+					var concurrent sync.WaitGroup
+					for range 3 {
+						concurrent.Go(unlock)
+					}
+					concurrent.Wait()
+					n.OnRelease(nil)
+					time.Sleep(2*time.Second + ms)
+					wantKeysFree(t, n.Inner, "j", "k", "k#0", "k#1")
+					wantNoErr(t, h.Unlock(t.Context()))
+				})
+			})
+		}
+	}
+}
+
+// Mutex.Unlock can end the hold from Current too, so a loop around either stops the repeats.
+func TestSecondUnlockOfTheCurrentHoldStopsTheRepeats(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n, begin := newDouble(), time.Now()
+		m := newMutex(t, n, nil)
+		wantNoErr(t, m.Lock(t.Context()))
+		h := m.Current()
+		n.OnRelease(failUnsent)
+		wantErr(t, h.Unlock(t.Context()), errLinkDown)
+		wantErr(t, h.Unlock(t.Context()), errLinkDown)
+		time.Sleep(time.Minute)
+		wantReleasesAt(t, n, begin, 0, 0)
+	})
 }
 
 func TestSessionRepeatsAReleaseUntilTheLeaseEnds(t *testing.T) {

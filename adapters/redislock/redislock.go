@@ -97,13 +97,15 @@ func New(client RedisClient) *Client { return &Client{serverStore{client}} }
 //
 // The store knows neither Token nor Metadata, so a call with Options.Token fails with
 // errors.ErrUnsupported.
-func On(s *mutex.Session) *Client { return &Client{&sessionStore{expiring.Source{Session: s}}} }
+func On(s *mutex.Session) *Client {
+	return &Client{&sessionStore{expiring.Source{Session: s, Handles: true}}}
+}
 
 // Renewing is like [On], but its locks need no Refresh. They last until Release or the session's
 // MaxHold. As with On, the TTL sets the term of the lease in the store, so a crashed holder blocks
 // others for one term.
 func Renewing(s *mutex.Session) *Client {
-	return &Client{&sessionStore{expiring.Source{Session: s, Renew: true}}}
+	return &Client{&sessionStore{expiring.Source{Session: s, Renew: true, Handles: true}}}
 }
 
 // Obtain calls [Client.Obtain] on a new Client.

@@ -39,3 +39,33 @@ func TestObtainOnASilentStoreGivesItsCauseOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestSessionRepeatsTheReleaseAfterTwoFailedReleases(t *testing.T) {
+	for name, on := range map[string]func(*mutex.Session) *redislock.Client{"On": redislock.On, "Renewing": redislock.Renewing} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				store := backendtest.New(memory.New(nil))
+				s, err := mutex.NewSession(store, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer s.Close(t.Context())
+				l, err := on(s).Obtain(t.Context(), "k", time.Minute, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				store.OnRelease(func(context.Context, backend.Lease) error { return backend.ErrUnavailable })
+				for range 2 {
+					if err := l.Release(t.Context()); !errors.Is(err, backend.ErrUnavailable) {
+						t.Errorf("Release during the outage: got %v, want %v", err, backend.ErrUnavailable)
+					}
+				}
+				store.OnRelease(nil)
+				time.Sleep(3 * time.Second)
+				if _, err := on(s).Obtain(t.Context(), "k", time.Minute, nil); err != nil {
+					t.Errorf("the key is not free: %v", err)
+				}
+			})
+		})
+	}
+}

@@ -291,3 +291,33 @@ func TestSessionCanRelockARevokedKeyAfterARenewalOrUnlock(t *testing.T) {
 		})
 	}
 }
+
+// Unlock ends the latest hold of its Mutex, so the key must not become free during a loop's pause.
+func TestLoopAroundUnlockOnASessionEndsNoOtherHold(t *testing.T) {
+	for name, on := range map[string]func(*mutex.Session) *redsync.Redsync{"On": redsync.On, "Renewing": redsync.Renewing} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				store := memory.New(nil)
+				link := backendtest.New(store)
+				m := mustLock(t, on(newSession(t, link)).NewMutex("k", redsync.WithExpiry(time.Minute), redsync.WithTries(1000)))
+				link.OnRelease(func(context.Context, backend.Lease) error { return backend.ErrUnavailable })
+				for range 2 {
+					if _, err := m.Unlock(); !errors.Is(err, backend.ErrUnavailable) {
+						t.Errorf("Unlock during the outage: got %v, want %v", err, backend.ErrUnavailable)
+					}
+				}
+				link.OnRelease(nil)
+				locked := make(chan error, 1)
+				go func() { locked <- m.Lock() }()
+				time.Sleep(10 * time.Second)
+				mustUnlock(t, m)
+				if err := <-locked; err != nil {
+					t.Fatal(err)
+				}
+				if err := redsync.On(newSession(t, store)).NewMutex("k").TryLock(); err == nil {
+					t.Error("another process got the lock that the second goroutine holds")
+				}
+			})
+		})
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/nohandle"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -18,6 +19,10 @@ type Source struct {
 
 	// Renew makes locks outlast their expiry, until Unlock or the session's MaxHold.
 	Renew bool
+
+	// Handles says that the program gets a new value for each Lock, so that repeating its Unlock
+	// can't end another hold.
+	Handles bool
 }
 
 // Pauses returns the pause before the next try, or false if there is none.
@@ -43,6 +48,9 @@ func (s *Source) Lock(ctx context.Context, keys []string, expiry time.Duration, 
 	holds, err := holdWithRetries(ctx, s.group(keys, expiry), next)
 	if err != nil {
 		return nil, err
+	}
+	if !s.Handles {
+		nohandle.Set(holds)
 	}
 	l := newLock(s.Session, keys, holds)
 	if !s.Renew {

@@ -65,7 +65,7 @@ type Manager struct {
 
 	firstReceipt     receipt.Receipt  // see newReceipt
 	releaseUnawaited bool             // Unlock has not waited, so a failure goes to Config.Report
-	repeats          *repeatedRelease // nil unless the first Unlock has got no answer
+	repeats          *repeatedRelease // nil unless an Unlock has got no answer
 
 	// unlockSpanBudget is the last Unlock's limit on tracing spans, kept for a release that is sent
 	// later. It may be nil.

@@ -1,0 +1,18 @@
+// Package nohandle lets an adapter tell package mutex that the program does not have a mutex.Holds
+// as a handle. The adapter's Unlock then ends whichever hold is the latest, as Mutex.Unlock does, so
+// the session must not free the key during a pause of a loop around that Unlock.
+package nohandle
+
+// Mark is embedded in mutex.Holds. It exports nothing, so it adds nothing to the API of that type.
+type Mark struct{ set bool }
+
+func (m *Mark) mark() *Mark { return m }
+
+// Marked is a type that embeds Mark.
+type Marked interface{ mark() *Mark }
+
+// Set marks holds. No other goroutine may be using holds yet.
+func Set(holds Marked) { holds.mark().set = true }
+
+// IsSet reports whether Set was called for holds.
+func IsSet(holds Marked) bool { return holds.mark().set }
