@@ -56,7 +56,11 @@ func (l *Locker) Lock(ctx context.Context, name string) error {
 			return l.takeFirstHold(ctx, sec, m.Lock)
 		}
 		select {
-		case <-sec.ended:
+		case next, passed := <-sec.successor:
+			if passed {
+				next.reporter = m.Reporter()
+				return l.takeFirstHold(ctx, next, m.Lock)
+			}
 		case <-ctx.Done():
 			return fmt.Errorf("lock %q: %w: %w", name, ctx.Err(), mutex.ErrHeld)
 		}
@@ -159,7 +163,10 @@ func (l *Locker) takeHold(ctx context.Context, sec *section, lock func(context.C
 type section struct {
 	name     string
 	reporter *mutex.Reporter
-	ended    chan struct{}
+
+	// successor passes the next section to one waiting Lock, so that the other waiters sleep on. It
+	// is closed when a section ends and nobody waits.
+	successor chan *section
 
 	// hold is the latest hold, which may have been lost. It is nil until Lock has returned.
 	hold *mutex.Hold
@@ -177,7 +184,7 @@ func (ss *sectionTable) begin(m *mutex.Leased) (sec *section, began bool) {
 	if sec := ss.byName[m.Key()]; sec != nil {
 		return sec, false
 	}
-	sec = &section{name: m.Key(), reporter: m.Reporter(), ended: make(chan struct{})}
+	sec = &section{name: m.Key(), reporter: m.Reporter(), successor: make(chan *section)}
 	ss.byName[sec.name] = sec
 	return sec, true
 }
@@ -200,11 +207,19 @@ func (ss *sectionTable) setHold(sec *section, h *mutex.Hold) bool {
 	return ss.byName[sec.name] == sec
 }
 
+// end ends sec, and begins the section of the first waiter, if there is one.
 func (ss *sectionTable) end(sec *section) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	if ss.byName[sec.name] == sec {
+	if ss.byName[sec.name] != sec {
+		return
+	}
+	next := &section{name: sec.name, successor: sec.successor}
+	select {
+	case sec.successor <- next:
+		ss.byName[sec.name] = next
+	default:
 		delete(ss.byName, sec.name)
-		close(sec.ended)
+		close(sec.successor)
 	}
 }
