@@ -71,6 +71,73 @@ func TestTimedOutLockSaysWhetherItsOwnSessionIsTheHolder(t *testing.T) {
 	}
 }
 
+// The session holds the lock when the caller gives up, but only since the middle of its wait.
+func TestTimedOutLockDoesNotBlameAHoldThatBeganDuringItsWait(t *testing.T) {
+	type take func(context.Context, *mutex.Session) (unlocker, error)
+	write := func(ctx context.Context, s *mutex.Session) (unlocker, error) { return s.Mutex("k").Hold(ctx) }
+	read := func(ctx context.Context, s *mutex.Session) (unlocker, error) { return s.RWMutex("k").RHold(ctx) }
+	group := func(ctx context.Context, s *mutex.Session) (unlocker, error) { return s.All("k", "l").Hold(ctx) }
+	slot := func(ctx context.Context, s *mutex.Session) (unlocker, error) {
+		return s.Semaphore("k", 1).Acquire(ctx, 1)
+	}
+	for name, c := range map[string]struct{ first, second, wait take }{
+		"writers":                {write, write, write},
+		"writer behind a reader": {write, read, write},
+		"reader behind a writer": {write, write, read},
+		"group":                  {group, group, group},
+		"semaphore":              {slot, slot, slot},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				s := newSession(t, memory.New(nil), nil)
+				defer s.Close(t.Context())
+				first, err := c.first(t.Context(), s)
+				if err != nil {
+					t.Fatal(err)
+				}
+				time.AfterFunc(2*time.Second, func() { wantNoErr(t, first.Unlock(t.Context())) })
+				go c.second(t.Context(), s)
+				time.Sleep(time.Second)
+				_, err = c.wait(timeoutContext(t, 2*time.Second), s)
+				wantErr(t, err, mutex.ErrHeld)
+				wantMention(t, err, "this session", false)
+			})
+		})
+	}
+}
+
+func TestTimedOutGroupDoesNotBlameAHoldThatBeganWhileItWaitedForAnotherKey(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		s := newSession(t, b, nil)
+		defer s.Close(t.Context())
+		other := mustHold(t, newMutexForKey(t, b, "a"))
+		time.AfterFunc(time.Second, func() {
+			wantNoErr(t, s.Mutex("b").Lock(t.Context()))
+			wantNoErr(t, other.Unlock(t.Context()))
+		})
+		_, err := s.All("a", "b").Hold(timeoutContext(t, 2*time.Second))
+		wantErr(t, err, mutex.ErrHeld)
+		wantMention(t, err, "this session", false)
+	})
+}
+
+func TestTimedOutLockDoesNotBlameAHoldWhoseUnlockIsRunning(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		m := newMutex(t, n, nil)
+		delayReleases(n, 3*time.Second)
+		wantNoErr(t, m.Lock(t.Context()))
+		unlocked := make(chan error)
+		go func() { unlocked <- m.Unlock(t.Context()) }()
+		time.Sleep(ms)
+		err := m.Lock(timeoutContext(t, 100*ms))
+		wantErr(t, err, context.DeadlineExceeded)
+		wantMention(t, err, "this session", false)
+		wantNoErr(t, <-unlocked)
+	})
+}
+
 // A call for several locks has the first ones while it waits for the others, but is no holder.
 func TestTimedOutLockDoesNotBlameACallThatStillCollectsItsLocks(t *testing.T) {
 	for name, take := range map[string]func(ctx context.Context, s *mutex.Session, count int) (*mutex.Holds, error){
