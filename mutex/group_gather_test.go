@@ -49,6 +49,41 @@ func TestCollectedLocksAreReleasedIfALocalHolderHangs(t *testing.T) {
 	}
 }
 
+func TestCallThatBeginsBehindAnOverdueHoldKeepsNoLockAndEndsWithClose(t *testing.T) {
+	for name, collect := range multiKeyLockers {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				b := memory.New(nil)
+				s := newSession(t, b, &mutex.Options{MaxHold: time.Minute})
+				wantNoErr(t, s.Mutex("k#1").Lock(t.Context()))
+				time.Sleep(2 * time.Minute)
+				failed := make(chan error)
+				go func() {
+					_, err := collect(t.Context(), s)
+					failed <- err
+				}()
+				time.Sleep(time.Second)
+				wantKeysFree(t, b, "k#0", "k#door")
+				wantNoErr(t, s.Close(t.Context()))
+				wantErr(t, <-failed, mutex.ErrClosed)
+			})
+		})
+	}
+}
+
+// A channel that the watch for overdue holds kept from one bubble would be fatal in the next.
+func TestSessionLocksAGroupInOneBubbleAfterAnother(t *testing.T) {
+	s := newSession(t, memory.New(nil), nil)
+	for range 2 {
+		runInBubble(t, func(t *testing.T) {
+			wantNoErr(t, s.All("a", "b").Do(t.Context(), func(context.Context, *mutex.Holds) error {
+				time.Sleep(ms)
+				return nil
+			}))
+		})
+	}
+}
+
 func TestCollectedLocksAreGivenBackAfterAPanic(t *testing.T) {
 	for name, collect := range multiKeyLockers {
 		t.Run(name, func(t *testing.T) {

@@ -1,0 +1,293 @@
+package mutex_test
+
+import (
+	"context"
+	"math/rand/v2"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// newDistantSession returns a session whose requests take a round trip of 2 ms, and their count.
+func newDistantSession(t *testing.T, b backend.Backend) (*mutex.Session, *atomic.Int64) {
+	requests := new(atomic.Int64)
+	link := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		requests.Add(1)
+		time.Sleep(ms)
+		defer time.Sleep(ms)
+		return c.Next(ctx)
+	}})
+	s := newSession(t, link(b), nil)
+	t.Cleanup(func() { wantNoErr(t, s.Close(context.Background())) })
+	return s, requests
+}
+
+// jobOf returns a job that takes d on average.
+func jobOf(d time.Duration) func(context.Context) error {
+	return func(context.Context) error {
+		time.Sleep(d/2 + rand.N(d))
+		return nil
+	}
+}
+
+// runJobs starts a goroutine for each job, and returns how long all of them took.
+func runJobs(t *testing.T, jobs int, job func(i int) error) time.Duration {
+	begin := time.Now()
+	var all sync.WaitGroup
+	for i := range jobs {
+		all.Go(func() { wantNoErr(t, job(i)) })
+	}
+	all.Wait()
+	return time.Since(begin)
+}
+
+// Allocations stand in for processor time. Waiters that poll make it grow with the square.
+func TestWorkOfABatchGrowsWithItsJobs(t *testing.T) {
+	ctx := context.Background()
+	job := jobOf(10 * time.Second)
+	group := func(s *mutex.Session) error {
+		return s.All("a", "b").Do(ctx, func(ctx context.Context, _ *mutex.Holds) error { return job(ctx) })
+	}
+	for name, do := range map[string]func(*mutex.Session) error{
+		"one slot":  func(s *mutex.Session) error { return s.Semaphore("k", 4).Do(ctx, 1, job) },
+		"two slots": func(s *mutex.Session) error { return s.Semaphore("k", 4).Do(ctx, 2, job) },
+		"all slots": func(s *mutex.Session) error { return s.Semaphore("k", 2).Do(ctx, 2, job) },
+		"group":     group,
+	} {
+		t.Run(name, func(t *testing.T) {
+			allocations := func(jobs int) uint64 {
+				var before, after runtime.MemStats
+				runtime.ReadMemStats(&before)
+				runInBubble(t, func(t *testing.T) {
+					s := newSession(t, memory.New(nil), nil)
+					runJobs(t, jobs, func(int) error { return do(s) })
+					wantNoErr(t, s.Close(ctx))
+				})
+				runtime.ReadMemStats(&after)
+				return after.Mallocs - before.Mallocs
+			}
+			if small, large := allocations(20), allocations(200); large > 20*small {
+				t.Errorf("%d allocations for 20 jobs, and %d for 200; want about ten times as many", small, large)
+			}
+		})
+	}
+}
+
+func TestWaitersBeyondTheSlotsSendNoRequests(t *testing.T) {
+	const slots = 40
+	requestsOf := func(waiters int) (sent int64) {
+		runInBubble(t, func(t *testing.T) {
+			b := memory.New(nil)
+			other, _ := newDistantSession(t, b)
+			held, err := other.Semaphore("k", slots).Acquire(t.Context(), slots)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s, requests := newDistantSession(t, b)
+			go func() {
+				time.Sleep(3 * time.Second)
+				requests.Store(0)
+				time.Sleep(5 * time.Second)
+				sent = requests.Load()
+				wantNoErr(t, held.Unlock(t.Context()))
+			}()
+			runJobs(t, waiters, func(int) error { return s.Semaphore("k", slots).Do(t.Context(), 1, doNothing) })
+		})
+		return sent
+	}
+	if few, many := requestsOf(slots), requestsOf(10*slots); many > few*3/2 {
+		t.Errorf("%d waiters sent %d requests, and %d sent %d; want about the same", slots, few, 10*slots, many)
+	}
+}
+
+func TestBatchKeepsTheSlotsBusy(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		s, _ := newDistantSession(t, memory.New(nil))
+		took := runJobs(t, 1500, func(int) error { return s.Semaphore("k", 100).Do(t.Context(), 1, jobOf(100*ms)) })
+		if took > 3*time.Second {
+			t.Errorf("the batch took %v; want at most twice the 1.5 s of its work", took)
+		}
+	})
+}
+
+func TestBatchOfHeavierJobsKeepsItsPace(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		s, _ := newDistantSession(t, memory.New(nil))
+		took := runJobs(t, 500, func(int) error { return s.Semaphore("k", 100).Do(t.Context(), 2, jobOf(100*ms)) })
+		if took > 3500*ms {
+			t.Errorf("the batch took %v; want about 6 ms for each job", took)
+		}
+	})
+}
+
+func TestBatchWithNestedCallsEnds(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		s, _ := newDistantSession(t, memory.New(nil))
+		m, ctx := s.Semaphore("k", 30), timeoutContext(t, time.Minute)
+		runJobs(t, 1000, func(i int) error {
+			time.Sleep(time.Duration(i) * time.Microsecond)
+			return m.Do(ctx, 1, func(ctx context.Context) error {
+				time.Sleep(20 * ms)
+				if i%20 != 0 {
+					return nil
+				}
+				return m.Do(ctx, 1, jobOf(20*ms))
+			})
+		})
+	})
+}
+
+func TestBatchLetsOtherCallersIn(t *testing.T) {
+	for name, c := range map[string]struct {
+		ownSession bool
+		weight     int
+		patience   time.Duration
+		wantServed int
+	}{
+		"another process":            {weight: 1, patience: time.Second, wantServed: 20},
+		"another process, half of n": {weight: 5, patience: time.Second, wantServed: 20},
+		"its own session":            {ownSession: true, weight: 1, patience: 500 * ms, wantServed: 5},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				b := memory.New(nil)
+				s, _ := newDistantSession(t, b)
+				caller := s
+				if !c.ownSession {
+					caller, _ = newDistantSession(t, b)
+				}
+				var batch sync.WaitGroup
+				defer batch.Wait()
+				batch.Go(func() {
+					runJobs(t, 1000, func(int) error { return s.Semaphore("k", 10).Do(t.Context(), 1, jobOf(20*ms)) })
+				})
+				served := 0
+				for range 20 {
+					time.Sleep(20 * ms)
+					if caller.Semaphore("k", 10).Do(timeoutContext(t, c.patience), c.weight, doNothing) == nil {
+						served++
+					}
+				}
+				if served < c.wantServed {
+					t.Errorf("%d of 20 calls got their slots; want at least %d", served, c.wantServed)
+				}
+			})
+		})
+	}
+}
+
+// The queue lock is stuck with a process that uses a smaller n, so only looking finds a slot.
+func TestWaitersLookInPlaceOfCallersThatGaveUpOrLostTheirSlots(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		quiet := &mutex.Options{Report: func(string, error) {}}
+		s, other := newSession(t, b, quiet), newSession(t, b, quiet)
+		defer s.Close(t.Context())
+		defer other.Close(t.Context())
+		for _, key := range []string{"k#0", "k#door"} {
+			wantNoErr(t, other.Mutex(key).Lock(t.Context()))
+		}
+		m := s.Semaphore("k", 3)
+		lost, err := m.With(mutex.LockOptions{MaxHold: time.Minute}).Acquire(t.Context(), 2)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range 10 {
+			go m.Acquire(timeoutContext(t, 10*time.Second), 1)
+		}
+		time.AfterFunc(2*time.Minute, func() { wantErr(t, lost.Unlock(t.Context()), mutex.ErrLost) })
+		time.Sleep(time.Second)
+		ctx := timeoutContext(t, 3*time.Minute)
+		runJobs(t, 10, func(int) error { return m.Do(ctx, 2, jobOf(100*ms)) })
+	})
+}
+
+func TestWaitersAtTheGateAreInTheQueue(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		s := newSession(t, b, nil)
+		m := s.Semaphore("k", 3)
+		held, err := m.Acquire(t.Context(), 3)
+		if err != nil {
+			t.Fatal(err)
+		}
+		errs := make(chan error)
+		for i := range 20 {
+			go func() {
+				_, err := m.Acquire(timeoutContext(t, time.Duration(2+i/10*60)*time.Second), 1)
+				errs <- err
+			}()
+		}
+		time.Sleep(time.Second)
+		for want, viewer := range map[int]*mutex.Session{20: s, 1: newSession(t, b, nil)} {
+			if seen, err := viewer.Semaphore("k", 3).Inspect(t.Context()); err != nil || seen.Waiting != want {
+				t.Errorf("Inspect sees %d waiters, %v; want %d", seen.Waiting, err, want)
+			}
+		}
+		for range 10 {
+			wantErr(t, <-errs, context.DeadlineExceeded, mutex.ErrHeld)
+		}
+		wantNoErr(t, s.Close(t.Context()))
+		for range 10 {
+			wantErr(t, <-errs, mutex.ErrClosed)
+		}
+		wantErr(t, held.Err(), mutex.ErrLost)
+	})
+}
+
+func TestWaitersAtTheGateGiveUpInAnOutage(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
+			return backend.Lease{}, backend.ErrUnavailable
+		})
+		s := newSession(t, n, &mutex.Options{Patience: 5 * time.Second})
+		defer s.Close(t.Context())
+		took := runJobs(t, 50, func(int) error {
+			_, err := s.Semaphore("k", 3).Acquire(t.Context(), 1)
+			wantErr(t, err, backend.ErrUnavailable)
+			return nil
+		})
+		if took > 8*time.Second {
+			t.Errorf("the last waiter gave up after %v; want about 5 s", took)
+		}
+	})
+}
+
+func TestWaiterAtTheGateGetsItsSlotByAHandOver(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		s, _ := newDistantSession(t, memory.New(nil))
+		took := runJobs(t, 400, func(int) error { return s.Semaphore("k", 1).Do(t.Context(), 1, jobOf(5*ms)) })
+		if took > 3800*ms {
+			t.Errorf("400 jobs of 5 ms took %v; want about 3 s", took)
+		}
+	})
+}
+
+func TestLoopWithShortDeadlinesGetsTurnsBesideItsOwnSession(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		s, _ := newDistantSession(t, memory.New(nil))
+		m, ctx := s.Semaphore("k", 1), timeoutContext(t, 30*time.Second)
+		deadlines := []time.Duration{30 * ms, time.Hour, time.Hour}
+		turns := make([]int, len(deadlines))
+		runJobs(t, len(deadlines), func(i int) error {
+			for ctx.Err() == nil {
+				wait, cancel := context.WithTimeout(ctx, deadlines[i])
+				if m.Do(wait, 1, jobOf(200*ms)) == nil {
+					turns[i]++
+				}
+				cancel()
+			}
+			return nil
+		})
+		if turns[0] < turns[1]/2 {
+			t.Errorf("the workers got %v turns; want about as many for the first", turns)
+		}
+	})
+}
