@@ -98,6 +98,9 @@ func TestBenchmarkMeasuresEveryKindOfScenario(t *testing.T) {
 	if table := markdownReport(all); !strings.Contains(table, "### 8 processes, one key") {
 		t.Errorf("the table lacks a scenario:\n%s", table)
 	}
+	if table := markdownReport(all); !strings.Contains(table, "to a `PING`") {
+		t.Errorf("the table does not say what the links added:\n%s", table)
+	}
 	if svg := plot(all); !strings.Contains(svg, ">distmutex<") {
 		t.Errorf("the plot lacks a peer:\n%s", svg)
 	}

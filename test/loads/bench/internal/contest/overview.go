@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 )
 
 // rateRow is a row in a table of cycles per second, as closed-loop scenarios measure them.
@@ -54,7 +53,7 @@ func redisRateTable(a results) string {
 	if text == "" {
 		return ""
 	}
-	return text + a.describeSetup(scenariosOf(redisRateRows))
+	return text + a.describeRounds(scenariosOf(redisRateRows))
 }
 
 // contentionTable returns a table of the rates and the longest waits on one busy key, and says how
@@ -78,7 +77,7 @@ func contentionTable(a results) string {
 	}
 	var header strings.Builder
 	writeRow(&header, []string{"", "lock", rateColumn.heading, longestWaitColumn.heading})
-	return header.String() + "|---|---|--:|--:|\n" + rows.String() + "\n" + a.describeSetup(scenariosOf(contentionRows))
+	return header.String() + "|---|---|--:|--:|\n" + rows.String() + "\n" + a.describeRounds(scenariosOf(contentionRows))
 }
 
 // contenders returns the peers of a group in contentionTable, with ours first. Of a library's
@@ -158,28 +157,18 @@ func (a results) describeMachine(all []scenario) string {
 	return ""
 }
 
-// describeSetup returns the note below a table: the number of rounds, and the latency that the
-// delay proxies really added.
-func (a results) describeSetup(names []string) string {
+// describeRounds returns the note below a table, which gives the number of rounds.
+func (a results) describeRounds(names []string) string {
 	var rounds int
-	added := map[time.Duration][]float64{}
 	for _, name := range names {
 		sc, _ := findScenario(name)
 		for _, r := range a.rounds(sc) {
-			if r.Peer == idealPeer { // the ideal lock has no link
-				continue
-			}
-			rounds = max(rounds, r.Round)
-			if sc.linkDelay > 0 {
-				added[sc.linkDelay] = append(added[sc.linkDelay], r.Values["link"]/1000)
+			if r.Peer != idealPeer { // the ideal lock is computed
+				rounds = max(rounds, r.Round)
 			}
 		}
 	}
-	text := fmt.Sprintf("%d rounds.\n", rounds)
-	for _, link := range slices.Sorted(maps.Keys(added)) {
-		text += fmt.Sprintf("The link of %g ms added %.2f to %.2f ms to a `PING`.\n", micros(link)/1000, slices.Min(added[link]), slices.Max(added[link]))
-	}
-	return text
+	return fmt.Sprintf("%d rounds.\n", rounds)
 }
 
 // tableByPeer returns the table of one scenario, with a column for each peer. It returns "" if the

@@ -79,7 +79,7 @@ func markdownReport(a results) string {
 		if len(a.peers(sc)) == 0 {
 			continue
 		}
-		fmt.Fprintf(&s, "\n### %s\n\n%s\n\n", sc.title, a.describeConditions(sc))
+		fmt.Fprintf(&s, "\n### %s\n\n%s\n%s\n", sc.title, a.describeConditions(sc), a.describeLink(sc))
 		row := []string{""}
 		for _, c := range sc.columns {
 			row = append(row, c.heading)
@@ -130,4 +130,19 @@ func (a results) describeConditions(sc scenario) string {
 	}
 	return fmt.Sprintf("%d rounds of %.1f s; load average before them %.1f to %.1f; %s.",
 		rounds, quantile(lengths, 0.5), slices.Min(loads), slices.Max(loads), strings.Join(wrong, "; "))
+}
+
+// describeLink returns a line with the latency that the scenario's link really added, or "" if it
+// has no link.
+func (a results) describeLink(sc scenario) string {
+	var added []float64
+	for _, r := range a.rounds(sc) {
+		if r.Peer != idealPeer { // the ideal lock has no link
+			added = append(added, r.Values["link"]/1000)
+		}
+	}
+	if sc.linkDelay == 0 || len(added) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("The link of %g ms added %.2f to %.2f ms to a `PING`.\n", micros(sc.linkDelay)/1000, slices.Min(added), slices.Max(added))
 }

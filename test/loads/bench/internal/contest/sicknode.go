@@ -76,7 +76,7 @@ func sickNodeTable(a results) string {
 	}
 	var head strings.Builder
 	writeRow(&head, []string{"", "lock", waitMedianColumn.heading, waitP99Column.heading, "failed calls, %"})
-	return head.String() + "|---|---|--:|--:|--:|\n" + rows.String() + "\n" + a.describeSetup(namesOf(sickNodeScenarios))
+	return head.String() + "|---|---|--:|--:|--:|\n" + rows.String() + "\n" + a.describeRounds(namesOf(sickNodeScenarios))
 }
 
 func (a results) failedPercent(scenario, peer string) float64 {

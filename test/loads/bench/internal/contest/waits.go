@@ -65,7 +65,7 @@ func (a results) waitTable(loads []scenario) string {
 	}
 	var head strings.Builder
 	writeRow(&head, []string{"", "lock", waitMedianColumn.heading, waitP99Column.heading, failedCallsColumn.heading, requestsPerLockColumn.heading})
-	return head.String() + "|---|---|--:|--:|--:|--:|\n" + rows.String() + "\n" + a.describeSetup(namesOf(loads))
+	return head.String() + "|---|---|--:|--:|--:|--:|\n" + rows.String() + "\n" + a.describeRounds(namesOf(loads))
 }
 
 // peersWorthARow returns the peers that have results. It leaves out a tuning if another tuning of
