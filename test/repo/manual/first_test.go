@@ -18,8 +18,15 @@ import (
 var firstProgramOutput = regexp.MustCompile(`^[\d/]+ [\d:]+ the report is ours\n$`)
 
 func TestFirstProgramNeedsNoServer(t *testing.T) {
-	if out := goRun(t, "./test/repo/manual/first"); !firstProgramOutput.MatchString(out) {
-		t.Errorf("it prints %q", out)
+	open := regexp.MustCompile(`(?s)b, err := redis.Open.*?defer b.Close\(ctx\)`).FindString(readPages(t)["README.md"])
+	program := buildFirstProgram(t, map[string]string{
+		`backend/redis"`:      `backend/memory"`,
+		open:                  "",
+		"mutex.NewSession(b,": "mutex.NewSession(memory.New(nil),",
+	})
+	out, err := exec.CommandContext(t.Context(), program).CombinedOutput()
+	if err != nil || !firstProgramOutput.Match(out) {
+		t.Errorf("it prints %q, and ends with %v", out, err)
 	}
 }
 
@@ -71,9 +78,24 @@ func TestFirstProgramOnRedis(t *testing.T) {
 	})
 }
 
-// buildFirstForRedis builds the README's first program, modified to use a single Redis server and
-// mutex.Locker as the README shows. The program takes the server's address as its argument.
+// buildFirstForRedis builds the README's first program, which then takes the server's address as its
+// argument, and also uses mutex.Locker as the README shows.
 func buildFirstForRedis(t *testing.T) (program string) {
+	t.Helper()
+	locker := regexp.MustCompile("(?s)var mu sync.Locker.*?defer mu.Unlock\\(\\)\n").FindString(readPages(t)["README.md"])
+	if locker == "" {
+		t.Fatal("the README does not show the Locker")
+	}
+	return buildFirstProgram(t, map[string]string{
+		`"redis://localhost:6379"`: `"redis://" + os.Args[1]`,
+		`backend/redis"`:           `backend/redis"; "os"; "sync"`,
+		"var m mutex.Mutex":        locker + "var m mutex.Mutex",
+	})
+}
+
+// buildFirstProgram builds the README's first program, with each key of replacements replaced by its
+// value. It fails if a key is missing, so that no test dials the address in the README.
+func buildFirstProgram(t *testing.T, replacements map[string]string) (program string) {
 	t.Helper()
 	path, err := filepath.Abs("first/main.go")
 	if err != nil {
@@ -83,17 +105,13 @@ func buildFirstForRedis(t *testing.T) (program string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	readme := readPages(t)["README.md"]
-	open := regexp.MustCompile(`// (b, err := redis.Open\(.*)localhost:\d+"\)\n(?:\t// (.*))?`).FindStringSubmatch(string(text))
-	locker := regexp.MustCompile("(?s)var mu sync.Locker.*?defer mu.Unlock\\(\\)\n").FindString(readme)
-	if open == nil || locker == "" {
-		t.Fatal("the README does not show the call for Redis, or the Locker")
+	changed := string(text)
+	for old, replacement := range replacements {
+		if n := strings.Count(changed, old); n != 1 {
+			t.Fatalf("the first program has %q %d times, want once", old, n)
+		}
+		changed = strings.Replace(changed, old, replacement, 1)
 	}
-	changed := strings.NewReplacer(
-		"b := memory.New(nil)", open[1]+`" + os.Args[1]); `+open[2],
-		`backend/memory"`, `backend/redis"; "os"; "sync"`,
-		"var m mutex.Mutex", locker+"var m mutex.Mutex",
-	).Replace(string(text))
 
 	dir := t.TempDir()
 	write := func(name string, text []byte) string {

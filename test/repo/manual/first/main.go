@@ -4,15 +4,17 @@ import (
 	"context"
 	"log"
 
-	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/mutex"
 )
 
 func main() {
 	ctx := context.Background()
-	b := memory.New(nil) // needs no server. For Redis, import backend/redis and write:
-	// b, err := redis.Open(ctx, nil, "redis://localhost:6379")
-	// if err != nil { log.Fatal(err) }
+	b, err := redis.Open(ctx, nil, "redis://localhost:6379")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer b.Close(ctx)
 
 	locks, err := mutex.NewSession(b, nil)
 	if err != nil {
