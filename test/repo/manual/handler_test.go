@@ -7,7 +7,9 @@ import (
 	"net/http/httptest"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/mutex/mutextest"
@@ -16,6 +18,11 @@ import (
 type exporter struct {
 	s      *mutex.Session
 	export func(ctx context.Context, customer string) error
+}
+
+func newExportSession(b backend.Backend) (*mutex.Session, error) {
+	s, err := mutex.NewSession(b, &mutex.Options{Patience: 2 * time.Second}) // once, at start-up
+	return s, err
 }
 
 func (e exporter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -37,7 +44,7 @@ func (e exporter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestHandlerAllowsOneExportPerCustomer(t *testing.T) {
-	s, err := mutex.NewSession(memory.New(nil), nil)
+	s, err := newExportSession(memory.New(nil))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,5 +95,25 @@ func TestHandlerAsksForARetryOnlyIfTheExportHasNotRun(t *testing.T) {
 			}
 		}
 		up()
+	})
+}
+
+func TestHandlerAnswersSoonInAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := mutextest.New(t)
+		s, err := newExportSession(store.Backend())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close(t.Context())
+		up := store.Down()
+		defer up()
+
+		handler := exporter{s, func(context.Context, string) error { return nil }}
+		answer, start := httptest.NewRecorder(), time.Now()
+		handler.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil))
+		if waited := time.Since(start); answer.Code != http.StatusServiceUnavailable || waited > 3*time.Second {
+			t.Errorf("got status %d after %v, want 503 after about 2 s", answer.Code, waited)
+		}
 	})
 }
