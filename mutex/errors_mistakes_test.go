@@ -198,6 +198,38 @@ func TestMinHoldWithoutAUnitIsReportedOnce(t *testing.T) {
 	}
 }
 
+func TestMinHoldBeyondTheLongestParkIsReportedOnce(t *testing.T) {
+	const tooLong = backend.MaxPark + ms
+	for name, c := range map[string]struct {
+		session time.Duration
+		locks   []time.Duration
+		want    int
+	}{
+		"of the session":           {session: tooLong, locks: []time.Duration{0, 0}, want: 1},
+		"of a lock":                {locks: []time.Duration{tooLong, tooLong}, want: 1},
+		"after one without a unit": {locks: []time.Duration{3600, tooLong}, want: 1},
+		"the longest park":         {locks: []time.Duration{backend.MaxPark}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				reports := 0
+				s := newSession(t, memory.New(nil), &mutex.Options{MinHold: c.session, Report: func(_ string, err error) {
+					if strings.Contains(err.Error(), "MinHold is above 31 days") {
+						reports++
+					}
+				}})
+				defer s.Close(t.Context())
+				for i, minHold := range c.locks {
+					wantNoErr(t, s.Mutex(fmt.Sprint(i)).With(mutex.LockOptions{MinHold: minHold}).Lock(t.Context()))
+				}
+				if reports != c.want {
+					t.Errorf("got %d reports, want %d", reports, c.want)
+				}
+			})
+		})
+	}
+}
+
 func TestTimeOutNamesAPatienceBelowASecond(t *testing.T) {
 	for patience, named := range map[time.Duration]bool{30: true, 999 * ms: true, time.Second: false} {
 		runInBubble(t, func(t *testing.T) {

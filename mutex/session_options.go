@@ -35,6 +35,9 @@ type Options struct {
 	// Session.Close. On a backend that can't park, the session renews the lease instead, and after
 	// the program has exited the key stays locked for at most the backend's largest term. Report is
 	// told of that once.
+	//
+	// A park lasts for at most 31 days (backend.MaxPark). The session parks the lease again for a
+	// longer MinHold, but only while it is open. Report is told of such a MinHold once.
 	MinHold time.Duration
 
 	// RenewEvery is the interval between renewals. Jitter shortens it by up to 10 %. It must be at
@@ -125,7 +128,8 @@ type Options struct {
 	//   - a Locker has lost its hold, its release was not confirmed, or its Lock has to try again;
 	//   - Lead or Follow finds the server unavailable, or the leader has lost its lock;
 	//   - a release has failed with AsyncUnlock;
-	//   - MinHold may end early, has done so, or is below a millisecond (once for each session);
+	//   - MinHold may end early, or has done so;
+	//   - MinHold is below a millisecond, or above 31 days (each once for a session);
 	//   - a call has bypassed a layer, with a wrong result (backend.Resolve);
 	//   - the backend has panicked in a wait whose caller had given up;
 	//   - another process uses a different n for a Semaphore;

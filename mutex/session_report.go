@@ -42,12 +42,20 @@ func (r *Reporter) Report(err error) {
 	}
 }
 
-// reportShortMinHold reports the session's first MinHold that seems to lack a unit.
-func (s *Session) reportShortMinHold(key string, minHold time.Duration) {
-	if 0 < minHold && minHold < time.Millisecond && !s.shortMinHoldReported.Swap(true) {
-		err := fmt.Errorf("MinHold is only %v, so a job may run twice: check its unit", minHold)
-		s.opts.Report(key, fail.WithHeadline(lease.MinHoldAtRiskHeadline, err))
+// reportOddMinHold reports the session's first MinHold that seems to lack a unit, and its first
+// MinHold that is longer than a store can park a lease.
+func (s *Session) reportOddMinHold(key string, minHold time.Duration) {
+	var err error
+	switch {
+	case 0 < minHold && minHold < time.Millisecond && !s.shortMinHoldReported.Swap(true):
+		err = fmt.Errorf("MinHold is only %v, so a job may run twice: check its unit", minHold)
+	case minHold > backend.MaxPark && !s.longMinHoldReported.Swap(true):
+		err = fmt.Errorf("MinHold is above 31 days (%v), so it ends early if this process exits too soon: "+
+			"keep the process running, or choose a shorter time", minHold)
+	default:
+		return
 	}
+	s.opts.Report(key, fail.WithHeadline(lease.MinHoldAtRiskHeadline, err))
 }
 
 // logReport is the default of Options.Report.

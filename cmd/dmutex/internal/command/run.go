@@ -61,7 +61,8 @@ func runCommand(processArgs []string) *cli.Command {
 		StopOnNthArg: new(1), // what follows NAME belongs to COMMAND
 		Flags: append([]cli.Flag{
 			&timeFlag{Name: "min-hold", Category: holdingHeading, Destination: &r.minHold, HideDefault: true,
-				Usage: "keep the lock for at least this `TIME`, so that a quick job does not run again on a host whose clock is late"},
+				Usage: "keep the lock for at least this `TIME`, so that a quick job does not run again on a host whose clock is late; " +
+					"a store keeps it for at most 31 days by itself, so dmutex keeps running for a longer TIME"},
 			&timeFlag{Name: "max-hold", Category: holdingHeading, Destination: &r.maxHold, HideDefault: true,
 				Usage: "the `TIME` by which COMMAND is stopped, so that a job that hangs does not block the others (default: never)"},
 			&timeFlag{Name: "ttl", Category: holdingHeading, Destination: &r.ttl, Value: 30 * time.Second,

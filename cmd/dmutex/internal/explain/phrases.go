@@ -26,6 +26,7 @@ var phrases = []string{
 	"all that MaxHold allows (an hour by default)", "all that --max-hold allows",
 	"MinHold has ended early", "--min-hold has ended early",
 	"MinHold is not confirmed", "--min-hold is not confirmed",
+	"MinHold is above", "--min-hold is above",
 	"MinHold is only", "--min-hold is only",
 	"Patience is only", "--patience is only",
 	"(its MaxTTL)", "(on Redis, max_ttl in the URL)",
