@@ -27,7 +27,7 @@ import (
 //
 // It is safe to repeat a conditional PUT. If the first PUT was applied, the second is refused, and
 // package cas finds its own change when it reads again.
-func newRetryer() aws.Retryer {
+func newRetryer() aws.RetryerV2 {
 	return retry.NewStandard(func(o *retry.StandardOptions) {
 		o.MaxAttempts = 5
 		o.RateLimiter = ratelimit.None
@@ -41,6 +41,31 @@ func newRetryer() aws.Retryer {
 			retry.IsErrorRetryableFunc(func(err error) aws.Ternary { return aws.BoolTernary(isTemporary(err)) }),
 		}
 	})
+}
+
+// renewingRetryer repeats one request once with new credentials, if the server calls the old ones
+// expired. The SDK looks the credentials up for each attempt.
+type renewingRetryer struct {
+	aws.RetryerV2
+	store   *store
+	renewed bool
+}
+
+func (r *renewingRetryer) IsErrorRetryable(err error) bool {
+	if r.renewed || !replyOf(err).isExpiredToken() {
+		return r.RetryerV2.IsErrorRetryable(err)
+	}
+	r.renewed = true
+	r.store.invalidateCredentials()
+	return true
+}
+
+// invalidateCredentials makes the client ask its provider again. The client's cache judges the
+// expiry by this machine's clock, which may be behind the server's, so it might keep old ones.
+func (s *store) invalidateCredentials() {
+	if cache, ok := s.client.Options().Credentials.(interface{ Invalidate() }); ok {
+		cache.Invalidate()
+	}
 }
 
 // errorReply is the server's reply to a failed request. It is the zero value if there was no reply.
@@ -71,6 +96,10 @@ func replyOf(err error) (r errorReply) {
 // isMissingObject reports whether the object does not exist. It is false for other replies with
 // status 404, such as a missing bucket.
 func (r errorReply) isMissingObject() bool { return r.code == "NoSuchKey" }
+
+func (r errorReply) isExpiredToken() bool {
+	return r.code == "ExpiredToken" || r.code == "TokenRefreshRequired"
+}
 
 // isWrongRegion reports whether the request named the wrong region for the bucket. It checks the
 // message as well as the code, since a malformed access key also causes
@@ -130,15 +159,17 @@ func (s *store) classifyError(err error) error {
 	switch r := replyOf(err); {
 	case isTemporary(err):
 		return backend.Unavailable(err)
-	case r.code == "ExpiredToken", r.code == "TokenRefreshRequired",
+	case r.isExpiredToken(),
 		// MinIO answers InvalidAccessKeyId if a session has expired.
 		r.code == "InvalidAccessKeyId" && r.hadSessionToken && s.credentialsHaveWorked.Load():
-		// Invalidate the cached credentials. The cache judges their expiry by this machine's clock,
-		// which may be behind the server's, so it might keep using them.
-		if cache, ok := s.client.Options().Credentials.(interface{ Invalidate() }); ok {
-			cache.Invalidate()
+		s.invalidateCredentials()
+		// If the credentials have never worked, renewingRetryer has tried new ones, unless it had
+		// no attempt left.
+		_, outOfAttempts := errors.AsType[*retry.MaxAttemptsError](err)
+		if s.credentialsHaveWorked.Load() || outOfAttempts {
+			return backend.Unavailable(err)
 		}
-		return backend.Unavailable(err)
+		return fmt.Errorf("%w; the credentials have expired: log in again, or replace AWS_SESSION_TOKEN and its keys", err)
 	// Match the text, since the SDK has no type for this error.
 	case s.credentialsHaveWorked.Load() && strings.Contains(err.Error(), "get identity: "):
 		// Treat a failure to get credentials as temporary. Their source has worked before, so it is

@@ -265,6 +265,62 @@ func TestFailureOfCredentialsThatHaveWorkedIsAnOutage(t *testing.T) {
 	})
 }
 
+// Credentials that have expired before their first use are renewed once. If that does not help,
+// only an operator can, so the error must not be an outage.
+func TestCredentialsThatExpiredBeforeTheirFirstUse(t *testing.T) {
+	for _, code := range []string{"ExpiredToken", "TokenRefreshRequired"} {
+		// open returns a backend whose server is busy for some requests, and refuses the first
+		// credentials of the provider. It also returns the number of refusals.
+		open := func(t *testing.T, busyRequests, staleFetches int) (*cas.Backend, *int) {
+			f, refusals := newFakeBucket(), new(int)
+			f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
+				if busyRequests--; busyRequests >= 0 {
+					return errorResponse(http.StatusServiceUnavailable, "SlowDown"), nil
+				}
+				if r.Header.Get("X-Amz-Security-Token") == "stale-secret" {
+					*refusals++
+					return errorResponse(http.StatusBadRequest, code), nil
+				}
+				return serve(), nil
+			}
+			return newBackend(t, f.client(func(o *awss3.Options) {
+				o.Credentials = aws.NewCredentialsCache(aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+					token := "fresh-secret"
+					if staleFetches--; staleFetches >= 0 {
+						token = "stale-secret"
+					}
+					return aws.Credentials{AccessKeyID: "dummy", SecretAccessKey: "dummy", SessionToken: token}, nil
+				}))
+			}), nil), refusals
+		}
+		for name, test := range map[string]func(*testing.T){
+			"are renewed": func(t *testing.T) {
+				b, _ := open(t, 0, 1)
+				mustAcquire(t, b, "k", "a")
+			},
+			"fail for good if the new ones have expired too": func(t *testing.T) {
+				b, refusals := open(t, 0, 2)
+				err := tryAcquire(t, b, "k", "a")
+				wantOnlySentinel(t, err, nil)
+				if cause, ok := errors.AsType[smithy.APIError](err); !ok || cause.ErrorCode() != code {
+					t.Errorf("got %v, want the cause %s", err, code)
+				}
+				if text := err.Error(); !strings.Contains(text, "log in again") || strings.Contains(text, "stale-secret") || *refusals != 2 {
+					t.Errorf("got %v after %d requests, want advice without the token after 2", err, *refusals)
+				}
+				mustAcquire(t, b, "k", "b") // the operator has logged in
+			},
+			"are renewed if an outage has used up the retries": func(t *testing.T) {
+				b, _ := open(t, 4, 1)
+				wantOnlySentinel(t, tryAcquire(t, b, "k", "a"), backend.ErrUnavailable)
+				mustAcquire(t, b, "k", "b")
+			},
+		} {
+			t.Run(code+" "+name, func(t *testing.T) { synctest.Test(t, test) })
+		}
+	}
+}
+
 // MinIO reports expired temporary credentials as an unknown access key. If they have worked before,
 // the backend must return ErrUnavailable and fetch new credentials.
 func TestExpiredTemporaryCredentialsCountAsAnOutage(t *testing.T) {

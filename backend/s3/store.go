@@ -37,7 +37,7 @@ type store struct {
 
 	skew    time.Duration
 	report  func(error)
-	retryer aws.Retryer
+	retryer aws.RetryerV2
 
 	encryption types.ServerSideEncryption
 	kmsKeyID   *string
@@ -61,6 +61,10 @@ var (
 // configure changes the client's options for one request.
 func (s *store) configure(o *awss3.Options) {
 	o.Retryer = s.retryer
+	if !s.credentialsHaveWorked.Load() {
+		// An expired token is a permanent error now, so first give the provider a chance.
+		o.Retryer = &renewingRetryer{RetryerV2: s.retryer, store: s}
+	}
 	o.HTTPClient = guardedHTTPClient{o.HTTPClient, &s.conns}
 	// Use checksums only where S3 requires them. Some servers refuse the optional checksums, and
 	// the SDK would log each reply that has no checksum.
