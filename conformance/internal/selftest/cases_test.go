@@ -121,6 +121,32 @@ func TestFailuresSayWhatIsWrong(t *testing.T) {
 	}
 }
 
+// The suite has to end a fault to get a call back that ignores its context. What gets through
+// afterwards is no mistake of the harness, and no further mistake of the backend.
+func TestIgnoredContextIsTheOnlyVerdict(t *testing.T) {
+	h := simHarness(*clientDefect(func(c *faultyClient) {
+		c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			return c.Link.Acquire(context.WithoutCancel(ctx), l)
+		})
+		c.OnRenew(func(ctx context.Context, l backend.Lease) error {
+			return c.Link.Renew(context.WithoutCancel(ctx), l)
+		})
+		c.OnRelease(func(ctx context.Context, l backend.Lease) error {
+			return c.Link.Release(context.WithoutCancel(ctx), l)
+		})
+	}))
+	for _, id := range []string{"late/prompt", "late/undone", "late/renew", "late/own-reply", "pause/prompt", "pause/own-reply"} {
+		r := recordCase(t, h, id)
+		said := r.String()
+		if !r.failed || !strings.Contains(said, "did not return with its context") {
+			t.Errorf("case %s does not find the ignored context:\n%s", id, r)
+		}
+		if strings.Contains(said, "wrong harness") || strings.Contains(said, "that nobody answers") {
+			t.Errorf("case %s judges calls after the end of the fault:\n%s", id, r)
+		}
+	}
+}
+
 func TestVeryLateStoreHasTimeForBothExpiries(t *testing.T) {
 	const late = time.Minute
 	h := faultyHarness(func(f *faultyBackend) {

@@ -104,6 +104,10 @@ var holdFaults = []plantedFault{
 	{fault: "keys taken for UTF-8", id: "keys/apart", plant: func(f *faultyBackend) {
 		f.rewriteKeys(func(key string) string { return strings.ToValidUTF8(key, "?") })
 	}},
+	{fault: "keys sent as JSON strings", id: "keys/apart", plant: func(f *faultyBackend) {
+		// Like encoding/json, this conversion replaces each invalid byte by U+FFFD.
+		f.rewriteKeys(func(key string) string { return string([]rune(key)) })
+	}},
 	{fault: "keys made names of files", id: "keys/apart", plant: func(f *faultyBackend) {
 		f.rewriteKeys(func(key string) string { return strings.ReplaceAll(key, "/", "_") })
 	}},

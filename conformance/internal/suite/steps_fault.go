@@ -3,6 +3,7 @@ package suite
 import (
 	"context"
 	"errors"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -125,19 +126,22 @@ func (t *faultSteps) wantSurvived(held backend.Lease) {
 }
 
 // wantReturn checks that call returns promptly despite a fault, and returns its error. If the call
-// hangs, wantReturn fails the case, ends the fault and waits for the call.
+// hangs, wantReturn ends the fault, waits for the call, and ends the case as failed. The later
+// steps would take the missing fault for a mistake of the harness or the backend.
 func (t *faultSteps) wantReturn(what string, call func() error, end func()) error {
 	t.Helper()
 	answer := make(chan error, 1)
 	go func() { answer <- call() }()
+	var err error
 	select {
-	case err := <-answer:
-		return err
+	case err = <-answer:
 	case <-time.After(promptCallLimit):
 		t.fail(stall.Timing, "%s did not return with its context, nor for %v", what, promptCallLimit)
 		end()
-		return <-answer
+		<-answer
+		runtime.Goexit()
 	}
+	return err
 }
 
 // wantTimedOut checks that a call failed with its context's deadline and no definite answer, as it
