@@ -217,3 +217,23 @@ func TestNestedRunReplacesVariablesAndRefusesItsOwnLock(t *testing.T) {
 
 	self.wantExit(75, `runs under the lock "a" already`)
 }
+
+// flock runs a line of the shell with -c or --command.
+func TestFlocksCommandOptionGetsAdviceWhereverItStands(t *testing.T) {
+	t.Parallel()
+	env := []string{"DMUTEX_BACKEND=file://" + t.TempDir(), "PATH=" + os.Getenv("PATH")}
+	for _, line := range []string{
+		"run a -c true", "run -c true a", "run -n -c true a", "-c true run a", "-n -c true run a",
+		"run a -n -c true", "run a -w 5 -c true", "run a -- -c true", "run -c a -- true",
+		"run a --command true", "run a --command=true", "run --command true a",
+	} {
+		t.Run(line, func(t *testing.T) {
+			startWithEnv(t, env, strings.Fields(line)...).wantExit(64, "NAME -- sh -c '")
+		})
+	}
+	// The -c of COMMAND, and a lock with that name, are no mistakes.
+	for _, line := range []string{"run a -- sh -c true", "run a sh -c true", "run -- -c -- true"} {
+		startWithEnv(t, env, strings.Fields(line)...).wantExit(0, "")
+	}
+	startWithEnv(t, env, "run", "a", "-n", "--", "sh", "-c", "true").wantExit(64, "write options before NAME")
+}

@@ -31,6 +31,9 @@ type runRequest struct {
 
 const runUsage = "dmutex run [options] NAME -- COMMAND [ARG...]"
 
+// shellAdvice answers flock's -c and --command.
+const shellAdvice = "there is no option -c or --command: write dmutex run [options] NAME -- sh -c '...'"
+
 // maxSlots bounds --slots, since a waiter joins the queue of each slot.
 const maxSlots = 1000
 
@@ -73,8 +76,12 @@ func runCommand(processArgs []string) *cli.Command {
 				Usage: "share the lock with other readers; a run without this flag waits for them all, and stops new ones meanwhile"},
 			slotsFlag(&r.slots, "let up to `N` processes have NAME at once; all of them have to use the same N"),
 			r.labelFlag(" (default: the name of COMMAND)"),
+			&cli.StringFlag{Name: "command", Aliases: []string{"c"}, Hidden: true}, // only to refuse it with advice
 		}, r.flags()...),
 		Action: func(ctx context.Context, c *cli.Command) error {
+			if c.IsSet("command") {
+				return exitErrorf(codeUsage, shellAdvice)
+			}
 			if err := r.readArguments(c.Args().Slice(), processArgs); err != nil {
 				return err
 			}
@@ -94,6 +101,8 @@ func (r *runRequest) readArguments(args, processArgs []string) error {
 		// run rm. A -- before NAME is allowed only if NAME begins with a dash, which no command
 		// does.
 		return exitErrorf(codeUsage, "the name of the lock is missing before --: write %s", runUsage)
+	case len(args) > 1 && hasShellOption(args[1:]):
+		return exitErrorf(codeUsage, shellAdvice)
 	case len(args) > 1 && args[1] == "--":
 		args = append(args[:1:1], args[2:]...)
 	case len(args) > 1 && strings.HasPrefix(args[1], "-"):
@@ -104,6 +113,22 @@ func (r *runRequest) readArguments(args, processArgs []string) error {
 	}
 	r.name, r.argv = args[0], args[1:]
 	return nil
+}
+
+// hasShellOption reports whether flock's -c stands in place of COMMAND, or among misplaced options.
+func hasShellOption(afterName []string) bool {
+	if afterName[0] == "--" {
+		afterName = afterName[1:]
+	}
+	for _, arg := range afterName {
+		if arg == "--" || !strings.HasPrefix(afterName[0], "-") {
+			break // the rest belongs to COMMAND
+		}
+		if option, _, _ := strings.Cut(arg, "="); option == "-c" || option == "--command" {
+			return true
+		}
+	}
+	return false
 }
 
 // completeFlags fills in the defaults that depend on other flags, and checks the result.
