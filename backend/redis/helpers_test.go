@@ -160,12 +160,11 @@ func mustClose(t testing.TB, b redis.Closer) {
 	}
 }
 
-// relaxForMiniredis adapts h to miniredis, whose keys may expire early if the test process stalls.
-// It lengthens the TTLs. It also skips the expiry checks if a real server is available to run them.
+// relaxForMiniredis skips the expiry checks on miniredis if a real server is available to run them.
+// The default term suits miniredis too, since redistest.ExpiryHook ends no key early.
 func relaxForMiniredis(h conformance.Harness, f redistest.Flavour) conformance.Harness {
 	if f == redistest.Miniredis {
 		h.NoExpiry = !slices.Contains(redistest.Flavours(), redistest.Miniredis)
-		h.Term = 2 * time.Second
 	}
 	return h
 }
