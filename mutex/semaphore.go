@@ -184,8 +184,8 @@ func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, 
 	size := m.s.sizeWatches.join(m)
 	c := &slotCall{Semaphore: m, weight: weight, try: try, sizeWatch: size}
 	defer func() {
+		c.leaveGate()
 		if hs == nil {
-			c.leaveGate()
 			size.leave()
 		}
 	}()
@@ -193,12 +193,10 @@ func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, 
 	if err != nil {
 		return nil, m.withOwnKey(c.explainError(ctx, err))
 	}
-	if !c.passedGate {
-		size.gate.add(weight)
-	}
+	size.gate.addHeld(weight)
 	// The holds of all slots end together, so it is enough to listen to the first.
 	hs.parts[0].inner.Listen(&lease.Listener{Ended: func(error) {
-		size.gate.add(-weight)
+		size.gate.addHeld(-weight)
 		size.leave()
 	}})
 	for _, h := range hs.parts {

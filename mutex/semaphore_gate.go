@@ -7,62 +7,93 @@ import (
 )
 
 // slotGate limits how many callers of one session look for free slots while they wait for a
-// semaphore's queue lock. It counts the slots that the session holds or looks for, and lets another
-// waiter look only while that count is below n. So the other waiters cost nothing. The gate only
-// saves work: a caller that never passes it is still served through the queue lock.
+// semaphore's queue lock. A waiter may look only while the session holds or looks for fewer than n
+// slots, so the other waiters cost nothing.
+//
+// Each weight has a lane of its own. Otherwise heavy callers, which may look in vain for long, would
+// keep a light caller from the slots that are free.
 type slotGate struct {
 	n int
 
-	mu      sync.Mutex
-	counted int       // can exceed n, since the last waiter passes whatever its weight
-	waiters list.List // the queue of *gateWaiter values; empty while counted is below n
+	mu    sync.Mutex
+	held  int               // the slots that the session's callers have got
+	lanes map[int]*gateLane // by weight; only the lanes that are in use
 }
 
-type gateWaiter struct {
-	weight int
-	passed chan struct{} // closed when the gate has counted weight
+// gateLane has the callers of one weight.
+type gateLane struct {
+	lookers int       // the callers that have passed the gate, and have not left
+	waiters list.List // the queue of the others: a channel for each, which is closed when it passes
 }
 
-// enter waits until the caller may look for slots, and then counts its weight. passed is false if
-// ctx ends before that. A caller that holds slots already goes first. Otherwise such callers could
-// come to hold all slots while they wait.
+// enter waits until the caller may look for slots. Unless ctx ends before that, passed is true, and
+// the caller has to call leave. A caller that holds slots already goes first. Otherwise such
+// callers could come to hold all slots while they wait.
 func (g *slotGate) enter(ctx context.Context, weight int, holdsSlots bool) (passed, waited bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.counted < g.n {
-		g.counted += weight
+	lane := g.lanes[weight]
+	if lane == nil {
+		lane = new(gateLane)
+		g.lanes[weight] = lane
+	}
+	if g.hasRoom(weight) {
+		lane.lookers++
 		return true, false
 	}
-	w := &gateWaiter{weight: weight, passed: make(chan struct{})}
-	element := g.waiters.PushBack(w)
+	turn := make(chan struct{})
+	element := lane.waiters.PushBack(turn)
 	if holdsSlots {
-		g.waiters.MoveToFront(element)
+		lane.waiters.MoveToFront(element)
 	}
 
 	g.mu.Unlock()
 	select {
-	case <-w.passed:
+	case <-turn:
 	case <-ctx.Done():
 	}
 	g.mu.Lock()
 
 	select {
-	case <-w.passed:
+	case <-turn:
 		return true, true
 	default:
-		g.waiters.Remove(element)
+		lane.waiters.Remove(element)
+		g.advance(weight)
 		return false, true
 	}
 }
 
-// add changes the count by slots, which may be negative, and lets waiters pass while there is room.
-func (g *slotGate) add(slots int) {
+// leave lets another waiter look in place of the caller.
+func (g *slotGate) leave(weight int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.counted += slots
-	for g.counted < g.n && g.waiters.Len() > 0 {
-		w := g.waiters.Remove(g.waiters.Front()).(*gateWaiter)
-		g.counted += w.weight
-		close(w.passed)
+	g.lanes[weight].lookers--
+	g.advance(weight)
+}
+
+// addHeld changes the number of slots that the session holds. slots is negative when a hold ends.
+func (g *slotGate) addHeld(slots int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.held += slots
+	for weight := range g.lanes {
+		g.advance(weight)
+	}
+}
+
+// The caller of the methods below must hold mu.
+
+func (g *slotGate) hasRoom(weight int) bool { return g.held+g.lanes[weight].lookers*weight < g.n }
+
+// advance lets the waiters of a lane pass while there is room, and deletes the lane if it is empty.
+func (g *slotGate) advance(weight int) {
+	lane := g.lanes[weight]
+	for lane.waiters.Len() > 0 && g.hasRoom(weight) {
+		lane.lookers++
+		close(lane.waiters.Remove(lane.waiters.Front()).(chan struct{}))
+	}
+	if lane.lookers == 0 && lane.waiters.Len() == 0 {
+		delete(g.lanes, weight)
 	}
 }

@@ -76,7 +76,7 @@ func (all *sizeWatches) join(m *Semaphore) *sizeWatch {
 	id := semaphoreID{m.key, m.n}
 	w := all.byID[id]
 	if w == nil {
-		w = &sizeWatch{m: m, began: time.Now(), gate: slotGate{n: m.n}}
+		w = &sizeWatch{m: m, began: time.Now(), gate: slotGate{n: m.n, lanes: make(map[int]*gateLane)}}
 		all.byID[id] = w
 		time.AfterFunc(time.Millisecond, w.check)
 	}

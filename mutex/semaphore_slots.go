@@ -56,7 +56,7 @@ type slotCall struct {
 	nextSlot        int
 	probes          prober
 	awaitsQueueLock bool // while this is set, the holder of the queue lock has priority
-	passedGate      bool // the session's slotGate counts the caller's weight
+	passedGate      bool // the session's slotGate counts the caller as looking for slots
 	lostRaceForSlot bool // a slot that a probe had shown to be free was refused
 
 	mu        sync.Mutex // guards the fields below during parallel requests
@@ -70,6 +70,7 @@ type slotCall struct {
 
 // collect gets the caller's slots. It starts anew each time that gather calls it.
 func (c *slotCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, error) {
+	c.leaveGate()
 	c.gathered = g
 	c.queueHold = nil
 	c.heldSlots = make(map[int]*Hold)
@@ -88,7 +89,6 @@ func (c *slotCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, erro
 		err = c.waitForAll(ctx)
 	}
 	if err != nil {
-		c.leaveGate() // gather may wait for long before it calls collect again
 		return nil, err
 	}
 	var parts []*Hold
@@ -312,11 +312,11 @@ func (c *slotCall) lookForSlots(ctx context.Context) bool {
 	return c.hasEnough()
 }
 
-// leaveGate lets another waiter look for slots in place of this caller, which has got none.
+// leaveGate lets another waiter look for slots in place of this caller.
 func (c *slotCall) leaveGate() {
 	if c.passedGate {
 		c.passedGate = false
-		c.sizeWatch.gate.add(-c.weight)
+		c.sizeWatch.gate.leave(c.weight)
 	}
 }
 
