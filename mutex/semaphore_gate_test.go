@@ -127,20 +127,26 @@ func TestBatchOfHeavierJobsKeepsItsPace(t *testing.T) {
 }
 
 func TestBatchWithNestedCallsEnds(t *testing.T) {
-	runInBubble(t, func(t *testing.T) {
-		s, _ := newDistantSession(t, memory.New(nil))
-		m, ctx := s.Semaphore("k", 30), timeoutContext(t, time.Minute)
-		runJobs(t, 1000, func(i int) error {
-			time.Sleep(time.Duration(i) * time.Microsecond)
-			return m.Do(ctx, 1, func(ctx context.Context) error {
-				time.Sleep(20 * ms)
-				if i%20 != 0 {
-					return nil
-				}
-				return m.Do(ctx, 1, jobOf(20*ms))
+	for _, processes := range []int{1, 2} {
+		runInBubble(t, func(t *testing.T) {
+			b, ctx := memory.New(nil), timeoutContext(t, 10*time.Second)
+			var semaphores []*mutex.Semaphore
+			for range processes {
+				s, _ := newDistantSession(t, b)
+				semaphores = append(semaphores, s.Semaphore("k", 30))
+			}
+			runJobs(t, 600, func(i int) error {
+				time.Sleep(time.Duration(i) * time.Microsecond)
+				m := semaphores[i%processes]
+				return m.Do(ctx, 1, func(ctx context.Context) error {
+					if err := jobOf(20 * ms)(ctx); err != nil || i%5 != 0 {
+						return err
+					}
+					return m.Do(ctx, 1, jobOf(20*ms))
+				})
 			})
 		})
-	})
+	}
 }
 
 func TestBatchLetsOtherCallersIn(t *testing.T) {
@@ -182,24 +188,72 @@ func TestBatchLetsOtherCallersIn(t *testing.T) {
 	}
 }
 
-// The queue lock is stuck with a process that uses a smaller n, so only looking finds a slot.
+// blockQueue takes slot 0 and the queue lock of the semaphore "k", as a process with a smaller n
+// does. Other callers then get a slot only by looking for it.
+func blockQueue(t *testing.T, b backend.Backend) {
+	other := newSession(t, b, nil)
+	t.Cleanup(func() { wantNoErr(t, other.Close(context.Background())) })
+	for _, key := range []string{"k#0", "k#door"} {
+		wantNoErr(t, other.Mutex(key).Lock(t.Context()))
+	}
+}
+
+func TestHeavyWaitersKeepNoLightWaiterFromAFreeSlot(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		blockQueue(t, b)
+		s := newSession(t, b, nil)
+		defer s.Close(t.Context())
+		m := s.Semaphore("k", 5)
+		wantNoErr(t, newMutexForKey(t, b, "k#1").With(mutex.LockOptions{MinHold: time.Minute}).Do(t.Context(), doNothing))
+		for range 10 {
+			go m.Acquire(t.Context(), 4)
+		}
+		time.Sleep(ms)
+		wantNoErr(t, m.Do(timeoutContext(t, 30*time.Second), 2, doNothing))
+	})
+}
+
+func TestCallThatStartsAgainAfterALossLeavesTheGate(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		s := newSession(t, n, &mutex.Options{Report: func(string, error) {}})
+		defer s.Close(t.Context())
+		m := s.Semaphore("k", 4)
+
+		// Twice, a slot is lost just while the caller gives the queue lock back.
+		operator, losses := newSession(t, n.Inner, nil), 0
+		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
+			if l.Key == "k#door" && losses < 2 {
+				losses++
+				for _, slot := range []string{"k#0", "k#1", "k#2", "k#3"} {
+					if seen, _ := operator.Inspect(ctx, slot); seen.Held {
+						deleteKey(t, n, slot)
+					}
+				}
+				time.Sleep(4 * time.Second)
+			}
+			return n.Inner.Release(ctx, l)
+		})
+		wantNoErr(t, m.Do(t.Context(), 2, doNothing))
+		blockQueue(t, n.Inner)
+		wantNoErr(t, m.Do(timeoutContext(t, 30*time.Second), 2, doNothing))
+	})
+}
+
 func TestWaitersLookInPlaceOfCallersThatGaveUpOrLostTheirSlots(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		quiet := &mutex.Options{Report: func(string, error) {}}
-		s, other := newSession(t, b, quiet), newSession(t, b, quiet)
+		blockQueue(t, b)
+		s := newSession(t, b, &mutex.Options{Report: func(string, error) {}})
 		defer s.Close(t.Context())
-		defer other.Close(t.Context())
-		for _, key := range []string{"k#0", "k#door"} {
-			wantNoErr(t, other.Mutex(key).Lock(t.Context()))
-		}
 		m := s.Semaphore("k", 3)
 		lost, err := m.With(mutex.LockOptions{MaxHold: time.Minute}).Acquire(t.Context(), 2)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for range 10 {
-			go m.Acquire(timeoutContext(t, 10*time.Second), 1)
+			go m.Acquire(timeoutContext(t, 10*time.Second), 2)
 		}
 		time.AfterFunc(2*time.Minute, func() { wantErr(t, lost.Unlock(t.Context()), mutex.ErrLost) })
 		time.Sleep(time.Second)

@@ -297,7 +297,8 @@ func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 // ends. It reports whether it took them.
 func (c *slotCall) lookForSlots(ctx context.Context) bool {
 	var waited bool
-	c.passedGate, waited = c.sizeWatch.gate.enter(ctx, c.weight, c.ownSlots(ctx) > 0)
+	nested := c.ownSlots(ctx) > 0
+	c.passedGate, waited = c.sizeWatch.gate.enter(ctx, c.weight, nested)
 	// The usual reason for passing after a wait is that a hold has just ended, so look at once.
 	if waited && ctx.Err() == nil {
 		if c.weight == 1 {
@@ -306,8 +307,13 @@ func (c *slotCall) lookForSlots(ctx context.Context) bool {
 			c.takeWithoutQueueLock(ctx)
 		}
 	}
-	for !c.hasEnough() && sleep.For(ctx, rescanInterval) {
+	pause := rescanInterval
+	if nested {
+		pause = time.Millisecond // its slots stand idle while it waits, so it looks again sooner
+	}
+	for !c.hasEnough() && sleep.For(ctx, pause) {
 		c.takeWithoutQueueLock(ctx)
+		pause = min(2*pause, rescanInterval)
 	}
 	return c.hasEnough()
 }
