@@ -225,7 +225,7 @@ func TestFlocksCommandOptionGetsAdviceWhereverItStands(t *testing.T) {
 	for _, line := range []string{
 		"run a -c true", "run -c true a", "run -n -c true a", "-c true run a", "-n -c true run a",
 		"run a -n -c true", "run a -w 5 -c true", "run a -- -c true", "run -c a -- true",
-		"run a --command true", "run a --command=true", "run --command true a",
+		"run a --command true", "run a --command=true", "run --command true a", "run a -nc true", "run a -ctrue",
 	} {
 		t.Run(line, func(t *testing.T) {
 			startWithEnv(t, env, strings.Fields(line)...).wantExit(64, "NAME -- sh -c '")
@@ -235,5 +235,7 @@ func TestFlocksCommandOptionGetsAdviceWhereverItStands(t *testing.T) {
 	for _, line := range []string{"run a -- sh -c true", "run a sh -c true", "run -- -c -- true"} {
 		startWithEnv(t, env, strings.Fields(line)...).wantExit(0, "")
 	}
-	startWithEnv(t, env, "run", "a", "-n", "--", "sh", "-c", "true").wantExit(64, "write options before NAME")
+	for _, line := range []string{"run a -n -- sh -c true", "run a -w 5 grep -c x"} {
+		startWithEnv(t, env, strings.Fields(line)...).wantExit(64, "write options before NAME")
+	}
 }

@@ -32,7 +32,7 @@ type runRequest struct {
 const runUsage = "dmutex run [options] NAME -- COMMAND [ARG...]"
 
 // shellAdvice answers flock's -c and --command.
-const shellAdvice = "there is no option -c or --command: write dmutex run [options] NAME -- sh -c '...'"
+const shellAdvice = "in place of flock's -c, write dmutex run [options] NAME -- sh -c '...'"
 
 // maxSlots bounds --slots, since a waiter joins the queue of each slot.
 const maxSlots = 1000
@@ -101,34 +101,19 @@ func (r *runRequest) readArguments(args, processArgs []string) error {
 		// run rm. A -- before NAME is allowed only if NAME begins with a dash, which no command
 		// does.
 		return exitErrorf(codeUsage, "the name of the lock is missing before --: write %s", runUsage)
-	case len(args) > 1 && hasShellOption(args[1:]):
-		return exitErrorf(codeUsage, shellAdvice)
 	case len(args) > 1 && args[1] == "--":
 		args = append(args[:1:1], args[2:]...)
 	case len(args) > 1 && strings.HasPrefix(args[1], "-"):
-		return exitErrorf(codeUsage, "write options before NAME, not after it: %s", args[1])
+		return exitErrorf(codeUsage, "write options before NAME, not after it: %s; %s", args[1], shellAdvice)
 	}
 	if len(args) < 2 || args[0] == "" || args[1] == "" {
 		return exitErrorf(codeUsage, "write: %s", runUsage)
 	}
+	if args[1] == "-c" || args[1] == "--command" {
+		return exitErrorf(codeUsage, shellAdvice)
+	}
 	r.name, r.argv = args[0], args[1:]
 	return nil
-}
-
-// hasShellOption reports whether flock's -c stands in place of COMMAND, or among misplaced options.
-func hasShellOption(afterName []string) bool {
-	if afterName[0] == "--" {
-		afterName = afterName[1:]
-	}
-	for _, arg := range afterName {
-		if arg == "--" || !strings.HasPrefix(afterName[0], "-") {
-			break // the rest belongs to COMMAND
-		}
-		if option, _, _ := strings.Cut(arg, "="); option == "-c" || option == "--command" {
-			return true
-		}
-	}
-	return false
 }
 
 // completeFlags fills in the defaults that depend on other flags, and checks the result.
