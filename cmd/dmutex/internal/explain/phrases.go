@@ -27,6 +27,7 @@ var phrases = []string{
 	"MinHold has ended early", "--min-hold has ended early",
 	"MinHold is not confirmed", "--min-hold is not confirmed",
 	"MinHold is above", "--min-hold is above",
+	"keep the process running, or choose a shorter time", "dmutex keeps running for the time beyond that",
 	"MinHold is only", "--min-hold is only",
 	"Patience is only", "--patience is only",
 	"(its MaxTTL)", "(on Redis, max_ttl in the URL)",
