@@ -265,6 +265,17 @@ func TestFailureOfCredentialsThatHaveWorkedIsAnOutage(t *testing.T) {
 	})
 }
 
+func TestExpiryOfCredentialsThatHaveOnlyListedIsAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBucket()
+		b := newBackend(t, f.client(), nil)
+		_, err := b.List(t.Context(), "")
+		wantErrorIs(t, err, nil)
+		f.editReplies("GET", func(r *http.Response) { *r = *errorResponse(http.StatusBadRequest, "ExpiredToken") })
+		wantOnlySentinel(t, tryAcquire(t, b, "k", "a"), backend.ErrUnavailable)
+	})
+}
+
 // Credentials that have expired before their first use are renewed once. If that does not help,
 // only an operator can, so the error must not be an outage.
 func TestCredentialsThatExpiredBeforeTheirFirstUse(t *testing.T) {

@@ -161,6 +161,7 @@ func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.
 		if err != nil {
 			return s.classifyError(err)
 		}
+		s.credentialsHaveWorked.Store(true)
 		var names []string
 		for _, o := range page.Contents {
 			if name := aws.ToString(o.Key); strings.HasPrefix(name, start) && s.folder.isLockObject(name) {
