@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/nohandle"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
@@ -33,6 +34,8 @@ type holdState struct {
 
 	// delaysClose is set if the next Unlock has to end one of localLockTable.lockerHolds.
 	delaysClose atomic.Bool
+
+	noHandleMark
 
 	kind   holdKind // not set for readers
 	reader bool     // the hold belongs to a reader group
@@ -126,7 +129,7 @@ func (h *Hold) Unlock(ctx context.Context) error {
 		return h.inner.UnlockAndNotify(ctx, time.Now(), h.s.locals.lockerHolds.End)
 	}
 	err := h.inner.Unlock(ctx, time.Now())
-	if err != nil && !h.kind.keptForUnlock() {
+	if err != nil && !h.kind.keptForUnlock() && !nohandle.IsSet(h) {
 		h.inner.ResumeRepeats(ctx)
 	}
 	return err

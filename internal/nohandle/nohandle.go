@@ -1,9 +1,9 @@
-// Package nohandle lets an adapter tell package mutex that the program does not have a mutex.Holds
-// as a handle. The adapter's Unlock then ends whichever hold is the latest, as Mutex.Unlock does, so
-// the session must not free the key during a pause of a loop around that Unlock.
+// Package nohandle lets an adapter tell package mutex that the program does not have a Hold or
+// Holds as a handle. The adapter's Unlock then ends whichever hold is the latest, as Mutex.Unlock
+// does, so the session must not free the key during a pause of a loop around that Unlock.
 package nohandle
 
-// Mark is embedded in mutex.Holds. It exports nothing, so it adds nothing to the API of that type.
+// Mark is embedded in mutex.Hold and mutex.Holds. It exports nothing, so their API does not change.
 type Mark struct{ set bool }
 
 func (m *Mark) mark() *Mark { return m }
