@@ -35,7 +35,7 @@ type holdState struct {
 	// delaysClose is set if the next Unlock has to end one of localLockTable.lockerHolds.
 	delaysClose atomic.Bool
 
-	noHandleMark
+	noHandleMark // set by an adapter whose Unlock can end another hold
 
 	kind   holdKind // not set for readers
 	reader bool     // the hold belongs to a reader group

@@ -10,8 +10,8 @@ import (
 // semaphore's queue lock. A waiter may look only while the session holds or looks for fewer than n
 // slots, so the other waiters cost nothing.
 //
-// Each weight has a lane of its own. Otherwise heavy callers, which may look in vain for long, would
-// keep a light caller from the slots that are free.
+// Each weight has a lane of its own. Otherwise heavy callers, which may look in vain for long,
+// would keep a light caller from the slots that are free.
 type slotGate struct {
 	n int
 
