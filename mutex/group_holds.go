@@ -144,7 +144,7 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 	errs := make([]error, len(hs.parts))
 	parallel.Each(ctx, len(hs.parts), func(ctx context.Context, i int) {
 		errs[i] = hs.parts[i].inner.Unlock(ctx, begun)
-		if errs[i] != nil && !nohandle.IsSet(hs) {
+		if errs[i] != nil && !nohandle.IsSet(&hs.noHandleMark) {
 			hs.parts[i].inner.ResumeRepeats(ctx)
 		}
 	})

@@ -129,7 +129,7 @@ func (h *Hold) Unlock(ctx context.Context) error {
 		return h.inner.UnlockAndNotify(ctx, time.Now(), h.s.locals.lockerHolds.End)
 	}
 	err := h.inner.Unlock(ctx, time.Now())
-	if err != nil && !h.kind.keptForUnlock() && !nohandle.IsSet(h) {
+	if err != nil && !h.kind.keptForUnlock() && !nohandle.IsSet(&h.noHandleMark) {
 		h.inner.ResumeRepeats(ctx)
 	}
 	return err

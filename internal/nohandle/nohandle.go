@@ -14,5 +14,5 @@ type Marked interface{ mark() *Mark }
 // Set marks holds. No other goroutine may be using holds yet.
 func Set(holds Marked) { holds.mark().set = true }
 
-// IsSet reports whether Set was called for holds.
-func IsSet(holds Marked) bool { return holds.mark().set }
+// IsSet reports whether Set was called for the value that embeds m.
+func IsSet(m *Mark) bool { return m.set }
