@@ -7,7 +7,7 @@ require (
 	github.com/aws/aws-sdk-go-v2/config v1.33.26
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.116.1
 	github.com/aws/smithy-go v1.28.11
-	github.com/distmutex/distmutex v0.0.0-20270103093042-7b09817694a9
+	github.com/distmutex/distmutex v0.0.0-20270103161943-b543928fd6c9
 )
 
 require (
