@@ -87,7 +87,7 @@ func buildFirstForRedis(t *testing.T) (program string) {
 		t.Fatal("the README does not show the Locker")
 	}
 	return buildFirstProgram(t, map[string]string{
-		`"redis://localhost:6379"`: `"redis://" + os.Args[1]`,
+		`"redis://localhost:6379"`: `"redis://" + os.Args[1]`, // the first address is never dialled
 		`backend/redis"`:           `backend/redis"; "os"; "sync"`,
 		"var m mutex.Mutex":        locker + "var m mutex.Mutex",
 	})
