@@ -104,7 +104,7 @@ func (r *runRequest) readArguments(args, processArgs []string) error {
 	case len(args) > 1 && args[1] == "--":
 		args = append(args[:1:1], args[2:]...)
 	case len(args) > 1 && strings.HasPrefix(args[1], "-"):
-		return exitErrorf(codeUsage, "write options before NAME, not after it: %s; %s", args[1], shellAdvice)
+		return exitErrorf(codeUsage, "write options before NAME, not after it: %s (%s)", args[1], shellAdvice)
 	}
 	if len(args) < 2 || args[0] == "" || args[1] == "" {
 		return exitErrorf(codeUsage, "write: %s", runUsage)
