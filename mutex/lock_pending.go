@@ -15,7 +15,8 @@ import (
 // The caller leaves a pending acquisition (this file). It has the caller's acquire.Attempt, which
 // is the queue entry and any request in flight, and a writer's turnstile. It goes, with the local
 // lock, to the first waiting goroutine that has the same mode and TTL. A request that may be left
-// like this runs on a goroutine of its own (asyncRequest in package acquire).
+// like this runs on a goroutine of its own (asyncRequest in package acquire). Once a Wait is
+// cancelled, its attempt is not left to anybody, since it has no ticket for its queue entry.
 //
 // If no such goroutine waits, the pending acquisition is abandoned, or kept for a short grace
 // period (lock_grace.go). A grace also keeps the queue lock of a semaphore, which is the place in

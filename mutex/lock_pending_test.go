@@ -144,6 +144,38 @@ func TestQueueEntryEndsWithTheLastGoroutineThatWaited(t *testing.T) {
 	})
 }
 
+// A cancelled Wait returns no ticket, so its queue entry can't be passed on. On Redis the entry
+// stays until its owner is released, whereas the store in memory removes it by itself.
+func TestCancelledWaitIsReleasedIfTheNextCallerComesWhileItReturns(t *testing.T) {
+	forReadersAndWriters(t, func(t *testing.T, w backendtest.Waiting, do doFunc) {
+		holder := mustHold(t, newMutex(t, w.Inner, nil))
+		nextCallerWaits := make(chan struct{})
+		w.OnReply(func(_ context.Context, c backendtest.Call) error {
+			if c.Verb == backendtest.Wait {
+				<-nextCallerWaits
+			}
+			return nil
+		})
+		var calls sync.WaitGroup
+		ctx, cancel := context.WithCancel(t.Context())
+		calls.Go(func() { wantErr(t, do(ctx, func(context.Context) error { return nil }), context.Canceled) })
+		synctest.Wait()
+		cancel()
+		synctest.Wait()
+		calls.Go(func() { wantNoErr(t, doWithin(t, time.Second, do)) })
+		synctest.Wait()
+		close(nextCallerWaits)
+
+		wantQueueLength(t, w.Inner, 1)
+		releases := w.Calls("release")
+		if len(releases) != 1 || releases[0].Lease.Owner != w.Calls("wait")[0].Lease.Owner {
+			t.Errorf("got %v; want a release of the first Wait", w.Calls())
+		}
+		wantNoErr(t, holder.Unlock(t.Context()))
+		calls.Wait()
+	})
+}
+
 func TestInheritedGrantCountsFromItsRequest(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
