@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/adapters/internal/expiring"
 	"github.com/distmutex/distmutex/adapters/internal/plainlock"
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/redisclient"
 )
 
 var errPipeline error = &backend.InvalidError{Field: "client", Reason: "is a pipeline, which answers only after Exec"}
@@ -67,7 +68,7 @@ type serverHold struct {
 
 func (h *serverHold) ttl(ctx context.Context) (time.Duration, error) {
 	millis, err := ttlScript.Run(ctx, h.client, h.keys, h.value).Int64()
-	if errors.Is(err, goredis.Nil) {
+	if redisclient.IsNil(err) {
 		return 0, nil
 	}
 	return time.Duration(max(millis, 0)) * time.Millisecond, err
@@ -100,7 +101,7 @@ func (h *serverHold) run(ctx context.Context, script *goredis.Script, refusal er
 	cmd := script.Run(ctx, h.client, h.keys, args...)
 	reply, err := cmd.Result()
 	switch {
-	case errors.Is(err, goredis.Nil):
+	case redisclient.IsNil(err):
 		return refusal
 	case err != nil:
 		return err

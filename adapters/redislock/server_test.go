@@ -1,6 +1,7 @@
 package redislock_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -65,5 +66,25 @@ func TestTakeoverOnlyLengthensATerm(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantTTLHours(t, s, "long", 2*time.Hour)
+	})
+}
+
+func TestCallsFailWhileTheSentinelsKnowNoPrimary(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		s, ctx := redistest.StartSentinels(t, f, 0, 1), t.Context()
+		locks := redislock.New(s.AskingClient(t, redistest.Watched))
+		lock := must(locks.Obtain(ctx, "held", time.Hour, nil))
+		s.Forget(t)
+
+		errs := map[string]error{}
+		_, errs["Obtain"] = locks.Obtain(ctx, "free", time.Hour, nil)
+		_, errs["TTL"] = lock.TTL(ctx)
+		errs["Refresh"] = lock.Refresh(ctx, time.Hour, nil)
+		errs["Release"] = lock.Release(ctx)
+		for call, err := range errs {
+			if err == nil || !strings.Contains(err.Error(), "sentinels") {
+				t.Errorf("%s: got %v, want the error about the sentinels", call, err)
+			}
+		}
 	})
 }

@@ -1,4 +1,5 @@
-// Package redisclient finds the go-redis client inside a program's wrapper, and makes its scripts.
+// Package redisclient finds the go-redis client inside a program's wrapper, makes its scripts, and
+// recognizes its nil replies.
 package redisclient
 
 import (

@@ -6,6 +6,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
 )
 
 // Sentinels is a primary, its replicas, and the sentinels that watch them under the name [Watched].
@@ -103,4 +106,25 @@ func primaryKnownTo(tb testing.TB, sentinel *Server) string {
 	tb.Helper()
 	addr := mustRunCommand(tb, sentinel, "sentinel", "get-master-addr-by-name", Watched)
 	return strings.ReplaceAll(strings.Trim(addr, "[]"), " ", ":")
+}
+
+// AskingClient returns a client that asks the sentinels for the primary of that name before each
+// request.
+func (s *Sentinels) AskingClient(tb testing.TB, name string) *goredis.Client {
+	c := goredis.NewFailoverClient(&goredis.FailoverOptions{
+		MasterName: name, SentinelAddrs: Addrs(s.Sentinels), ConnMaxLifetime: time.Nanosecond,
+		MaxRetries: -1, DialerRetries: 1, DialTimeout: Patience, ReadTimeout: Patience,
+	})
+	tb.Cleanup(func() { c.Close() })
+	return c
+}
+
+// Forget makes all sentinels forget the primary.
+func (s *Sentinels) Forget(tb testing.TB) {
+	tb.Helper()
+	for _, sentinel := range s.Sentinels {
+		if err := sentinel.Look().Do(tb.Context(), "sentinel", "remove", Watched).Err(); err != nil {
+			tb.Fatal(err)
+		}
+	}
 }

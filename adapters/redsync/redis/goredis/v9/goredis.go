@@ -3,13 +3,13 @@ package goredis
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
+	"github.com/distmutex/distmutex/internal/redisclient"
 )
 
 // NewPool returns a pool that sends through client. Goroutines that wait for locks share one extra
@@ -78,7 +78,7 @@ func (c conn) ScriptLoad(script *redis.Script) error {
 }
 
 func zeroIfNil[T any](reply T, err error) (T, error) {
-	if errors.Is(err, goredis.Nil) {
+	if redisclient.IsNil(err) {
 		return reply, nil
 	}
 	return reply, err
