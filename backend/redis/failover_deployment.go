@@ -2,7 +2,6 @@ package redis
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
+	"github.com/distmutex/distmutex/internal/redisclient"
 )
 
 // Deployment describes the servers of a Backend, and its safeguards against their failovers.
@@ -86,7 +86,7 @@ func (s *server) declareNew(ctx context.Context) error {
 	if err := s.Do(ctx, set); err != nil {
 		return err
 	}
-	if errors.Is(set.Err(), goredis.Nil) {
+	if redisclient.IsNil(set.Err()) {
 		return fmt.Errorf("%w: another client has just declared or used it", ErrNotNew)
 	}
 	if err := set.Err(); err != nil {

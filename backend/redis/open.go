@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
+	"github.com/distmutex/distmutex/internal/redisclient"
 )
 
 // Closer is the result of [Open]: a backend that owns its connections. Close closes them.
@@ -45,8 +46,9 @@ var ErrClientCertificate = client.ErrClientCertificate
 // failover can lose locks that were granted. See Options.Quarantine.
 //
 // Open checks each server, until ctx ends. It fails if a server refuses the client, has no valid
-// certificate, is a replica, or evicts keys in a quorum or with Quarantine. An unavailable server
-// is not an error, since it may be up by the time it is needed.
+// certificate, is a replica, or evicts keys in a quorum or with Quarantine. For an unavailable
+// server it only logs a warning, since the server may be up by the time it is needed. It does the
+// same for a read-only replica that sentinels or a cluster still name as the primary.
 //
 // Open returns a *backend.InvalidError if there is no URL or a URL is invalid. Errors never contain
 // a password.
@@ -138,7 +140,7 @@ func (b *Backend) checkServers(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			return guard.Info(info).Unfit()
+			return b.checkFitness(ctx, guard.Info(info))
 		})
 	} else {
 		err = b.checkServer(ctx)
@@ -157,8 +159,10 @@ func (b *Backend) checkServer(ctx context.Context) error {
 	switch {
 	case mode == "sentinel":
 		return client.ErrSentinel
-	case errors.Is(err, goredis.Nil):
+	case redisclient.IsUnknownPrimary(err):
 		return fmt.Errorf("the sentinels know no primary of the name in the URL: %w", err)
+	case errors.Is(err, guard.ErrReplica):
+		return b.checkFitness(ctx, info)
 	case err == nil && mode == "cluster":
 		text, err := b.server.Redis.ClusterInfo(ctx).Result()
 		if err == nil && guard.Info(text).Field("cluster_size") != "1" {
@@ -167,6 +171,19 @@ func (b *Backend) checkServer(ctx context.Context) error {
 		}
 	}
 	return err
+}
+
+var errFormerPrimary = errors.New("a read-only replica is named as the primary, as it is for a while after a failover")
+
+// checkFitness returns the result of info.Unfit. But if sentinels or a cluster name a read-only
+// replica, it only logs a warning for that, since they will soon name the new primary.
+func (b *Backend) checkFitness(ctx context.Context, info guard.Info) error {
+	err := info.Unfit()
+	if !b.server.namesReplica(err) {
+		return err
+	}
+	b.warn(ctx, errFormerPrimary)
+	return info.CheckEviction()
 }
 
 // checkAtOpen returns an error if the server can't be used. If the server can't be reached, it only

@@ -3,12 +3,12 @@ package redis
 import (
 	"context"
 	crand "crypto/rand"
-	"errors"
 
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
+	"github.com/distmutex/distmutex/internal/redisclient"
 )
 
 // A native command compares a value and deletes it in one step, at a fifth of the cost of a script.
@@ -57,7 +57,7 @@ func (s *server) doAndDetectNativeDelete(ctx context.Context, key string, cmds .
 // isCommandUnsupported reports whether a server refused a command for good: it lacks the command,
 // or the user may not use it.
 func isCommandUnsupported(err error) bool {
-	return client.IsReply(err) && client.IsRefusal(err) && !errors.Is(err, goredis.Nil) &&
+	return client.IsReply(err) && client.IsRefusal(err) && !redisclient.IsNil(err) &&
 		!client.IsFull(err) && !client.IsRedirect(err) && !goredis.HasErrorPrefix(err, "WRONGTYPE")
 }
 

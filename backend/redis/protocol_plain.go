@@ -14,6 +14,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
+	"github.com/distmutex/distmutex/internal/redisclient"
 )
 
 // plain is the protocol of Options.Plain.
@@ -40,7 +41,7 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secretArg
 	switch {
 	case err == nil:
 		return reply{outcome: succeeded}, nil
-	case !errors.Is(err, goredis.Nil):
+	case !redisclient.IsNil(err):
 		return reply{}, err
 	}
 	holder, left, err := query.result()
@@ -146,7 +147,7 @@ func queryLock(ctx context.Context, key string) lockQuery {
 // result returns an empty holder if the key is free, and a negative duration if it never expires.
 func (l lockQuery) result() (holder string, left time.Duration, err error) {
 	holder, err = l.get.Result()
-	if errors.Is(err, goredis.Nil) {
+	if redisclient.IsNil(err) {
 		return "", 0, nil
 	}
 	left = l.pttl.Val()
@@ -154,7 +155,7 @@ func (l lockQuery) result() (holder string, left time.Duration, err error) {
 	if left == -2 {
 		left = 0
 	}
-	return holder, left, errors.Join(err, l.pttl.Err())
+	return holder, left, cmp.Or(err, l.pttl.Err())
 }
 
 var errKeyChanged = errors.New("the key changed during each of several attempts")
@@ -195,7 +196,7 @@ func inTransaction(ctx context.Context, tx *goredis.Tx, held backend.Lease, comm
 	_ = tx.Process(ctx, get)
 	owner, err := get.Result()
 	switch {
-	case errors.Is(err, goredis.Nil):
+	case redisclient.IsNil(err):
 		return reply{outcome: lockFree}, nil
 	case err != nil:
 		return reply{}, err

@@ -94,7 +94,11 @@ func (s *server) runDetached(ctx context.Context, script script, key string, arg
 	go func() {
 		ctx, cancel := client.Outlast(ctx)
 		defer cancel()
-		answer <- s.Redis.Eval(ctx, script.text, []string{key}, append([]any{""}, args...)...)
+		_ = s.Observe(ctx, func() error {
+			cmd := s.Redis.Eval(ctx, script.text, []string{key}, append([]any{""}, args...)...)
+			answer <- cmd
+			return cmd.Err()
+		})
 	}()
 	select {
 	case <-ctx.Done():

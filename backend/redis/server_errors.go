@@ -77,7 +77,14 @@ func lostError(found outcome) error {
 // isTemporary reports whether a request that has failed with err may succeed later.
 func (s *server) isTemporary(err error) bool {
 	_, quarantined := errors.AsType[*quorum.UncountedError](err)
-	return quarantined || client.IsTemporary(err) || s.SlotMoves(err) || s.NodeRetired(err)
+	return quarantined || client.IsTemporary(err) || s.SlotMoves(err) || s.NodeRetired(err) || s.LacksPrimary(err)
+}
+
+// namesReplica reports whether err says that sentinels or a cluster name a read-only replica as the
+// primary, as they do for a while after a failover.
+func (s *server) namesReplica(err error) bool {
+	followsFailovers := s.Below == client.Sentinels || s.Below == client.Cluster
+	return followsFailovers && errors.Is(err, guard.ErrReadOnlyReplica)
 }
 
 // isPermanentRefusal reports whether err is a server's refusal that will not go away with time.
@@ -86,10 +93,10 @@ func (s *server) isPermanentRefusal(err error) bool {
 }
 
 // classifyError wraps err in the matching error of package backend, and adds advice if the server
-// denies a key or all scripts. Expired credentials, a migrating slot and a node that go-redis has
-// retired become backend.ErrUnavailable. The error of a closed client is marked with
-// backend.ClientClosed, and a set-up that never worked has no outage. The function classifyError
-// handles the other cases.
+// denies a key or all scripts. Expired credentials, a migrating slot, a primary that can't be found
+// for now and a node that go-redis has retired become backend.ErrUnavailable. The error of a closed
+// client is marked with backend.ClientClosed, and a set-up that never worked has no outage. The
+// function classifyError handles the other cases.
 func (b *Backend) classifyError(err error) error {
 	if errors.Is(err, goredis.ErrClosed) {
 		if b.closing.Load() || !b.server.NodeRetired(err) {
@@ -100,7 +107,7 @@ func (b *Backend) classifyError(err error) error {
 	if b.server.NeverWorked(err) {
 		return err
 	}
-	if b.server.SlotMoves(err) || b.server.CredentialsLapsed(err) {
+	if b.server.SlotMoves(err) || b.server.CredentialsLapsed(err) || b.server.LacksPrimary(err) || b.server.namesReplica(err) {
 		return backend.Unavailable(err)
 	}
 	return classifyError(b.server.explainDenied(err))

@@ -18,6 +18,8 @@ type listedModule struct {
 
 type listedPackage struct {
 	ImportPath   string
+	Dir          string
+	GoFiles      []string
 	Imports      []string
 	TestImports  []string
 	XTestImports []string
@@ -33,7 +35,7 @@ func listModules(t *testing.T) []listedModule {
 
 // listPackages describes all packages of the module that dir belongs to.
 func listPackages(t *testing.T, dir string, flags ...string) []listedPackage {
-	args := append([]string{"list", "-json=ImportPath,Imports,TestImports,XTestImports,Deps,Module"}, flags...)
+	args := append([]string{"list", "-json=ImportPath,Dir,GoFiles,Imports,TestImports,XTestImports,Deps,Module"}, flags...)
 	if dir == "." {
 		for _, m := range listModules(t) {
 			args = append(args, m.Path+"/...")

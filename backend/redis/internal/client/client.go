@@ -12,10 +12,13 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/distmutex/distmutex/internal/errmask"
 	"github.com/distmutex/distmutex/internal/inflight"
+	"github.com/distmutex/distmutex/internal/redisclient"
 )
 
 // Client sends requests through a go-redis client. It is safe for concurrent use.
@@ -96,22 +99,52 @@ func newOwning(redis goredis.UniversalClient) *Client {
 // Do sends commands in order, and returns when each has its reply or its own error. After that, the
 // caller may send the same commands again. If ctx ends first, Do returns an error that Abandoned
 // recognizes. The request may then still be running, so the caller must not read the commands.
-func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
+func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) error {
 	if m := c.memberOf(ctx); m != nil {
 		return m.send(cmds, nil)
 	}
 	switch n := c.routeAll(cmds); {
 	case n == nil:
-		err = c.doInOwnPipeline(ctx, cmds...)
+		return c.doInOwnPipeline(ctx, cmds...)
 	case c.Topology == Cluster:
-		err = c.doInCluster(ctx, n, cmds)
+		return c.doInCluster(ctx, n, cmds)
 	default:
-		err = n.pipelines.do(request{ctx: ctx, cmds: cmds})
+		return n.pipelines.do(request{ctx: ctx, cmds: cmds})
 	}
-	if err == nil && !c.credentialsAccepted.Load() && len(cmds) > 0 && cmds[0].Err() == nil {
+}
+
+// noteResult records what the result of a request says about the servers.
+func (c *Client) noteResult(err error) {
+	if err != nil && !redisclient.IsNil(err) {
+		c.reloadSlotsAfter(err)
+	} else if !c.credentialsAccepted.Load() {
 		c.credentialsAccepted.Store(true)
 	}
+}
+
+// Observe calls request, which uses go-redis directly, and records its result as Do would.
+func (c *Client) Observe(ctx context.Context, request func() error) error {
+	began := time.Now()
+	err := request()
+	// A caller that gives up soon says nothing about the server. After a longer time, the
+	// context's error may hide the failures that go-redis has retried.
+	gaveUpSoon := errmask.IsContext(err) && ctx.Err() != nil && time.Since(began) < finishGrace
+	if !gaveUpSoon {
+		c.noteResult(err)
+	}
 	return err
+}
+
+// LacksPrimary reports whether err says that the client can't tell for now which server has a key.
+// The sentinels may have forgotten a primary that has answered before, as between SENTINEL REMOVE
+// and MONITOR. Or a node that has left its cluster has given the client an empty slot map. A wrong
+// name and a client without addresses cause the same errors, but waiting does not help those.
+func (c *Client) LacksPrimary(err error) bool {
+	answered := c.credentialsAccepted.Load()
+	if err != nil && strings.Contains(err.Error(), errEmptySlotMap.Error()) {
+		return answered || c.Below == Cluster && len(c.cluster.Options().Addrs) > 0
+	}
+	return answered && redisclient.IsUnknownPrimary(err)
 }
 
 // CredentialsLapsed reports whether err says that previously accepted credentials have expired, or
@@ -170,7 +203,7 @@ func (c *Client) EachPrimary(ctx context.Context, f func(context.Context, goredi
 	each := func(ctx context.Context, server *goredis.Client) error { return f(ctx, server) }
 	switch c.Topology {
 	case Cluster:
-		return c.cluster.ForEachMaster(ctx, each)
+		return c.eachClusterPrimary(ctx, each)
 	case Ring:
 		return c.ring.ForEachShard(ctx, each)
 	}

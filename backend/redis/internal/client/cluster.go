@@ -2,7 +2,9 @@ package client
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -65,10 +67,28 @@ type noRetryCmd struct{ goredis.Cmder }
 
 func (noRetryCmd) NoRetry() bool { return true }
 
-// reloadSlots reads the slot map of a cluster anew after a network error: a primary may
-// have failed, and go-redis reloads the map by itself only once a minute.
-func (c *Client) reloadSlots(cmds []goredis.Cmder) {
-	if c.Topology == Cluster && firstFailure(cmds) != nil {
+// reloadSlotsAfter reads the slot map of a cluster anew, in the background, unless err is a
+// permanent reply. A primary may have failed or left the cluster, and go-redis reloads the map by
+// itself only once a minute.
+func (c *Client) reloadSlotsAfter(err error) {
+	if c.Below == Cluster && (!IsReply(err) || IsTemporary(err)) {
 		c.cluster.ReloadState(context.Background())
 	}
+}
+
+// errEmptySlotMap has the text of the error that go-redis returns if its slot map is empty.
+var errEmptySlotMap = errors.New("redis: cluster has no nodes")
+
+// eachClusterPrimary is like go-redis's ForEachMaster, which reloads the slot map first. But it
+// fails if that map is empty, so that no caller concludes anything without asking a server.
+func (c *Client) eachClusterPrimary(ctx context.Context, f func(context.Context, *goredis.Client) error) error {
+	var asked atomic.Bool
+	err := c.cluster.ForEachMaster(ctx, func(ctx context.Context, primary *goredis.Client) error {
+		asked.Store(true)
+		return f(ctx, primary)
+	})
+	if err == nil && !asked.Load() {
+		return errEmptySlotMap
+	}
+	return err
 }

@@ -13,6 +13,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/internal/errmask"
+	"github.com/distmutex/distmutex/internal/redisclient"
 )
 
 var errRingDown = errors.New("all servers of the Ring are down")
@@ -20,7 +21,7 @@ var errRingDown = errors.New("all servers of the Ring are down")
 // IsReply reports whether err is a reply of the server.
 func IsReply(err error) bool {
 	_, ok := errors.AsType[goredis.Error](err)
-	return ok
+	return ok && !redisclient.IsUnknownPrimary(err)
 }
 
 // Cause returns the error to report for a call with ctx. If err is a context error and ctx has
@@ -55,7 +56,9 @@ var temporaryPrefixes = []string{
 // later, without anybody's help.
 func IsTemporary(err error) bool {
 	if IsReply(err) {
-		return IsReadOnly(err) || slices.ContainsFunc(temporaryPrefixes, func(t string) bool { return goredis.HasErrorPrefix(err, t) })
+		// With cluster-allow-reads-when-down a script starts, and its write fails without CLUSTERDOWN.
+		downInScript := strings.Contains(err.Error(), "while the cluster is down")
+		return downInScript || IsReadOnly(err) || slices.ContainsFunc(temporaryPrefixes, func(t string) bool { return goredis.HasErrorPrefix(err, t) })
 	}
 	return !errmask.IsContext(err) && !IsRefusal(err) && (isNetworkError(err) || isClientOutage(err))
 }
@@ -75,7 +78,7 @@ func isClientOutage(err error) bool {
 // permanentTexts are parts of go-redis's own errors against which waiting can't help.
 var permanentTexts = []string{
 	"client is closed",
-	"no sentinels configured", "cluster has no nodes", // the client has no address
+	"no sentinels configured", "cluster has no nodes", // but see Client.LacksPrimary
 	"credentials",                                     // see CredentialsLapsed for those that once worked
 	"can't parse", "invalid reply", "unexpected type", // the server is not Redis
 	"can't marshal", "cannot pipeline", "cannot route", // go-redis never sends this command
@@ -92,14 +95,15 @@ func IsFull(err error) bool {
 var serverFullPattern = regexp.MustCompile(`(^|: -?)(OOM|MISCONF) `)
 
 // IsRefusal reports whether err is a permanent refusal: an error reply that is not temporary, a TLS
-// handshake that the server has ended, or a server certificate that the client has rejected.
+// handshake that the server has ended, a server certificate that the client has rejected, or a
+// primary's name that the sentinels don't know (but see Client.LacksPrimary).
 func IsRefusal(err error) bool {
 	if IsReply(err) {
 		return !IsTemporary(err)
 	}
 	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
 	_, plain := errors.AsType[tls.RecordHeaderError](err)
-	return unverified || plain || isTLSAlert(err)
+	return unverified || plain || isTLSAlert(err) || redisclient.IsUnknownPrimary(err)
 }
 
 // IsReadOnly reports whether a replica refused a write. Redis 6 puts other words before READONLY if

@@ -75,7 +75,7 @@ func sentinelsRefuseLogin(text string) bool {
 // not, or the other way round. The timeout parameter is the client's dial time-out, if it has one.
 // The check gives up after timeout or the constant dialTimeout, whichever is longer.
 func transportMismatch(ctx context.Context, err error, addr string, timeout time.Duration, secured bool) error {
-	if IsReply(err) || IsDial(err) || ctx.Err() != nil {
+	if IsReply(err) || errors.Is(err, errEmptySlotMap) || IsDial(err) || ctx.Err() != nil {
 		return nil // the server answered as expected, or can't be reached
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(timeout, dialTimeout))

@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/redisclient"
 )
 
 var (
@@ -30,7 +32,7 @@ var (
 // client does not fit its server, Misfit returns advice on what to change. Otherwise it returns
 // nil. If the server has replied, Misfit may send it a request through that client, until ctx ends.
 func (c *Client) Misfit(ctx context.Context, err error) error {
-	if c.owned || ctx.Err() != nil || c.CredentialsLapsed(err) {
+	if c.owned || ctx.Err() != nil || c.CredentialsLapsed(err) || c.LacksPrimary(err) {
 		return nil
 	}
 	if misfit := c.adviceFromErrorText(err); misfit != nil {
@@ -59,7 +61,7 @@ func (c *Client) adviceFromErrorText(err error) error {
 		return errNotForCluster
 	case c.Below == Sentinels && strings.Contains(text, "unknown command 'sentinel'"):
 		return errNotForFailover
-	case c.Below == Sentinels && errors.Is(err, goredis.Nil):
+	case redisclient.IsUnknownPrimary(err):
 		return errMasterName
 	case c.Single() && goredis.HasErrorPrefix(err, "MOVED"):
 		return ErrClusterNode

@@ -22,7 +22,10 @@ func (c *Client) Watch(ctx context.Context, f func(*goredis.Tx) error, keys ...s
 	if c.single != nil && !c.owned {
 		return c.spare.choose(c.single).Watch(ctx, f, keys...)
 	}
-	return c.Redis.Watch(ctx, f, keys...)
+	if len(keys) == 0 { // a healthy cluster refuses this
+		return c.Redis.Watch(ctx, f)
+	}
+	return c.Observe(ctx, func() error { return c.Redis.Watch(ctx, f, keys...) })
 }
 
 // choose returns the client for a transaction. That is own, the program's client, until choose

@@ -11,6 +11,9 @@ var (
 	ErrReplica  = errors.New("the server is a replica and takes no locks: connect to its primary")
 	ErrEviction = errors.New("the server may evict locks")
 
+	// ErrReadOnlyReplica is the ErrReplica of a server that refuses writes, and so can grant no lock.
+	ErrReadOnlyReplica = fmt.Errorf("%w", ErrReplica)
+
 	errClusterNode  = errors.New("the server is a node of a cluster: begin its URL with redis+cluster://, or use a goredis.ClusterClient")
 	errServerTooOld = errors.New("the server is too old: a quorum needs Redis 7 or newer, or Valkey")
 )
@@ -38,15 +41,23 @@ func (i Info) Calls(command string) (n int) {
 // InCluster reports whether the server is a node of a cluster.
 func (i Info) InCluster() bool { return i.Field("cluster_enabled") == "1" }
 
-// Unfit returns ErrReplica if the server is a replica, and an error that wraps ErrEviction if the
-// server may evict keys. Otherwise it returns nil.
+// Unfit returns ErrReplica or ErrReadOnlyReplica if the server is a replica, and otherwise the
+// result of CheckEviction.
 func (i Info) Unfit() error {
+	switch {
+	case i.Field("role") != "slave":
+		return i.CheckEviction()
+	case i.Field("slave_read_only") == "1":
+		return ErrReadOnlyReplica
+	}
+	return ErrReplica
+}
+
+// CheckEviction returns an error that wraps ErrEviction if the server may evict keys.
+func (i Info) CheckEviction() error {
 	limit := i.Field("maxmemory")
 	policy := i.Field("maxmemory_policy")
-	switch {
-	case i.Field("role") == "slave":
-		return ErrReplica
-	case limit != "" && limit != "0" && policy != "noeviction":
+	if limit != "" && limit != "0" && policy != "noeviction" {
 		return fmt.Errorf("%w: maxmemory is set, and maxmemory-policy is %s instead of noeviction", ErrEviction, policy)
 	}
 	return nil
