@@ -3,7 +3,7 @@
 # if this commit were published. Only what is committed counts.
 #
 #   scripts/installs.sh           as it is
-#   scripts/installs.sh --tags    after a release
+#   scripts/installs.sh --tags    after a release, which also has to leave every module tidy
 set -euo pipefail
 cd "$(dirname "$0")/.."
 ours=github.com/distmutex/distmutex
@@ -60,4 +60,5 @@ git -C "$work/clone" config user.name installs
 git -C "$work/clone" config user.email installs@example.invalid
 version=v1.999.$(date +%s) # a new one each time, since the build cache remembers the files of a version
 "$work/clone/scripts/pin.sh" "$version" 2>"$work/log" || { cat "$work/log" >&2; exit 1; }
+go list -C "$work/clone" -m -f '{{.Dir}}' | while read -r dir; do (cd "$dir" && published go mod tidy -diff </dev/null); done
 check latest " $version\$"

@@ -40,6 +40,7 @@ require "${libraries[@]}"
 commit "adapters, backend: require ${version:-the latest commit} of the root module"
 tag "${libraries[@]}"
 require cmd/dmutex
-tidy test # it replaces ours, and only follows their version numbers
+# Tidy the whole workspace, since the modules that replace ours follow their version numbers too.
+go list -m -f '{{.Dir}}' | while read -r dir; do tidy "$dir" </dev/null; done
 commit "dmutex: require ${version:-the latest commit} of our other modules"
 tag cmd/dmutex
