@@ -57,6 +57,17 @@ run_comparison() { go test -C "$compare" -vet="${VET:-off}" -timeout=60m; }
 # under which it would take too long.
 run_search() { go test -C "$interrupt" -vet="${VET:-off}" -timeout=120m "$@"; }
 
+# run_alone runs the short tests of the module in $1 with the versions that its go.mod requires. Only the root module
+# comes from this checkout. That takes a copy of go.mod, to which -mod=mod adds what today's root requires.
+run_alone() (
+  copy=$(mktemp -d)
+  trap 'rm -rf "$copy"' EXIT
+  export GOWORK=off
+  cp "$1/go.mod" "$1/go.sum" "$copy"
+  go mod edit -replace="github.com/distmutex/distmutex=$PWD" "$copy/go.mod"
+  go test -C "$1" -modfile="$copy/go.mod" -mod=mod -short -vet="${VET:-off}" -count=1 -p="$at_a_time" -parallel=8 ./...
+)
+
 # without prints the packages of the patterns in $1 that are not among those of $2.
 without() { go list $1 | grep -vxF "$(go list $2)"; }
 
@@ -101,11 +112,13 @@ case $level in
     run -timeout=30m -exec="'$PWD/scripts/left-out.sh' '$left_out'" $slow $unfinished $others
     ;;
   oldest)
-    # The workspace has the newest OpenTelemetry and go-redis, and the root module alone the oldest that it supports.
+    # The workspace has the newest OpenTelemetry and clients, and each module alone the oldest that it supports.
     fetch_redis
     GOWORK=off go test -short -vet="${VET:-off}" -count=1 -p="$at_a_time" -parallel=8 $redis ./adapters/... ./telemetry
     # With -short, this table leaves out sentinels, clusters and quorums.
     GOWORK=off go test -vet="${VET:-off}" -count=1 -parallel=8 -run='^TestRequestsFollowTheRulesOnEachClient$' ./backend/redis
+    run_alone backend/kubernetes
+    run_alone backend/s3
     ;;
   compare)
     run_comparison
