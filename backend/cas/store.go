@@ -69,6 +69,9 @@ type Store interface {
 	// A key must never have the same version twice, even after its record was deleted. A random
 	// text will do, and so will a hash of data, which is different in each call.
 	//
+	// Swap must return the version of its own write. A read after the write may find the version
+	// of a later writer, whose lease the backend would then overwrite.
+	//
 	// The store may keep data, since the backend never changes it. The store must not change it
 	// either, nor the Data of an Entry that it has returned.
 	Swap(ctx context.Context, key, version string, data []byte) (next string, err error)

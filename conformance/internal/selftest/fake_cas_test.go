@@ -272,6 +272,10 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 		return version, nil
 	}
 	return next, nil
+	case s.mistake == "reads the version after the write":
+		time.Sleep(2 * time.Millisecond) // long enough for another client to read and write
+		e, err := s.Get(ctx, key)
+		return e.Version, err
 }
 
 // beginWrite simulates the first half of a non-atomic Swap, if that is the store's planted bug.

@@ -2,6 +2,7 @@ package suite
 
 import (
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -85,6 +86,29 @@ func storeVersions(t *storeTrial) {
 			_, _ = removers[0].remove(t.key, last.Version) // tested by store/delete
 			last = t.mustGet(t.mine, t.key)
 		}
+	}
+	wantOwnVersions(t)
+}
+
+// wantOwnVersions lets writers follow each other closely. If Swap reads the version after its
+// write, it sometimes returns the version that the next writer gets too.
+func wantOwnVersions(t *storeTrial) {
+	var versions [6][]string
+	t.runConcurrently(len(versions), func(i int, s cas.Store) {
+		for range 20 {
+			if e, err := s.Get(t.ctx, t.key); err == nil { // other cases judge the errors
+				if next, err := s.Swap(t.ctx, t.key, e.Version, t.newRecord("")); err == nil {
+					versions[i] = append(versions[i], next)
+				}
+			}
+		}
+	})
+	seen := make(map[string]bool)
+	for _, version := range slices.Concat(versions[:]...) {
+		if seen[version] {
+			t.provenFatalf("two Swaps returned the version %.200q: choose the version before the write, or take it from the write's reply, never from a later read", version)
+		}
+		seen[version] = true
 	}
 }
 
