@@ -134,6 +134,8 @@ func (s *casStore) entry(key string) cas.Entry {
 	switch s.mistake {
 	case "has a coarse clock":
 		e.Earliest, e.Latest = now.Truncate(time.Second), now.Truncate(time.Second).Add(time.Second)
+	case "has a very coarse clock":
+		e.Earliest, e.Latest = now.Add(-2*time.Second), now.Add(2*time.Second)
 	case "has no clock":
 		e.Earliest, e.Latest = time.Time{}, time.Time{}
 	case "forgets the tick of its clock":
@@ -270,12 +272,12 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 		return "", cas.ErrConflict
 	case s.mistake == "returns the old version" && version != "":
 		return version, nil
-	}
-	return next, nil
 	case s.mistake == "reads the version after the write":
 		time.Sleep(2 * time.Millisecond) // long enough for another client to read and write
 		e, err := s.Get(ctx, key)
 		return e.Version, err
+	}
+	return next, nil
 }
 
 // beginWrite simulates the first half of a non-atomic Swap, if that is the store's planted bug.

@@ -41,6 +41,10 @@ var misconfiguredHarnesses = map[string]struct {
 			func(h *suite.Harness) { h.Term = time.Second }), says: "next step set Harness.Late to 2s",
 		mend: func(h *suite.Harness) { h.Late = 2 * time.Second },
 	},
+	"Late, for a coarse clock": {
+		h: casHarness("has a very coarse clock"), says: "set Harness.Late", fails: true,
+		mend: func(h *suite.Harness) { h.Late = 5 * time.Second },
+	},
 	"Term": {
 		h: harnessWithStoredTTL(func(ttl time.Duration) time.Duration { return max(ttl, 5*time.Second) }), says: "set Harness.Term to 5s", fails: true,
 		mend: func(h *suite.Harness) { h.Term = 5 * time.Second },

@@ -67,7 +67,8 @@ func checkExpirySettings(t *trial) {
 	if !unseenEnded && !t.h.ObservedExpiry {
 		time.Sleep(promptCallLimit + t.allowedLate) // a store may expire leases out of order
 		if !peerCanAcquire(t, ":unseen-longer") && peerCanAcquire(t, ":unseen") {
-			t.harnessFailed("set Harness.ObservedExpiry if the store is to have no clock: a lease ends only for a client that has watched it for a term")
+			t.harnessFailed("set Harness.ObservedExpiry if the store is to have no clock: a lease ends only for a client that has watched it for a term. " +
+				"If the store has a coarse clock, set Harness.Late instead, to a second more than the distance between the clock's bounds")
 		}
 	}
 	checkLatenessSettings(t, max(over, min(t.h.pace.lateness, t.allowedLate+promptCallLimit)))
