@@ -239,3 +239,12 @@ func TestFlocksCommandOptionGetsAdviceWhereverItStands(t *testing.T) {
 		startWithEnv(t, env, strings.Fields(line)...).wantExit(64, "write options before NAME")
 	}
 }
+
+func TestOtherLateOptionsGetNoAdviceOnFlocksCommandOption(t *testing.T) {
+	t.Parallel()
+	env := []string{"DMUTEX_BACKEND=file://" + t.TempDir()}
+	for _, line := range []string{"run a -n -- true", "run a -w 5 -- sh -c true", "run a --conflict-exit-code 3 true"} {
+		words := strings.Fields(line)
+		startWithEnv(t, env, words...).wantExit(64, "not after it: "+words[2]+"\n")
+	}
+}

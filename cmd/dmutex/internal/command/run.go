@@ -5,6 +5,8 @@ import (
 	"context"
 	"math"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -104,7 +106,10 @@ func (r *runRequest) readArguments(args, processArgs []string) error {
 	case len(args) > 1 && args[1] == "--":
 		args = append(args[:1:1], args[2:]...)
 	case len(args) > 1 && strings.HasPrefix(args[1], "-"):
-		return exitErrorf(codeUsage, "write options before NAME, not after it: %s (%s)", args[1], shellAdvice)
+		if hasCommandOption(args[1:]) {
+			return exitErrorf(codeUsage, "write options before NAME, not after it: %s (%s)", args[1], shellAdvice)
+		}
+		return exitErrorf(codeUsage, "write options before NAME, not after it: %s", args[1])
 	}
 	if len(args) < 2 || args[0] == "" || args[1] == "" {
 		return exitErrorf(codeUsage, "write: %s", runUsage)
@@ -114,6 +119,15 @@ func (r *runRequest) readArguments(args, processArgs []string) error {
 	}
 	r.name, r.argv = args[0], args[1:]
 	return nil
+}
+
+// hasCommandOption reports whether a word before -- is flock's --command or -c. The -c may be
+// joined to other options or to its value.
+func hasCommandOption(words []string) bool {
+	if end := slices.Index(words, "--"); end >= 0 {
+		words = words[:end]
+	}
+	return slices.ContainsFunc(words, regexp.MustCompile(`^(--command|-[a-zA-Z]*c)`).MatchString)
 }
 
 // completeFlags fills in the defaults that depend on other flags, and checks the result.
