@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
@@ -150,15 +152,17 @@ func TestBatchWithNestedCallsEnds(t *testing.T) {
 }
 
 func TestBatchLetsOtherCallersIn(t *testing.T) {
+	const unlimited = -1
 	for name, c := range map[string]struct {
 		ownSession bool
+		batchLimit int // for errgroup's SetLimit
 		weight     int
 		patience   time.Duration
-		wantServed int
 	}{
-		"another process":            {weight: 1, patience: time.Second, wantServed: 20},
-		"another process, half of n": {weight: 5, patience: time.Second, wantServed: 20},
-		"its own session":            {ownSession: true, weight: 1, patience: 500 * ms, wantServed: 5},
+		"another process":            {batchLimit: unlimited, weight: 1, patience: time.Second},
+		"another process, half of n": {batchLimit: unlimited, weight: 5, patience: time.Second},
+		// A caller waits behind all jobs that its session has queued, so this batch needs a limit.
+		"its own session": {ownSession: true, batchLimit: 10, weight: 1, patience: 500 * ms},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
@@ -171,17 +175,16 @@ func TestBatchLetsOtherCallersIn(t *testing.T) {
 				var batch sync.WaitGroup
 				defer batch.Wait()
 				batch.Go(func() {
-					runJobs(t, 1000, func(int) error { return s.Semaphore("k", 10).Do(t.Context(), 1, jobOf(20*ms)) })
+					var jobs errgroup.Group
+					jobs.SetLimit(c.batchLimit)
+					for range 1000 {
+						jobs.Go(func() error { return s.Semaphore("k", 10).Do(t.Context(), 1, jobOf(20*ms)) })
+					}
+					wantNoErr(t, jobs.Wait())
 				})
-				served := 0
 				for range 20 {
 					time.Sleep(20 * ms)
-					if caller.Semaphore("k", 10).Do(timeoutContext(t, c.patience), c.weight, doNothing) == nil {
-						served++
-					}
-				}
-				if served < c.wantServed {
-					t.Errorf("%d of 20 calls got their slots; want at least %d", served, c.wantServed)
+					wantNoErr(t, caller.Semaphore("k", 10).Do(timeoutContext(t, c.patience), c.weight, doNothing))
 				}
 			})
 		})
