@@ -265,6 +265,36 @@ func TestWaitersLookInPlaceOfCallersThatGaveUpOrLostTheirSlots(t *testing.T) {
 	})
 }
 
+// The earlier calls account for all n slots, so the gate would stay shut if it still counted them.
+func TestGateOpensAgainAfterCallsThatFailedOrLostTheirSlots(t *testing.T) {
+	const n = 2
+	for _, earlier := range []string{"failed", "lost"} {
+		t.Run(earlier, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				b := memory.New(nil)
+				s := newSession(t, b, &mutex.Options{Report: func(string, error) {}})
+				defer s.Close(t.Context())
+				m := s.Semaphore("k", n)
+				if earlier == "lost" {
+					wantErr(t, m.With(mutex.LockOptions{MaxHold: time.Minute}).Do(t.Context(), n, func(ctx context.Context) error {
+						<-ctx.Done()
+						return nil
+					}), mutex.ErrLost)
+				}
+				blockQueue(t, b)
+				lastSlot := newMutexForKey(t, b, "k#1").With(mutex.LockOptions{MinHold: 10 * time.Second})
+				wantNoErr(t, lastSlot.Do(t.Context(), doNothing))
+				if earlier == "failed" {
+					for range n {
+						wantErr(t, m.Do(timeoutContext(t, 100*ms), 1, doNothing), context.DeadlineExceeded, mutex.ErrHeld)
+					}
+				}
+				wantNoErr(t, m.Do(timeoutContext(t, 30*time.Second), 1, doNothing))
+			})
+		})
+	}
+}
+
 func TestWaitersAtTheGateAreInTheQueue(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
