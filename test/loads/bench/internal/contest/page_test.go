@@ -99,7 +99,7 @@ func TestPublishRewritesTheReadme(t *testing.T) {
 	}
 	wantContains(t, mustReadFile(t, page), "| **one key, frozen** | **distmutex** | 888 (888–888) |")
 	wantContains(t, mustReadFile(t, readme),
-		"| one key on that quorum, with a frozen node | 888 / 888 | 888 / 888 | 888 / 888 |",
+		"| one key on that quorum, with a frozen node and a quarter of the load | 888 / 888 | 888 / 888 | 888 / 888 |",
 		"| one key on a quorum of three | 777 / 777 | 777 / 777 | 777 / 777 |",
 		"| many keys on one server | 777 / 777 | 777 / 777 | 777 / 777 |")
 }

@@ -112,7 +112,7 @@ func (a results) readmeRows() (rows [][]string) {
 	frozen, _ := findScenario("open-frozen")
 	add("one key on one server", usualHoldScenarios, usualHoldScenarios[0])
 	add("one key on a quorum of three", usualHoldScenarios, quorumScenarioOf(usualHoldScenarios))
-	add("one key on that quorum, with a frozen node", sickNodeScenarios, frozen)
+	add("one key on that quorum, with a frozen node and a quarter of the load", sickNodeScenarios, frozen)
 	add("many keys on one server", manyKeyScenarios, nearManyKeyScenarios[0])
 	return rows
 }
