@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/mutex"
 )
 
 // hangingSource returns a Source whose calls ignore their context, and block until resume is
@@ -78,6 +81,124 @@ func TestAcquireWaitsForTheSourceOnlyWhileTheLeaseIsValid(t *testing.T) {
 		wantUnknownOutcome(t, "Acquire", err)
 		close(resume)
 		wantReleaseCleansUp(t, b, w)
+	})
+}
+
+func TestLockAndLeadWaitForASilentSource(t *testing.T) {
+	for name, call := range map[string]func(*mutex.Leased, context.Context, func(context.Context) error) error{
+		"Do": (*mutex.Leased).Do, "TryDo": (*mutex.Leased).TryDo, "Lead": (*mutex.Leased).Lead,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			resume := make(chan struct{})
+			time.AfterFunc(25*time.Second, func() { close(resume) })
+			s := newSession(t, fencing.Middleware(hangingSource(resume))(memory.New(nil)), 0)
+			if err := call(s.Mutex("k"), t.Context(), func(context.Context) error { return nil }); err != nil {
+				t.Errorf("%s: %v, want nil", name, err)
+			}
+			<-resume
+		})
+	}
+}
+
+// newSession returns a session with a TTL of ten seconds, which ends with the test.
+func newSession(t *testing.T, b backend.Backend, patience time.Duration) *mutex.Session {
+	t.Helper()
+	s, err := mutex.NewSession(b, &mutex.Options{TTL: 10 * time.Second, Patience: patience, Report: func(string, error) {}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { s.Close(context.Background()) })
+	return s
+}
+
+func TestLockThatGivesUpOnASilentSourceNamesIt(t *testing.T) {
+	for name, c := range map[string]struct{ patience, deadline time.Duration }{
+		"no patience":                {patience: -1},
+		"patience shorter than TTL":  {patience: 3 * time.Second},
+		"patience longer than TTL":   {patience: time.Minute},
+		"deadline shorter than TTL":  {deadline: 3 * time.Second},
+		"deadline longer than a TTL": {deadline: time.Minute},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			resume := make(chan struct{})
+			defer close(resume)
+			ctx := t.Context()
+			if c.deadline > 0 {
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, c.deadline)
+				defer cancel()
+			}
+			s := newSession(t, fencing.Middleware(hangingSource(resume))(memory.New(nil)), c.patience)
+			err := s.Mutex("k").Lock(ctx)
+			if !errors.Is(err, backend.ErrUnavailable) || !strings.Contains(fmt.Sprint(err), "the source of tokens") {
+				t.Errorf("%s: %v, want ErrUnavailable that names the source of tokens", name, err)
+			}
+		})
+	}
+}
+
+// Each competitor holds the key while it waits for the Source. The others must not take that for a
+// busy lock, for which they would wait for ever.
+func TestCompetitorsGiveUpOnASourceThatStaysSilent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		resume := make(chan struct{})
+		defer close(resume)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		time.AfterFunc(10*time.Minute, cancel)
+		store := memory.New(nil)
+		var competitors sync.WaitGroup
+		for range 5 {
+			m := newSession(t, fencing.Middleware(hangingSource(resume))(store), time.Minute).Mutex("k")
+			competitors.Go(func() {
+				if err := m.Lock(ctx); ctx.Err() != nil || !strings.Contains(fmt.Sprint(err), "the source of tokens") {
+					t.Errorf("got %v, want the error of the source before the context ends", err)
+				}
+			})
+		}
+		competitors.Wait()
+	})
+}
+
+func TestRefusalAsksTheSourceOnlyWhileItIsUnavailableForThatKey(t *testing.T) {
+	c, down, draws := fencing.NewCounter(0), false, 0
+	store := newTokenlessBackend()
+	b := fencing.Middleware(sourceFunc(func(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
+		draws++
+		if down {
+			return 0, backend.ErrUnavailable
+		}
+		return c.Next(ctx, key, floor)
+	}))(store)
+	wantAnswer := func(key, owner string, want error, wantDraws int) {
+		t.Helper()
+		draws = 0
+		_, err := b.Acquire(t.Context(), backend.Lease{Key: key, Owner: owner, TTL: time.Hour})
+		if !errors.Is(err, want) || draws != wantDraws {
+			t.Errorf("%s for %s: got %v after %d draws, want %v after %d", key, owner, err, draws, want, wantDraws)
+		}
+	}
+	wantAnswer("other", "a", nil, 1)
+	down = true
+	wantAnswer("k", "b", backend.ErrUnavailable, 1)
+	wantAnswer("k", "c", backend.ErrUnavailable, 1)
+	wantAnswer("other", "d", backend.ErrHeld, 0)
+	down = false
+	wantAnswer("k", "e", backend.ErrHeld, 1)
+	wantAnswer("k", "f", backend.ErrHeld, 0)
+}
+
+func TestLateGrantOfTheBackendIsNotBlamedOnTheSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			defer time.Sleep(testTTL)
+			return c.Next(ctx)
+		}})
+		b := backend.Wrap(newTokenlessBackend(), fencing.Middleware(fencing.NewCounter(0)), slow)
+		_, err := b.Acquire(t.Context(), newLease("a"))
+		if !errors.Is(err, backend.ErrUnavailable) || strings.Contains(fmt.Sprint(err), "source") {
+			t.Errorf("%v, want ErrUnavailable that does not name the source", err)
+		}
 	})
 }
 

@@ -1,14 +1,17 @@
 package fencing
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/internal/errmask"
+	"github.com/distmutex/distmutex/internal/errtext"
 	"github.com/distmutex/distmutex/internal/nilcheck"
 )
 
@@ -23,9 +26,13 @@ import (
 //
 // The layer draws a token from s after the backend has granted the key, and returns it only if the
 // lease is still valid then. Otherwise, or if s fails, the outcome is unknown: the caller repeats
-// the call or releases. The layer offers batches if the backend does, and draws a token for each
-// grant. Two holds get the same token only if they are overlapping readers, and the backend's
-// tokens show that no writer came between them.
+// the call or releases. If the validity ends first, the error is backend.ErrUnavailable, so Lock
+// waits for a silent Source as it does for a silent server. Once s was unavailable for a key, an
+// Acquire of that key returns ErrHeld only if s gives a token again, and otherwise the error of s.
+//
+// The layer offers batches if the backend does, and draws a token for each grant. Two holds get the
+// same token only if they are overlapping readers, and the backend's tokens show that no writer
+// came between them.
 //
 // # Why tokens increase
 //
@@ -69,6 +76,9 @@ type layer struct {
 	stack  *backend.Stack
 	source Source
 	holds  holdTable
+
+	// failedKeys has the keys for which the Source was unavailable since it last gave a token.
+	failedKeys sync.Map
 }
 
 // waitingLayer is the layer over a backend that has a Waiter.
@@ -97,11 +107,23 @@ func (l *layer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 func (l *layer) finishAcquire(ctx context.Context, want, got backend.Lease, err error) (backend.Lease, error) {
 	if errors.Is(err, backend.ErrHeld) {
 		l.holds.forget(want)
+		err = cmp.Or(l.recheckSource(ctx, want), err)
 	}
 	if err != nil {
 		return withoutTokens(got), err
 	}
 	return l.assignToken(ctx, "acquire", want, got)
+}
+
+// recheckSource returns an error if the Source was unavailable for want's key, and still gives no
+// token. The key's holder is then probably waiting for the Source too. If such competitors got
+// ErrHeld, they would take turns for ever, and none of them would report the outage.
+func (l *layer) recheckSource(ctx context.Context, want backend.Lease) error {
+	if _, failed := l.failedKeys.Load(want.Key); !failed {
+		return nil
+	}
+	_, err := l.fetchToken(ctx, "acquire", want.Clone(), 0)
+	return err
 }
 
 func (l *waitingLayer) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -136,8 +158,8 @@ func (l *layer) Renew(ctx context.Context, held backend.Lease) error {
 	// Advance the Source past the token while the lease is valid, so that the next owner gets a
 	// larger token.
 	held = held.Clone()
-	if _, err := l.fetchToken(ctx, held, held.Token); err != nil {
-		return callError("renew", held.Key, err)
+	if _, err := l.fetchToken(ctx, "renew", held, held.Token); err != nil {
+		return err
 	}
 	if !l.holds.remember(held) {
 		return callError("renew", held.Key, errTokenTooLate)
@@ -195,9 +217,9 @@ func (l *layer) assignToken(ctx context.Context, op string, want, got backend.Le
 		token, known = l.holds.sharedToken(got.Key, inner)
 	}
 	if !known || token < want.Token {
-		drawn, err := l.fetchToken(ctx, got, want.Token)
+		drawn, err := l.fetchToken(ctx, op, got, want.Token)
 		if err != nil {
-			return backend.Lease{}, callError(op, want.Key, err)
+			return backend.Lease{}, err
 		}
 		token = drawn
 	}
@@ -211,12 +233,17 @@ func (l *layer) assignToken(ctx context.Context, op string, want, got backend.Le
 	return got, nil
 }
 
-var errTokenTooLate = errors.New("the lease was not valid any more when its token had been drawn")
+// errTokenTooLate is temporary: the Source or the backend was slow, or this process has stalled.
+var errTokenTooLate = backend.Unavailable(errors.New("the lease was not valid any more, and still had no token"))
 
 // fetchToken asks the Source for a token while the lease is valid. If ctx or the validity ends
 // first, it abandons the call. A token that the abandoned call draws later only leaves a gap in the
-// sequence.
-func (l *layer) fetchToken(ctx context.Context, lease backend.Lease, floor Token) (Token, error) {
+// sequence. If the Source was asked, the error names it as the node.
+func (l *layer) fetchToken(ctx context.Context, op string, lease backend.Lease, floor Token) (Token, error) {
+	validFor := time.Until(lease.Until())
+	if validFor <= 0 {
+		return 0, callError(op, lease.Key, cmp.Or(ctx.Err(), errTokenTooLate))
+	}
 	within, stop := context.WithDeadline(ctx, lease.Until())
 	defer stop()
 	var token Token
@@ -237,13 +264,21 @@ func (l *layer) fetchToken(ctx context.Context, lease backend.Lease, floor Token
 	}
 	switch {
 	case err == nil:
+		for key := range l.failedKeys.Range {
+			l.failedKeys.Delete(key)
+		}
 		return token, nil
 	case ctx.Err() != nil:
-		return 0, ctx.Err()
+		err = ctx.Err()
 	case within.Err() != nil:
-		return 0, errTokenTooLate
+		err = fmt.Errorf("%w after %v without an answer", errTokenTooLate, errtext.Round(validFor))
+	default:
+		err = fmt.Errorf("no token was drawn: %w", asUnknownOutcome(err))
 	}
-	return 0, fmt.Errorf("no token was drawn: %w", asUnknownOutcome(err))
+	if errors.Is(err, backend.ErrUnavailable) {
+		l.failedKeys.Store(lease.Key, true)
+	}
+	return 0, &backend.Error{Op: op, Key: lease.Key, Node: "the source of tokens", Err: err}
 }
 
 // asUnknownOutcome masks a Source's error, so that errors.Is finds neither a definite answer, such

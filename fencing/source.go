@@ -17,7 +17,8 @@ type Source interface {
 	// get the same token. Gaps are normal, so a repeated call or a lost answer does no harm.
 	//
 	// Next should return soon after ctx has ended. Middleware stops waiting for Next as soon as ctx
-	// ends.
+	// ends. Lock waits for a Source whose error wraps backend.ErrUnavailable, and returns any other
+	// error.
 	Next(ctx context.Context, key string, floor Token) (Token, error)
 }
 
