@@ -3,7 +3,12 @@ package mutex_test
 import (
 	"context"
 	"errors"
+	"io"
+	"net"
+	"net/url"
+	"os"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -203,4 +208,59 @@ func TestLockBacksOffIfAnOutageOutlastsItsLeastLength(t *testing.T) {
 			t.Errorf("got %d attempts, want about two a second", attempts)
 		}
 	})
+}
+
+// redisReply is an error reply, as go-redis has them.
+type redisReply string
+
+func (r redisReply) Error() string { return string(r) }
+func (redisReply) RedisError()     {}
+
+// A layer that pauses and repeats a call makes each failure slow. So only the error can tell a
+// server that restarts from one that may be overloaded.
+func TestPausesGrowLongOnlyIfASlowFailureMayBeATimeOut(t *testing.T) {
+	socket := func(cause error) error { return backend.Unavailable(&net.OpError{Op: "dial", Net: "tcp", Err: cause}) }
+	refused, silent := socket(syscall.ECONNREFUSED), socket(os.ErrDeadlineExceeded)
+	hidden := errors.New("no answer within 2s")
+	quarantined := &backend.Error{Err: backend.ErrUnavailable, For: time.Minute}
+	onNodes := func(errs ...error) error { return &backend.QuorumError{Need: 2, Nodes: errs} }
+	for name, c := range map[string]struct {
+		err   error
+		quick bool
+	}{
+		"refused":             {err: refused, quick: true},
+		"reset":               {err: socket(syscall.ECONNRESET), quick: true},
+		"closed":              {err: io.EOF, quick: true},
+		"closed within reply": {err: io.ErrUnexpectedEOF, quick: true},
+		"reply of Redis":      {err: redisReply("LOADING"), quick: true},
+		"time-out":            {err: silent},
+		"hidden cause":        {err: hidden},
+		"hidden behind HTTP":  {err: &url.Error{Op: "Get", Err: hidden}},
+		"closed by client":    {err: socket(net.ErrClosed)},
+
+		"one node refuses, one is held":        {err: onNodes(refused, backend.ErrHeld, nil), quick: true},
+		"one node refuses, one is quarantined": {err: onNodes(refused, quarantined, nil), quick: true},
+		"two nodes refuse, one is silent":      {err: onNodes(refused, refused, silent), quick: true},
+		"one node refuses, one is silent":      {err: onNodes(refused, silent, nil)},
+		"two nodes hide their cause":           {err: onNodes(backend.Unavailable(hidden), backend.Unavailable(hidden), nil)},
+	} {
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
+			back, failedAt := time.Now().Add(10*time.Minute), time.Now()
+			var longest time.Duration
+			n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+				longest = max(longest, time.Since(failedAt))
+				if time.Now().After(back) {
+					return n.Inner.Acquire(ctx, l)
+				}
+				time.Sleep(2 * time.Second)
+				failedAt = time.Now()
+				return backend.Lease{}, backend.Unavailable(c.err)
+			})
+			wantNoErr(t, newMutex(t, n, &mutex.Options{Patience: time.Hour}).Do(t.Context(), doNothing))
+			if short := longest <= time.Second; short != c.quick {
+				t.Errorf("%s: the longest pause was %v; want at most a second: %t", name, longest, c.quick)
+			}
+		})
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/cenkalti/backoff/v4"
@@ -15,6 +16,7 @@ import (
 	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/internal/sockerr"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/retry"
 )
@@ -259,9 +261,8 @@ func (p *patience) timeOutText(err error) string {
 func (p *patience) pauseForServer(ctx context.Context, seed string, now, left time.Duration) bool {
 	lasts := backend.UnavailableFor(p.unavailable)
 	took := now - p.calledAt
-	if lasts > 0 {
-		// Ignore how long the call took. The backend has announced the outage's length, so the call
-		// was answered and did not time out.
+	if isQuickFailure(p.unavailable) {
+		// Ignore how long the call took, since a layer may have paused and repeated it.
 		took = 0
 	}
 	longest := pauseLimit(p.failures, took, left)
@@ -286,6 +287,36 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 		o.noteWaitUntil(now + min(pause, left))
 	}
 	return sleep.For(ctx, pause)
+}
+
+// isQuickFailure reports whether the ErrUnavailable err is known not to be a time-out: the backend
+// has announced the outage's length, the connection was refused or closed, or Redis has replied. An
+// error that hides its cause may be a time-out.
+func isQuickFailure(err error) bool {
+	if backend.UnavailableFor(err) > 0 {
+		return true
+	}
+	if q, ok := errors.AsType[*backend.QuorumError](err); ok {
+		return isQuickQuorumFailure(q)
+	}
+	var reply interface{ RedisError() }
+	closed := sockerr.IsHangUp(err) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	return closed || sockerr.IsRefused(err) || errors.As(err, &reply)
+}
+
+// isQuickQuorumFailure reports whether all nodes that have failed did so quickly, or so many that
+// the others are not a majority.
+func isQuickQuorumFailure(q *backend.QuorumError) bool {
+	quick, slow := 0, 0
+	for _, err := range q.Nodes {
+		switch {
+		case isQuickFailure(err):
+			quick++
+		case err != nil && !backend.IsDefinite(err):
+			slow++
+		}
+	}
+	return quick > 0 && slow == 0 || len(q.Nodes)-quick < q.Need
 }
 
 // pauseLimit returns the longest random pause after the nth failure. took is the duration of the
