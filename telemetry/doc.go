@@ -188,6 +188,10 @@
 // Each call of a node then has a span within the quorum's span. Its name is "acquire attempt",
 // "renew attempt", "park attempt", "release attempt" or "wait".
 //
+// A holder also renews, parks and releases on a node that has never granted its lease, for example
+// because a competitor has won that node. Such a call may have the outcome lost, but is not a
+// failure. The call does fail if the node has granted the lease and then lost it.
+//
 // # What is exported
 //
 // The owner of a lease is never exported, since anybody could release the lease with

@@ -14,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/spanbudget"
+	"github.com/distmutex/distmutex/internal/ungranted"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -223,6 +224,9 @@ func (c backendCall) end(ctx context.Context, token backend.Token, r backend.Rep
 		return
 	}
 	o := outcomeOf(batchError(r.Results(), err))
+	if errors.Is(err, backend.ErrLost) && ungranted.IsMarked(ctx) {
+		o.failed = false // a node can't lose a lease that it has never granted
+	}
 	switch {
 	case declined:
 		o = outcome{name: "unsupported"}

@@ -3,12 +3,18 @@ package telemetry_test
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -48,10 +54,10 @@ func TestEachNodeOfAQuorumIsMeasured(t *testing.T) {
 			"acquire attempt < acquire lock: 0s, ok, token 1",
 			"acquire lock: 0s, ok, token 1, attempts 1",
 			// The quorum uses this renewal as a ping, and finds that node c is up again.
-			"renew attempt < acquire attempt: 0s, !lost, token 1, node c",
+			"renew attempt < acquire attempt: 0s, lost, token 1, node c",
 			"renew attempt < acquire attempt: 0s, ok, token 1, node a",
 			"renew attempt < acquire attempt: 0s, ok, token 1, node b",
-			"renew attempt < acquire attempt: 0s, !lost, token 1, node c",
+			"renew attempt < acquire attempt: 0s, lost, token 1, node c",
 			"acquire attempt < acquire attempt: 0s, ok, token 1, node c",
 			"release attempt < release lock: 0s, ok, token 1, node a",
 			"release attempt < release lock: 0s, ok, token 1, node b",
@@ -66,11 +72,155 @@ func TestEachNodeOfAQuorumIsMeasured(t *testing.T) {
 			`node.duration{node=c,operation=acquire,outcome=unknown,error.type=unknown} 1: 0s`,
 			`node.duration{node=a,operation=renew,outcome=ok} 1: 0s`,
 			`node.duration{node=b,operation=renew,outcome=ok} 1: 0s`,
-			`node.duration{node=c,operation=renew,outcome=lost,error.type=lost} 2: 0s`,
+			`node.duration{node=c,operation=renew,outcome=lost} 2: 0s`,
 			`node.duration{node=c,operation=acquire,outcome=ok} 1: 0s`,
 			`node.duration{node=c,operation=release,outcome=ok} 1: 0s`)...)
 		r.wantNoOwnerExported()
 		q.Close(t.Context())
+	})
+}
+
+// startOnQuorum starts the rig's session on a quorum of the measured nodes a, b and c.
+// r.server is node c.
+func (r *testRig) startOnQuorum(o *mutex.Options, asNode func(*fakeServer) backend.Backend) (q *quorum.Backend, servers []*fakeServer) {
+	r.t.Helper()
+	var nodes []backend.Backend
+	for _, name := range []string{"a", "b", "c"} {
+		r.server = newFakeServer(name)
+		servers, nodes = append(servers, r.server), append(nodes, r.tel.Middleware(asNode(r.server)))
+	}
+	q, err := quorum.New(nodes, nil)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.startSession(r.tel.Middleware(q), o)
+	r.t.Cleanup(func() {
+		r.session.Close(context.Background())
+		q.Close(context.Background())
+	})
+	return q, servers
+}
+
+func withPark(s *fakeServer) backend.Backend {
+	return parkingServer{s, backendtest.Parking{Double: s.Double}}
+}
+
+func withoutPark(s *fakeServer) backend.Backend { return s }
+
+// wantSpansOfLoss compares the names and nodes of the spans with the outcome lost, without
+// duplicates. A failed span begins with "!".
+func (r *testRig) wantSpansOfLoss(want ...string) {
+	r.t.Helper()
+	synctest.Wait()
+	var got []string
+	for _, s := range r.spans.Ended() {
+		attrs := attribute.NewSet(s.Attributes()...)
+		outcome, _ := attrs.Value("distmutex.outcome")
+		node, _ := attrs.Value("distmutex.node")
+		line := strings.TrimSpace(s.Name() + " " + node.AsString())
+		if s.Status().Code == codes.Error {
+			line = "!" + line
+		}
+		if outcome.AsString() == "lost" {
+			got = append(got, line)
+		}
+	}
+	slices.Sort(got)
+	slices.Sort(want)
+	if got = slices.Compact(got); !slices.Equal(got, want) {
+		r.t.Errorf("spans with the outcome lost: got %q, want %q", got, want)
+	}
+}
+
+// A holder also renews, parks and releases on the node that a competitor has won.
+func TestNodeThatACompetitorHasWonFailsNoSpan(t *testing.T) {
+	for name, c := range map[string]struct {
+		asNode           func(*fakeServer) backend.Backend
+		minHold, holdFor time.Duration
+		want             []string
+	}{
+		"release":                    {asNode: withPark, holdFor: ms, want: []string{"release attempt c"}},
+		"renewal":                    {asNode: withPark, holdFor: ttl, want: []string{"renew attempt c", "release attempt c"}},
+		"park":                       {asNode: withPark, holdFor: ms, minHold: time.Minute, want: []string{"park attempt c"}},
+		"renewal in place of a park": {asNode: withoutPark, holdFor: ms, minHold: time.Minute, want: []string{"renew attempt c"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, nil)
+				r.startOnQuorum(&mutex.Options{TTL: ttl, MinHold: c.minHold}, c.asNode)
+				r.holdElsewhere(time.Hour) // on node c
+				r.mustLock()
+				time.Sleep(c.holdFor)
+				if err := r.m.Unlock(t.Context()); err != nil {
+					t.Error(err)
+				}
+				r.wantSpansOfLoss(c.want...)
+			})
+		})
+	}
+}
+
+// A release that was put off is no failure either, if a competitor has the node by then.
+func TestResentReleaseFailsNoSpanOnANodeThatACompetitorHasWon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, nil)
+		r.startOnQuorum(nil, withPark)
+		r.holdElsewhere(time.Hour) // on node c
+		r.server.OnRelease(func(context.Context, backend.Lease) error { return errConnReset })
+		r.mustLock()
+		time.Sleep(ms)
+		if err := r.m.Unlock(t.Context()); err != nil {
+			t.Error(err)
+		}
+		synctest.Wait()
+		r.server.OnRelease(nil)
+		time.Sleep(ttl)
+		r.wantSpansOfLoss("release attempt c")
+	})
+}
+
+// The release has to fail too, although the renewal has already found the loss.
+func TestNodeThatHasLostItsGrantFailsEachSpan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, nil)
+		r.startOnQuorum(&mutex.Options{TTL: ttl}, withPark)
+		r.mustLock()
+		synctest.Wait()
+		r.server.stealKey(t) // on node c
+		time.Sleep(ttl)
+		if err := r.m.Unlock(t.Context()); err != nil {
+			t.Error(err)
+		}
+		r.wantSpansOfLoss("!renew attempt c", "!release attempt c")
+	})
+}
+
+// The quorum knows nothing of a lease from elsewhere, so any node may have lost it.
+func TestNodesFailTheirSpansForALeaseThatTheQuorumHasNotGranted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, nil)
+		q, _ := r.startOnQuorum(nil, withPark)
+		lease := backend.Lease{Key: "k", Owner: "owner", TTL: ttl, Token: 1, Start: time.Now().Add(-ttl)}
+		if err := q.Release(t.Context(), lease); !errors.Is(err, backend.ErrLost) {
+			t.Errorf("got %v, want ErrLost", err)
+		}
+		r.wantSpansOfLoss("!release attempt a", "!release attempt b", "!release attempt c")
+	})
+}
+
+func TestBackgroundReleaseThatFindsItsLeaseGoneFailsItsSpans(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, nil)
+		_, servers := r.startOnQuorum(&mutex.Options{TTL: ttl, AsyncUnlock: true, Report: func(string, error) {}}, withPark)
+		r.mustLock()
+		synctest.Wait()
+		for _, s := range servers {
+			s.stealKey(t)
+		}
+		if err := r.m.Unlock(t.Context()); err != nil {
+			t.Error(err)
+		}
+		r.wantSpansOfLoss("!release attempt", "!release attempt a", "!release attempt b", "!release attempt c")
 	})
 }
 

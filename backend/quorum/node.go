@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/internal/ungranted"
 )
 
 // node is one member of the quorum.
@@ -217,6 +218,17 @@ func (nr nodeRequest) runAndNoteOutcome(ctx context.Context, c *call, verb func(
 	})
 	nr.noteOutcome(c, sent, err)
 	return err
+}
+
+// markIfUngranted marks the context of a renewal, a park or a release if the quorum has granted the
+// lease, but this node never has.
+func (n *node) markIfUngranted(ctx context.Context, c *call) context.Context {
+	owner := c.ownerStateOn(n.index)
+	nodeHasGranted := owner.holds || !owner.promise.until.IsZero()
+	if !owner.granted || nodeHasGranted {
+		return ctx
+	}
+	return ungranted.Mark(ctx)
 }
 
 // noteOutcome records in the owner's state what became of a request that trySend has counted.

@@ -91,7 +91,8 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 		return nr.wrap(backend.ErrLost)
 	}
 	var unsupported error
-	err := nr.runAndNoteOutcome(ctx, c, func(ctx context.Context) error {
+	before := c.ownerStateOn(nr.index)
+	err := nr.runAndNoteOutcome(nr.markIfUngranted(ctx, c), c, func(ctx context.Context) error {
 		err := nr.stack.Park(ctx, nr.withOwnerSuffix(held), d, by)
 		if errors.Is(err, errors.ErrUnsupported) {
 			unsupported = err
@@ -100,6 +101,7 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 		return err
 	})
 	if unsupported != nil {
+		c.setHoldsLease(nr.index, before.holds) // this answer says nothing about the lease
 		return nr.wrap(unsupported)
 	}
 	// Record the park even after an error, since the request may have arrived.

@@ -235,6 +235,7 @@ func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 // should continue with the remaining releases.
 func (p *pendingReleases) deliver(r *pendingRelease) bool {
 	ctx := spanbudget.With(context.Background(), r.budget)
+	ctx = p.node.markIfUngranted(ctx, r.call)
 	l := p.node.withOwnerSuffix(r.lease)
 	// Count the term from now. The node may have granted the lease just now, however old the
 	// request was.

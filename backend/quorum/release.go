@@ -135,7 +135,9 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 }
 
 func (nr nodeRequest) release(ctx context.Context, l backend.Lease, c *call) error {
-	err := nr.run(ctx, func(ctx context.Context) error { return nr.backend.Release(ctx, nr.withOwnerSuffix(l)) })
+	err := nr.run(nr.markIfUngranted(ctx, c), func(ctx context.Context) error {
+		return nr.backend.Release(ctx, nr.withOwnerSuffix(l))
+	})
 	if !isAnswer(err) {
 		return nr.handleMissedRelease(ctx, l, c, err)
 	}

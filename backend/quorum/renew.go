@@ -41,7 +41,9 @@ func (nr nodeRequest) renew(ctx context.Context, c *call, held backend.Lease) er
 	if nr.round.failed() || !c.trySend(nr.index) {
 		return nr.wrap(backend.ErrLost)
 	}
-	err := nr.runAndNoteOutcome(ctx, c, func(ctx context.Context) error { return nr.backend.Renew(ctx, nr.withOwnerSuffix(held)) })
+	err := nr.runAndNoteOutcome(nr.markIfUngranted(ctx, c), c, func(ctx context.Context) error {
+		return nr.backend.Renew(ctx, nr.withOwnerSuffix(held))
+	})
 	if err != nil {
 		return err
 	}
