@@ -182,6 +182,9 @@ func (c *lockCall) end(out outcome) outcome {
 		c.holder = c.blocker.Load()
 	}
 	out.cause = c.causeOf(out, unanswered)
+	if c.ctxEndedAtStart && out.cause == "" && errors.Is(out.err, context.DeadlineExceeded) {
+		out.failed = false // the store was not asked, so no alert may blame it
+	}
 	if out.cause == causeBlocked && c.holder == nil {
 		c.holder = c.layer.contention.lostHolder(c.id)
 	}

@@ -204,6 +204,19 @@ func TestLockWithACanceledContextCountsNoAttempt(t *testing.T) {
 	})
 }
 
+// The store is not asked, so the call must have no error.type, by which an alert blames the store.
+func TestLockAfterItsDeadlineIsNotAFailure(t *testing.T) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
+		ctx, cancel := context.WithTimeout(t.Context(), 0)
+		defer cancel()
+		if err := r.m.Lock(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Error(err)
+		}
+		r.wantSpans("acquire lock: 0s, deadline, attempts 0")
+		r.wantMetrics(`acquire.duration{outcome=deadline} 1: 0s`, `acquire.attempts{outcome=deadline} 1: 0`, `waiting{} 0`)
+	})
+}
+
 func TestLockGrantedTooLateHasTheOutcomeLate(t *testing.T) {
 	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		// Allow only one attempt.

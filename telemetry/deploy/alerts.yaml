@@ -102,13 +102,15 @@ groups:
 
       # A lock that another process holds is no error, so it has no error_type. A caller that has
       # spent its time behind a holder may have one, and is blocked. The part after
-      # "or" is for a program that locks too rarely to have a rate for ten minutes.
+      # "or" is for a program that locks too rarely to have a rate for ten minutes. A call whose
+      # deadline had passed before it began counts neither as a failure nor as a success there.
       - alert: DistmutexStoreFails
         expr: >-
           sum by (job) (rate(distmutex_acquire_duration_seconds_count{error_type!~"|canceled|closed|invalid", distmutex_cause!="blocked"}[5m]))
           / sum by (job) (rate(distmutex_acquire_duration_seconds_count[5m])) > 0.1
           or group by (job) (distmutex:lock_calls:increase15m{error_type!~"|canceled|closed|invalid", distmutex_cause!="blocked"})
-          unless on (job) distmutex:lock_calls:increase15m{error_type=""}
+          unless on (job) (distmutex:lock_calls:increase15m{error_type=""}
+          unless distmutex:lock_calls:increase15m{distmutex_outcome="deadline", distmutex_cause=""})
         for: 10m
         labels:
           severity: critical

@@ -48,6 +48,7 @@ var situations = []situation{
 	{"a job hangs", []string{"DistmutexHolderHangs"}, func(p *program) {
 		p.runJob(p.Mutex("job").With(mutex.LockOptions{MaxHold: time.Minute}), time.Hour)
 	}},
+	{"deadlines pass before the calls", nil, func(p *program) { p.every(10*time.Second, p.lockAfterDeadline) }},
 	{"a lock is stuck", []string{"DistmutexWaitersPileUp"}, func(p *program) { p.runJob(p.Mutex("usual"), time.Hour) }},
 }
 
@@ -62,6 +63,12 @@ var nightlySituations = []situation{
 		p.goroutines.Go(func() { p.outage(time.Hour, p.nodes...) })
 		p.sleep(time.Second)
 		p.runJob(p.Mutex("job"), time.Minute)
+	}},
+	{"a nightly job gets no lock, and calls again after its deadline", []string{"DistmutexNodeAside", "DistmutexStoreFails"}, func(p *program) {
+		p.goroutines.Go(func() { p.outage(time.Hour, p.nodes...) })
+		p.sleep(time.Second)
+		p.runJob(p.Mutex("job"), time.Minute)
+		p.lockAfterDeadline()
 	}},
 	{"a nightly job gets its lock at the second attempt", nil, func(p *program) {
 		p.goroutines.Go(func() { p.outage(time.Minute, p.nodes...) })

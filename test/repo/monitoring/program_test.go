@@ -82,6 +82,13 @@ func (p *program) runRequest(key string, d time.Duration) {
 	_ = p.Mutex(key).Do(ctx, workFor(d))
 }
 
+// lockAfterDeadline calls Lock with a deadline that has passed.
+func (p *program) lockAfterDeadline() {
+	ctx, cancel := context.WithTimeout(p.ctx, 0)
+	defer cancel()
+	_ = p.Mutex("job").Lock(ctx)
+}
+
 func workFor(d time.Duration) func(context.Context) error {
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, d)
