@@ -77,7 +77,7 @@ groups:
             If the store is overloaded, see MaxInFlight under "Calls in flight" in doc/limits.md.
             taken: somebody revoked or deleted the lock, or the store forgot it.
             No reason: the metrics have too many keys, and MaxHold or Close may have ended the lock too.
-            The process logs the key as "lock lost".
+            With the layer telemetry.Log, the process logs the key as "lock lost".
 
       # Beyond the limit on series, DistmutexLockLost fires instead.
       - alert: DistmutexHolderHangs
