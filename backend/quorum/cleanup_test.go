@@ -109,6 +109,34 @@ func TestWaiterLeavesQueueOfSilentNodeWhenItAnswers(t *testing.T) {
 	})
 }
 
+// A cancelled Wait returns no ticket, so the caller repeats a failed release without one.
+func TestWaiterLeavesQueueWithARepeatedRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSilenceableNode(&queueNode{})
+		q, err := quorum.New([]backend.Backend{n}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 100*ms)
+		defer cancel()
+		want := leaseFor("a")
+		if _, err := q.Wait(ctx, want); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatal(err)
+		}
+		n.silent.Store(true)
+		for range 2 {
+			if err := q.Release(t.Context(), want); err == nil {
+				t.Fatal("a silent node has confirmed the release")
+			}
+		}
+		n.silent.Store(false)
+		time.Sleep(5 * time.Second)
+		if got, place := n.tickets("release"), n.tickets("wait")[0]; !slices.Contains(got, place) {
+			t.Errorf("the node was told to release %q, want %q", got, place)
+		}
+	})
+}
+
 // A waiter has two releases for a silent node. The first undoes a failed attempt, keeps the
 // waiter's place in the queue, and is still being retried. The second, made when the waiter gives
 // up, removes it from the queue. The first release must not replace the second.

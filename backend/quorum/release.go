@@ -36,6 +36,9 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	v.untouched = c.noteRelease(held)
 	q.sendRelease(ctx, c, held, q.allNodes(), v)
 	err := v.awaitVerdict(ctx)
+	if held.Ticket != "" && !isAnswer(err) {
+		c.noteTicket(held.Ticket) // a caller that repeats the release may not have the ticket
+	}
 	wantsReceipt := found != backend.Receipt{}
 	if err == nil && wantsReceipt && leaseWasGone(ctx, v) {
 		found.NoteGone()
