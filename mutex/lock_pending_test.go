@@ -176,6 +176,29 @@ func TestCancelledWaitIsReleasedIfTheNextCallerComesWhileItReturns(t *testing.T)
 	})
 }
 
+func TestCallerThatComesWhileATimedOutWaitReturnsKeepsTheRank(t *testing.T) {
+	forReadersAndWriters(t, func(t *testing.T, w backendtest.Waiting, do doFunc) {
+		holder := mustHold(t, newMutex(t, w.Inner, nil))
+		w.OnReply(func(_ context.Context, c backendtest.Call) error {
+			if c.Verb == backendtest.Wait {
+				time.Sleep(2 * time.Millisecond)
+			}
+			return nil
+		})
+		var calls sync.WaitGroup
+		calls.Go(func() { wantErr(t, doWithin(t, time.Second, do), context.DeadlineExceeded) })
+		time.Sleep(time.Second + time.Millisecond)
+		calls.Go(func() { wantNoErr(t, doWithin(t, time.Second, do)) })
+		time.Sleep(time.Second / 2)
+
+		if waits := w.Calls("wait"); backend.RankOf(waits[len(waits)-1].Lease.Ticket) == 0 {
+			t.Errorf("got %v; want a last Wait with a rank", waits)
+		}
+		wantNoErr(t, holder.Unlock(t.Context()))
+		calls.Wait()
+	})
+}
+
 func TestInheritedGrantCountsFromItsRequest(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
