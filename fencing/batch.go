@@ -31,8 +31,8 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 	var sent []backend.Lease
 	var batched, single []int
 	for i, want := range wants {
-		if _, raises := l.holds.renewalToRaiseToken(want); raises || want.Validate() != nil {
-			// Leave it out of the batch: the layer renews or refuses this lease itself.
+		if _, raises := l.holds.renewalToRaiseToken(want); raises || want.Validate() != nil || l.mustCheckSource(want) {
+			// Leave it out of the batch: the layer renews, refuses or checks this lease itself.
 			single = append(single, i)
 		} else {
 			sent, batched = append(sent, withoutTokens(want.Started())), append(batched, i)

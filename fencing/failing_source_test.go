@@ -14,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/fencing"
 	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/retry"
 )
 
 // hangingSource returns a Source whose calls ignore their context, and block until resume is
@@ -160,32 +161,92 @@ func TestCompetitorsGiveUpOnASourceThatStaysSilent(t *testing.T) {
 	})
 }
 
-func TestRefusalAsksTheSourceOnlyWhileItIsUnavailableForThatKey(t *testing.T) {
-	c, down, draws := fencing.NewCounter(0), false, 0
-	store := newTokenlessBackend()
-	b := fencing.Middleware(sourceFunc(func(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
-		draws++
-		if down {
-			return 0, backend.ErrUnavailable
+func TestSourceIsCheckedOnlyAfterItWasUnavailableForThatKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, down, draws := fencing.NewCounter(0), false, 0
+		store := newTokenlessBackend()
+		b := fencing.Middleware(sourceFunc(func(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
+			draws++
+			if down {
+				return 0, backend.ErrUnavailable
+			}
+			return c.Next(ctx, key, floor)
+		}))(store)
+		wantAnswer := func(key, owner string, want error, wantDraws int) {
+			t.Helper()
+			draws = 0
+			_, err := b.Acquire(t.Context(), backend.Lease{Key: key, Owner: owner, TTL: time.Hour})
+			if !errors.Is(err, want) || draws != wantDraws {
+				t.Errorf("%s for %s: got %v after %d draws, want %v after %d", key, owner, err, draws, want, wantDraws)
+			}
 		}
-		return c.Next(ctx, key, floor)
-	}))(store)
-	wantAnswer := func(key, owner string, want error, wantDraws int) {
-		t.Helper()
-		draws = 0
-		_, err := b.Acquire(t.Context(), backend.Lease{Key: key, Owner: owner, TTL: time.Hour})
-		if !errors.Is(err, want) || draws != wantDraws {
-			t.Errorf("%s for %s: got %v after %d draws, want %v after %d", key, owner, err, draws, want, wantDraws)
-		}
+		wantAnswer("other", "a", nil, 1)
+		down = true
+		wantAnswer("k", "b", backend.ErrUnavailable, 1)
+		wantAnswer("k", "c", backend.ErrUnavailable, 1)
+		wantAnswer("other", "d", backend.ErrHeld, 0)
+		down = false
+		wantAnswer("third", "e", nil, 1) // a token for another key does not end the checks
+		wantAnswer("k", "f", backend.ErrHeld, 1)
+		wantAnswer("k", "g", backend.ErrHeld, 0)
+
+		down = true
+		wantAnswer("fourth", "h", backend.ErrUnavailable, 1)
+		time.Sleep(time.Minute + time.Second)
+		wantAnswer("fourth", "i", backend.ErrHeld, 0)
+	})
+}
+
+func TestProcessThatGetsNoTokenDelaysTheOthersOnlyOnce(t *testing.T) {
+	for name, keys := range map[string][]string{"one key": {"k"}, "a batch": {"k", "l"}} {
+		synctest.Test(t, func(t *testing.T) {
+			resume := make(chan struct{})
+			defer close(resume)
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+			defer cancel()
+			store := memory.New(nil)
+			cutOff := newSession(t, fencing.Middleware(hangingSource(resume))(store), 0)
+			go cutOff.All(keys...).Do(ctx, func(context.Context, *mutex.Holds) error { return nil })
+
+			time.Sleep(15 * time.Second)
+			healthy := newSession(t, fencing.Middleware(fencing.NewCounter(0))(store), 0).Mutex("k")
+			for ; ctx.Err() == nil; time.Sleep(time.Second) {
+				if err := healthy.TryDo(t.Context(), func(context.Context) error { return nil }); err != nil {
+					t.Fatalf("%s: %v", name, err)
+				}
+			}
+		})
 	}
-	wantAnswer("other", "a", nil, 1)
-	down = true
-	wantAnswer("k", "b", backend.ErrUnavailable, 1)
-	wantAnswer("k", "c", backend.ErrUnavailable, 1)
-	wantAnswer("other", "d", backend.ErrHeld, 0)
-	down = false
-	wantAnswer("k", "e", backend.ErrHeld, 1)
-	wantAnswer("k", "f", backend.ErrHeld, 0)
+}
+
+// The check and the draw together take longer than the lease lasts.
+func TestSlowSourceServesAgainAfterAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, backAt := fencing.NewCounter(0), time.Now().Add(time.Second)
+		s := newSession(t, fencing.Middleware(sourceFunc(func(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
+			if time.Now().Before(backAt) {
+				return 0, backend.ErrUnavailable
+			}
+			time.Sleep(6 * time.Second)
+			return c.Next(ctx, key, floor)
+		}))(memory.New(nil)), 0)
+		if err := s.Mutex("k").Lock(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// The retry layer repeats the call after the lease's validity has ended.
+func TestRepeatedCallStillNamesASilentSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		resume := make(chan struct{})
+		defer close(resume)
+		again := retry.Middleware(retry.Limit(retry.Constant(time.Millisecond), 3))
+		b := backend.Wrap(memory.New(nil), again, fencing.Middleware(hangingSource(resume)))
+		if err := newSession(t, b, 0).Mutex("k").Lock(t.Context()); !strings.Contains(fmt.Sprint(err), "the source of tokens") {
+			t.Errorf("got %v, want an error that names the source of tokens", err)
+		}
+	})
 }
 
 func TestLateGrantOfTheBackendIsNotBlamedOnTheSource(t *testing.T) {

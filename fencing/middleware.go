@@ -27,8 +27,8 @@ import (
 // The layer draws a token from s after the backend has granted the key, and returns it only if the
 // lease is still valid then. Otherwise, or if s fails, the outcome is unknown: the caller repeats
 // the call or releases. If the validity ends first, the error is backend.ErrUnavailable, so Lock
-// waits for a silent Source as it does for a silent server. Once s was unavailable for a key, an
-// Acquire of that key returns ErrHeld only if s gives a token again, and otherwise the error of s.
+// waits for a silent Source as it does for a silent server. For a minute after s was
+// unavailable for a key, Acquire asks the backend for that key only if s gives a token again.
 //
 // The layer offers batches if the backend does, and draws a token for each grant. Two holds get the
 // same token only if they are overlapping readers, and the backend's tokens show that no writer
@@ -77,9 +77,12 @@ type layer struct {
 	source Source
 	holds  holdTable
 
-	// failedKeys has the keys for which the Source was unavailable since it last gave a token.
-	failedKeys sync.Map
+	// failures maps each key for which the Source was recently unavailable to that *backend.Error.
+	failures sync.Map
 }
+
+// failureRetention is longer than a session's longest pause between two attempts.
+const failureRetention = time.Minute
 
 // waitingLayer is the layer over a backend that has a Waiter.
 type waitingLayer struct {
@@ -99,6 +102,13 @@ func (l *layer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 			return got, err
 		} // the hold is lost, so a grant from here on begins a new hold
 	}
+	if l.mustCheckSource(want) {
+		if _, err := l.fetchToken(ctx, "acquire", want.Clone(), 0); err != nil {
+			return backend.Lease{}, err
+		}
+		// The check has used up validity. If the rest is too short, the next call skips the check.
+		defer l.failures.Delete(want.Key)
+	}
 	got, err := l.Unwrap().Acquire(ctx, withoutTokens(want))
 	return l.finishAcquire(ctx, want, got, err)
 }
@@ -107,7 +117,6 @@ func (l *layer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 func (l *layer) finishAcquire(ctx context.Context, want, got backend.Lease, err error) (backend.Lease, error) {
 	if errors.Is(err, backend.ErrHeld) {
 		l.holds.forget(want)
-		err = cmp.Or(l.recheckSource(ctx, want), err)
 	}
 	if err != nil {
 		return withoutTokens(got), err
@@ -115,15 +124,12 @@ func (l *layer) finishAcquire(ctx context.Context, want, got backend.Lease, err 
 	return l.assignToken(ctx, "acquire", want, got)
 }
 
-// recheckSource returns an error if the Source was unavailable for want's key, and still gives no
-// token. The key's holder is then probably waiting for the Source too. If such competitors got
-// ErrHeld, they would take turns for ever, and none of them would report the outage.
-func (l *layer) recheckSource(ctx context.Context, want backend.Lease) error {
-	if _, failed := l.failedKeys.Load(want.Key); !failed {
-		return nil
-	}
-	_, err := l.fetchToken(ctx, "acquire", want.Clone(), 0)
-	return err
+// mustCheckSource reports whether the Source has to give a spare token before the backend is asked
+// for want. Otherwise a process that gets no token would keep the key from the others, and such
+// processes would refuse each other in turn, so that none of them would report the outage.
+func (l *layer) mustCheckSource(want backend.Lease) bool {
+	_, failed := l.failures.Load(want.Key)
+	return failed
 }
 
 func (l *waitingLayer) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -242,6 +248,9 @@ var errTokenTooLate = backend.Unavailable(errors.New("the lease was not valid an
 func (l *layer) fetchToken(ctx context.Context, op string, lease backend.Lease, floor Token) (Token, error) {
 	validFor := time.Until(lease.Until())
 	if validFor <= 0 {
+		if failure, ok := l.failures.Load(lease.Key); ok && ctx.Err() == nil {
+			return 0, failure.(*backend.Error) // a layer has repeated the call that waited for the Source
+		}
 		return 0, callError(op, lease.Key, cmp.Or(ctx.Err(), errTokenTooLate))
 	}
 	within, stop := context.WithDeadline(ctx, lease.Until())
@@ -264,9 +273,6 @@ func (l *layer) fetchToken(ctx context.Context, op string, lease backend.Lease, 
 	}
 	switch {
 	case err == nil:
-		for key := range l.failedKeys.Range {
-			l.failedKeys.Delete(key)
-		}
 		return token, nil
 	case ctx.Err() != nil:
 		err = ctx.Err()
@@ -275,10 +281,12 @@ func (l *layer) fetchToken(ctx context.Context, op string, lease backend.Lease, 
 	default:
 		err = fmt.Errorf("no token was drawn: %w", asUnknownOutcome(err))
 	}
+	failure := &backend.Error{Op: op, Key: lease.Key, Node: "the source of tokens", Err: err}
 	if errors.Is(err, backend.ErrUnavailable) {
-		l.failedKeys.Store(lease.Key, true)
+		l.failures.Store(failure.Key, failure)
+		time.AfterFunc(failureRetention, func() { l.failures.CompareAndDelete(failure.Key, failure) })
 	}
-	return 0, &backend.Error{Op: op, Key: lease.Key, Node: "the source of tokens", Err: err}
+	return 0, failure
 }
 
 // asUnknownOutcome masks a Source's error, so that errors.Is finds neither a definite answer, such
