@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -448,6 +449,10 @@ func TestServerAtMaxClientsIsNamed(t *testing.T) {
 			_, err := b.Acquire(t.Context(), newLease("k", time.Second))
 			if !errors.Is(err, backend.ErrUnavailable) || !backend.Unsent(err) || !strings.Contains(err.Error(), "maxclients") {
 				t.Errorf("got %v, want an unsent ErrUnavailable that names maxclients", err)
+			}
+			// A program's own client reports the reply or a hang-up instead.
+			if b == opened && !errors.Is(err, syscall.ECONNREFUSED) {
+				t.Errorf("got %v, want a refused connection, after which a session pauses only briefly", err)
 			}
 		}
 	})

@@ -61,17 +61,20 @@ func Dialer(timeout time.Duration, c *tls.Config, hosts ...string) func(ctx cont
 	}
 }
 
-var (
-	errMaxClients    = errors.New("the server has reached maxclients")
-	errProtectedMode = errors.New("the server is in protected mode: give it a password, so that other machines may connect")
-)
+var errProtectedMode = errors.New("the server is in protected mode: give it a password, so that other machines may connect")
+
+// maxClientsError matches a refused connection, so that a session does not take it for a time-out.
+type maxClientsError struct{}
+
+func (maxClientsError) Error() string        { return "the server has reached maxclients" }
+func (maxClientsError) Is(target error) bool { return target == syscall.ECONNREFUSED }
 
 // rejectionIn takes the first bytes that a server has sent. If they say that the server turns the
 // connection away, it returns the reason.
 func rejectionIn(first []byte) error {
 	switch {
 	case bytes.HasPrefix(first, []byte("-ERR max number of clients")):
-		return errMaxClients
+		return maxClientsError{}
 	case bytes.HasPrefix(first, []byte("-DENIED ")) && bytes.Contains(first, []byte("protected mode")):
 		return errProtectedMode
 	}
