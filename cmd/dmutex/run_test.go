@@ -243,7 +243,7 @@ func TestFlocksCommandOptionGetsAdviceWhereverItStands(t *testing.T) {
 func TestOtherLateOptionsGetNoAdviceOnFlocksCommandOption(t *testing.T) {
 	t.Parallel()
 	env := []string{"DMUTEX_BACKEND=file://" + t.TempDir()}
-	for _, line := range []string{"run a -n -- true", "run a -w 5 -- sh -c true", "run a --conflict-exit-code 3 true"} {
+	for _, line := range []string{"run a -n -- true", "run a -nonblock -- true", "run a -w 5 -- sh -c true", "run a --conflict-exit-code 3 true"} {
 		words := strings.Fields(line)
 		startWithEnv(t, env, words...).wantExit(64, "not after it: "+words[2]+"\n")
 	}

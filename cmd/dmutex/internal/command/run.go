@@ -122,12 +122,12 @@ func (r *runRequest) readArguments(args, processArgs []string) error {
 }
 
 // hasCommandOption reports whether a word before -- is flock's --command or -c. The -c may be
-// joined to other options or to its value.
+// joined to flock's other options or to its value.
 func hasCommandOption(words []string) bool {
 	if end := slices.Index(words, "--"); end >= 0 {
 		words = words[:end]
 	}
-	return slices.ContainsFunc(words, regexp.MustCompile(`^(--command|-[a-zA-Z]*c)`).MatchString)
+	return slices.ContainsFunc(words, regexp.MustCompile(`^(--command|-[sexnoFu]*c)`).MatchString)
 }
 
 // completeFlags fills in the defaults that depend on other flags, and checks the result.
