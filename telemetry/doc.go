@@ -190,7 +190,8 @@
 //
 // A holder also renews, parks and releases on a node that has never granted its lease, for example
 // because a competitor has won that node. Such a call may have the outcome lost, but is not a
-// failure. The call does fail if the node has granted the lease and then lost it.
+// failure. The call does fail if a node that has granted the lease reports it as lost, as it does
+// in a renewal.
 //
 // # What is exported
 //
