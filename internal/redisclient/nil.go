@@ -2,6 +2,7 @@ package redisclient
 
 import (
 	"errors"
+	"slices"
 	"strings"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -13,12 +14,19 @@ func IsNil(err error) bool { return errors.Is(err, goredis.Nil) && !IsUnknownPri
 
 // IsUnknownPrimary reports whether a command was not sent because the sentinels know no primary of
 // the client's name. go-redis wraps the sentinels' nil replies in that error, so only its text tells
-// it from a nil reply to the command. A hook's own error may hide that text.
+// it from a nil reply to the command. It looks at each cause, since a hook's error may hide that text.
+//
+// If a sentinel's nil reply comes after the dial's time-out, go-redis returns it bare. That can be
+// recognized only for a command to which no server replies nil.
 func IsUnknownPrimary(err error) bool {
-	for ; errors.Is(err, goredis.Nil); err = errors.Unwrap(err) {
-		if strings.Contains(err.Error(), "redis: all sentinels") {
-			return true
-		}
+	if !errors.Is(err, goredis.Nil) {
+		return false
 	}
-	return false
+	if strings.Contains(err.Error(), "redis: all sentinels") {
+		return true
+	}
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		return slices.ContainsFunc(joined.Unwrap(), IsUnknownPrimary)
+	}
+	return IsUnknownPrimary(errors.Unwrap(err))
 }

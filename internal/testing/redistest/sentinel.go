@@ -1,10 +1,13 @@
 package redistest
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -127,4 +130,31 @@ func (s *Sentinels) Forget(tb testing.TB) {
 			tb.Fatal(err)
 		}
 	}
+}
+
+// FailDials returns a function after whose call each dial of c fails with err.
+func FailDials(c *goredis.Client, err error) (begin func()) {
+	h := &failingDials{err: err}
+	c.AddHook(h)
+	return func() { h.on.Store(true) }
+}
+
+type failingDials struct {
+	err error
+	on  atomic.Bool
+}
+
+func (h *failingDials) DialHook(next goredis.DialHook) goredis.DialHook {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if h.on.Load() {
+			return nil, h.err
+		}
+		return next(ctx, network, addr)
+	}
+}
+
+func (*failingDials) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
+
+func (*failingDials) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return next
 }

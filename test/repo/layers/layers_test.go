@@ -109,9 +109,10 @@ func mayImport(name, imported string) bool {
 	// the module.
 	case name == "backend/memory":
 		return to == contractLayer
-	// Each pool package must link only its own Redis client library.
+	// Each pool package must link only its own Redis client library. Package redisclient links
+	// go-redis 9.
 	case isWithin(name, redsyncPools):
-		return imported == redsyncPools
+		return imported == redsyncPools || name == redsyncPools+"/goredis/v9" && imported == "internal/redisclient"
 	// The Redis backend's internal packages must not import the backend or each other.
 	case isWithin(name, "backend/redis/internal") && isWithin(imported, "backend/redis"):
 		return false

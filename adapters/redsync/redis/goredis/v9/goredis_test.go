@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	goredis "github.com/redis/go-redis/v9"
+
 	"github.com/distmutex/distmutex/adapters/redsync"
 	adapter "github.com/distmutex/distmutex/adapters/redsync/redis/goredis/v9"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
@@ -28,6 +30,22 @@ func TestCallsFailWhileTheSentinelsKnowNoPrimary(t *testing.T) {
 		}
 		if err := locks.NewMutex("free").TryLock(); !isRedisError(err) {
 			t.Errorf("TryLock: got %v, want a RedisError", err)
+		}
+	})
+}
+
+// If a sentinel's nil reply comes after the dial's time-out, go-redis returns it bare.
+func TestBareNilOfASentinelExtendsNothing(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		c := redistest.StartSentinels(t, f, 0, 1).AskingClient(t, redistest.Watched)
+		answerLate := redistest.FailDials(c, goredis.Nil)
+		m := redsync.New(adapter.NewPool(c)).NewMutex("held", redsync.WithExpiry(time.Hour))
+		if err := m.Lock(); err != nil {
+			t.Fatal(err)
+		}
+		answerLate()
+		if ok, err := m.Extend(); ok || !isRedisError(err) {
+			t.Errorf("got %v and %v, want a RedisError", ok, err)
 		}
 	})
 }
