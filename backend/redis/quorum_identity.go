@@ -128,6 +128,8 @@ func (b *Backend) warn(ctx context.Context, err error) {
 	switch {
 	case errors.Is(err, guard.ErrReplica), errors.Is(err, guard.ErrEviction):
 		what = "distmutex: the lock server may lose locks"
+	case errors.Is(err, errFormerPrimary), b.server.LacksPrimary(err):
+		what = "distmutex: the lock server has no primary"
 	case errors.Is(err, client.ErrClusterNode):
 		what = "distmutex: the lock server has only a part of the keys"
 	case client.IsReply(err):

@@ -26,11 +26,11 @@ func mustRun(t *testing.T, s *redistest.Server, command ...any) {
 	}
 }
 
-// opaqueError keeps its cause out of its text.
+// opaqueError keeps its cause out of its text. It unwraps like an error with several causes.
 type opaqueError struct{ cause error }
 
-func (opaqueError) Error() string   { return "the shop's cache has failed" }
-func (e opaqueError) Unwrap() error { return e.cause }
+func (opaqueError) Error() string     { return "the shop's cache has failed" }
+func (e opaqueError) Unwrap() []error { return []error{e.cause} }
 
 // pipelineHook is a hook for pipelines only.
 type pipelineHook func(ctx context.Context, cmds []goredis.Cmder, next goredis.ProcessPipelineHook) error
@@ -87,10 +87,12 @@ func TestPrimaryThatTheSentinelsHaveForgottenIsAnOutage(t *testing.T) {
 		newClient := func() *goredis.Client { return s.AskingClient(t, redistest.Watched) }
 		calls := map[string]func() error{}
 
-		q, _ := newOneNodeQuorum(t, newClient())
-		if err := q.DeclareNew(ctx); err != nil {
+		declared, _ := newOneNodeQuorum(t, newClient())
+		if err := declared.DeclareNew(ctx); err != nil {
 			t.Fatal(err)
 		}
+		calls["after DeclareNew"] = func() error { _, err := declared.Acquire(ctx, newLease("k", time.Second)); return err }
+		q, _ := newOneNodeQuorum(t, newClient())
 		backends := map[string]backend.Backend{"quorum": q}
 		for name, setUp := range sentinelSetUps {
 			backends[name] = setUp(t, newClient())
@@ -118,6 +120,30 @@ func TestPrimaryThatTheSentinelsHaveForgottenIsAnOutage(t *testing.T) {
 		for _, name := range slices.Backward(slices.Sorted(maps.Keys(calls))) { // renew before release
 			if err := calls[name](); !errors.Is(err, backend.ErrUnavailable) || backend.IsDefinite(err) {
 				t.Errorf("%s: got %v, want ErrUnavailable", name, err)
+			}
+		}
+	})
+}
+
+// If a sentinel's nil reply comes after the dial's time-out, go-redis returns it bare.
+func TestBareNilOfASentinelIsAnOutage(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		s := redistest.StartSentinels(t, f, 0, 1)
+		for name, setUp := range sentinelSetUps {
+			c := s.AskingClient(t, redistest.Watched)
+			answerLate := redistest.FailDials(c, goredis.Nil)
+			b := setUp(t, c)
+			held, err := b.Acquire(t.Context(), newLease(name, time.Minute/2))
+			if err != nil {
+				t.Fatal(err)
+			}
+			answerLate()
+			calls := callsOn(t.Context(), b, held)
+			for _, verb := range []string{"acquire", "inspect"} {
+				if err := calls[verb](); !errors.Is(err, backend.ErrUnavailable) || backend.IsDefinite(err) {
+					t.Errorf("%s: %s: got %v, want ErrUnavailable", name, verb, err)
+				}
 			}
 		}
 	})
@@ -210,8 +236,9 @@ func TestOpenWaitsOnlyForAReadOnlyReplicaThatSentinelsName(t *testing.T) {
 
 		mustRun(t, s.Primary, "config", "set", "replica-read-only", "yes")
 		q, _ := newOneNodeQuorum(t, s.AskingClient(t, redistest.Watched))
-		if _, err := q.Acquire(t.Context(), newLease("k", time.Second)); !errors.Is(err, backend.ErrUnavailable) {
-			t.Errorf("the only node of a quorum: got %v, want ErrUnavailable", err)
+		// A program's own client may have ReplicaOnly, against which waiting does not help.
+		if _, err := q.Acquire(t.Context(), newLease("k", time.Second)); err == nil || errors.Is(err, backend.ErrUnavailable) {
+			t.Errorf("a program's own client in a quorum: got %v, want a permanent error", err)
 		}
 	})
 }

@@ -81,10 +81,11 @@ func (s *server) isTemporary(err error) bool {
 }
 
 // namesReplica reports whether err says that sentinels or a cluster name a read-only replica as the
-// primary, as they do for a while after a failover.
+// primary, as they do for a while after a failover. That is known only for a client of Open, since a
+// program's own client may ask for a replica.
 func (s *server) namesReplica(err error) bool {
 	followsFailovers := s.Below == client.Sentinels || s.Below == client.Cluster
-	return followsFailovers && errors.Is(err, guard.ErrReadOnlyReplica)
+	return followsFailovers && s.Owned() && errors.Is(err, guard.ErrReadOnlyReplica)
 }
 
 // isPermanentRefusal reports whether err is a server's refusal that will not go away with time.
@@ -107,10 +108,19 @@ func (b *Backend) classifyError(err error) error {
 	if b.server.NeverWorked(err) {
 		return err
 	}
-	if b.server.SlotMoves(err) || b.server.CredentialsLapsed(err) || b.server.LacksPrimary(err) || b.server.namesReplica(err) {
+	if b.server.LacksPrimary(err) {
+		return noPrimaryError(err)
+	}
+	if b.server.SlotMoves(err) || b.server.CredentialsLapsed(err) || b.server.namesReplica(err) {
 		return backend.Unavailable(err)
 	}
 	return classifyError(b.server.explainDenied(err))
+}
+
+// noPrimaryError returns the outage for an error that Client.LacksPrimary has recognized. go-redis's
+// own text calls the sentinels unreachable, although they have answered.
+func noPrimaryError(err error) error {
+	return backend.Unavailable(fmt.Errorf("the sentinels or the cluster name no primary at present: %w", err))
 }
 
 // classifyError adds backend.ErrFull to the error of a full server, and backend.ErrUnavailable to

@@ -26,7 +26,7 @@ const (
 // List returns the locks that begin with prefix and are parked, described or held by readers.
 // Package mutex describes a hold when it is a second old. List omits the locks of plain mode and of
 // other Redlock clients, and may miss a lock whose slot moves to another server of a cluster during
-// the call.
+// the call. Through a wrapped client of a cluster or a Ring, it sees only one server.
 //
 // List walks through the whole database with SCAN, on each primary of a cluster and each shard
 // of a Ring, so its cost grows with the number of all keys. The user needs the right +scan. With

@@ -135,17 +135,22 @@ func (c *Client) Observe(ctx context.Context, request func() error) error {
 	return err
 }
 
-// LacksPrimary reports whether err says that the client can't tell for now which server has a key.
-// The sentinels may have forgotten a primary that has answered before, as between SENTINEL REMOVE
-// and MONITOR. Or a node that has left its cluster has given the client an empty slot map. A wrong
-// name and a client without addresses cause the same errors, but waiting does not help those.
+// LacksPrimary reports whether a call has failed with err because the client can't tell for now
+// which server has a key. The sentinels may have forgotten a primary that has answered before, as
+// between SENTINEL REMOVE and MONITOR. Or a node that has left its cluster has given the client an
+// empty slot map. A wrong name and a client without addresses cause the same errors, but waiting
+// does not help those.
 func (c *Client) LacksPrimary(err error) bool {
 	answered := c.credentialsAccepted.Load()
 	if err != nil && strings.Contains(err.Error(), errEmptySlotMap.Error()) {
 		return answered || c.Below == Cluster && len(c.cluster.Options().Addrs) > 0
 	}
-	return answered && redisclient.IsUnknownPrimary(err)
+	lateNil := c.Below == Sentinels && redisclient.IsNil(err) // see redisclient.IsUnknownPrimary
+	return answered && (lateNil || redisclient.IsUnknownPrimary(err))
 }
+
+// Owned reports whether the go-redis client was made from a URL, and not by the program.
+func (c *Client) Owned() bool { return c.owned }
 
 // CredentialsLapsed reports whether err says that previously accepted credentials have expired, or
 // that new credentials could not be fetched. Neither can happen with a fixed password.

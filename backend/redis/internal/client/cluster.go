@@ -8,6 +8,8 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/errmask"
 )
 
 // pipelineBypassDuration is how long a node's requests stay out of shared pipelines after the node
@@ -67,11 +69,19 @@ type noRetryCmd struct{ goredis.Cmder }
 
 func (noRetryCmd) NoRetry() bool { return true }
 
-// reloadSlotsAfter reads the slot map of a cluster anew, in the background, unless err is a
-// permanent reply. A primary may have failed or left the cluster, and go-redis reloads the map by
-// itself only once a minute.
+// reloadSlotsAfter reads the slot map of a cluster anew, in the background, if err shows an outage.
+// A primary may have failed or left the cluster, and go-redis reloads the map by itself only once a
+// minute.
 func (c *Client) reloadSlotsAfter(err error) {
-	if c.Below == Cluster && (!IsReply(err) || IsTemporary(err)) {
+	if c.Below == Cluster && (IsTemporary(err) || errmask.IsContext(err) || c.LacksPrimary(err) || c.NodeRetired(err)) {
+		c.cluster.ReloadState(context.Background())
+	}
+}
+
+// reloadSlots does the same for a bare cluster client after any error that is not a reply, since a
+// hook's error may hide a network error.
+func (c *Client) reloadSlots(cmds []goredis.Cmder) {
+	if c.Topology == Cluster && firstFailure(cmds) != nil {
 		c.cluster.ReloadState(context.Background())
 	}
 }

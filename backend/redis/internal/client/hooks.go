@@ -12,6 +12,7 @@ import (
 // change must happen once, however often a command is sent. So execute restores the original
 // arguments before it returns, and a caller may send the same commands again.
 func (c *Client) execute(ctx context.Context, cmds []goredis.Cmder, pipelined bool) {
+	defer c.reloadSlots(cmds)
 	defer func() {
 		for _, cmd := range cmds {
 			c.noteResult(cmd.Err())

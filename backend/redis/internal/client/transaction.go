@@ -19,13 +19,14 @@ type spareClient struct {
 // of its client's connections, Watch uses the spare client instead of waiting, since waiting could
 // make a renewal too late.
 func (c *Client) Watch(ctx context.Context, f func(*goredis.Tx) error, keys ...string) error {
-	if c.single != nil && !c.owned {
-		return c.spare.choose(c.single).Watch(ctx, f, keys...)
-	}
-	if len(keys) == 0 { // a healthy cluster refuses this
+	if c.Below == Cluster && len(keys) == 0 { // go-redis refuses this, which says nothing about the servers
 		return c.Redis.Watch(ctx, f)
 	}
-	return c.Observe(ctx, func() error { return c.Redis.Watch(ctx, f, keys...) })
+	client := c.Redis
+	if c.single != nil && !c.owned {
+		client = c.spare.choose(c.single)
+	}
+	return c.Observe(ctx, func() error { return client.Watch(ctx, f, keys...) })
 }
 
 // choose returns the client for a transaction. That is own, the program's client, until choose
