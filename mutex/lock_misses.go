@@ -149,7 +149,7 @@ func (c *lockCall) lookUpMissedDeadline() {
 
 // rank returns the position at which the call rejoins the store's queue, or zero. That is the
 // position of a call that missed its deadline just before this one began, or while it waited. Call
-// it only with the local lock held: until then, the goroutine ahead may still be using that position.
+// it only with the local lock held: until then, the goroutine ahead may still be using it.
 //
 // Thanks to the rank, a caller with short deadlines that pauses for 40 to 250 ms between calls gets
 // three quarters of its fair share of the lock. Without a rank it would never get the lock.

@@ -147,7 +147,7 @@ func queryLock(ctx context.Context, key string) lockQuery {
 // result returns an empty holder if the key is free, and a negative duration if it never expires.
 func (l lockQuery) result() (holder string, left time.Duration, err error) {
 	holder, err = l.get.Result()
-	// No server replies nil to PTTL, so such a reply is a sentinel's: see redisclient.IsUnknownPrimary.
+	// A nil for PTTL can only be a sentinel's: see redisclient.IsUnknownPrimary.
 	if redisclient.IsNil(err) && !redisclient.IsNil(l.pttl.Err()) {
 		return "", 0, nil
 	}

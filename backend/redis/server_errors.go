@@ -81,8 +81,8 @@ func (s *server) isTemporary(err error) bool {
 }
 
 // namesReplica reports whether err says that sentinels or a cluster name a read-only replica as the
-// primary, as they do for a while after a failover. That is known only for a client of Open, since a
-// program's own client may ask for a replica.
+// primary, as they do for a while after a failover. That is known only for a client of Open, since
+// a program's own client may ask for a replica.
 func (s *server) namesReplica(err error) bool {
 	followsFailovers := s.Below == client.Sentinels || s.Below == client.Cluster
 	return followsFailovers && s.Owned() && errors.Is(err, guard.ErrReadOnlyReplica)
@@ -117,8 +117,8 @@ func (b *Backend) classifyError(err error) error {
 	return classifyError(b.server.explainDenied(err))
 }
 
-// noPrimaryError returns the outage for an error that Client.LacksPrimary has recognized. go-redis's
-// own text calls the sentinels unreachable, although they have answered.
+// noPrimaryError returns the outage for an error that Client.LacksPrimary has recognized.
+// go-redis's own text calls the sentinels unreachable, although they have answered.
 func noPrimaryError(err error) error {
 	return backend.Unavailable(fmt.Errorf("the sentinels or the cluster name no primary at present: %w", err))
 }

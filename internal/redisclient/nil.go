@@ -13,8 +13,9 @@ import (
 func IsNil(err error) bool { return errors.Is(err, goredis.Nil) && !IsUnknownPrimary(err) }
 
 // IsUnknownPrimary reports whether a command was not sent because the sentinels know no primary of
-// the client's name. go-redis wraps the sentinels' nil replies in that error, so only its text tells
-// it from a nil reply to the command. It looks at each cause, since a hook's error may hide that text.
+// the client's name. go-redis wraps the sentinels' nil replies in that error, so only its text
+// tells it from a nil reply to the command. IsUnknownPrimary looks at each cause, since a hook's
+// error may hide that text.
 //
 // If a sentinel's nil reply comes after the dial's time-out, go-redis returns it bare. That can be
 // recognized only for a command to which no server replies nil.
