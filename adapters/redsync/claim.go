@@ -135,7 +135,7 @@ func (c *claim) undoTry(ctx context.Context, key, value string, expires time.Tim
 			return answer{vote: voteSkipped}
 		}
 		l.mayDelete = false
-		return l.node.runScript(conn, releaseScript, key, value, "", c.valuePrefix)
+		return runScript(conn, releaseScript, key, value, "", c.valuePrefix)
 	}})
 }
 
@@ -152,7 +152,7 @@ func (c *claim) unlock(ctx context.Context, s *settings) (bool, error) {
 		if !c.wonEarly && plainlock.Announces(l.node.client, key) {
 			channel = plainlock.ChannelPrefix + key
 		}
-		return l.node.runScript(conn, releaseScript, key, c.value, channel, c.valuePrefix)
+		return runScript(conn, releaseScript, key, c.value, channel, c.valuePrefix)
 	}})
 	if !got.hasMajority(voteAgreed) {
 		return false, got.err()
@@ -169,7 +169,7 @@ func (c *claim) extend(ctx context.Context, s *settings) (bool, error) {
 	start := time.Now()
 	ctx, cancel := context.WithCancel(ctx)
 	got := c.runRound(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, send: func(conn redis.Conn, l *requestQueue) answer {
-		a := l.node.runScript(conn, extendScript, key, c.value, expiry.Milliseconds(), ifFree, c.valuePrefix)
+		a := runScript(conn, extendScript, key, c.value, expiry.Milliseconds(), ifFree, c.valuePrefix)
 		l.mayDelete = l.mayDelete || a.vote == voteAgreed
 		return a
 	}})

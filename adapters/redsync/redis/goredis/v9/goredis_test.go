@@ -8,6 +8,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/adapters/redsync"
+	"github.com/distmutex/distmutex/adapters/redsync/redis"
 	adapter "github.com/distmutex/distmutex/adapters/redsync/redis/goredis/v9"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
@@ -39,7 +40,8 @@ func TestBareNilOfASentinelExtendsNothing(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		c := redistest.StartSentinels(t, f, 0, 1).AskingClient(t, redistest.Watched)
 		answerLate := redistest.FailDials(c, goredis.Nil)
-		m := redsync.New(adapter.NewPool(c)).NewMutex("held", redsync.WithExpiry(time.Hour))
+		wrapped := struct{ redis.Pool }{adapter.NewPool(c)} // as a program may wrap a pool for tracing
+		m := redsync.New(wrapped).NewMutex("held", redsync.WithExpiry(time.Hour))
 		if err := m.Lock(); err != nil {
 			t.Fatal(err)
 		}
