@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/distmutex/distmutex/backend"
 )
 
@@ -28,17 +30,26 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 	if !l.stack.CanBatch() {
 		return nil, callError("acquire", wants[0].Key, errors.ErrUnsupported)
 	}
+	results := make([]backend.Result, len(wants))
+	checked := l.checkSourceForBatch(ctx, wants, results)
+	defer func() {
+		for _, key := range checked {
+			l.skipNextCheck(key)
+		}
+	}()
 	var sent []backend.Lease
 	var batched, single []int
 	for i, want := range wants {
-		if _, raises := l.holds.renewalToRaiseToken(want); raises || want.Validate() != nil || l.mustCheckSource(want) {
-			// Leave it out of the batch: the layer renews, refuses or checks this lease itself.
+		if results[i].Err != nil {
+			continue
+		}
+		if _, raises := l.holds.renewalToRaiseToken(want); raises || want.Validate() != nil {
+			// Leave it out of the batch: the layer renews or refuses this lease itself.
 			single = append(single, i)
 		} else {
 			sent, batched = append(sent, withoutTokens(want.Started())), append(batched, i)
 		}
 	}
-	results := make([]backend.Result, len(wants))
 	if len(sent) > 0 {
 		answers, err := l.stack.AcquireBatch(ctx, sent)
 		if err != nil {
@@ -61,4 +72,27 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 		results[i].Lease, results[i].Err = l.Acquire(ctx, wants[i])
 	}
 	return results, nil
+}
+
+// checkSourceForBatch calls checkSource for each lease that needs it, and stores each error in
+// results. It returns the keys whose check has succeeded.
+func (l *layer) checkSourceForBatch(ctx context.Context, wants []backend.Lease, results []backend.Result) (keys []string) {
+	var mu sync.Mutex
+	var checks errgroup.Group
+	checks.SetLimit(maxConcurrentSourceCalls)
+	for i, want := range wants {
+		if !l.mustCheckSource(want) || want.Validate() != nil {
+			continue
+		}
+		checks.Go(func() error {
+			if results[i].Err = l.checkSource(ctx, want); results[i].Err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				keys = append(keys, want.Key)
+			}
+			return nil
+		})
+	}
+	_ = checks.Wait() // the errors are in results
+	return keys
 }

@@ -198,7 +198,14 @@ func TestSourceIsCheckedOnlyAfterItWasUnavailableForThatKey(t *testing.T) {
 }
 
 func TestProcessThatGetsNoTokenDelaysTheOthersOnlyOnce(t *testing.T) {
-	for name, keys := range map[string][]string{"one key": {"k"}, "a batch": {"k", "l"}} {
+	for name, c := range map[string]struct {
+		keys     []string
+		deadline time.Duration
+	}{
+		"one key":         {[]string{"k"}, time.Hour},
+		"a batch":         {[]string{"k", "l"}, time.Hour},
+		"short deadlines": {[]string{"k"}, 5 * time.Second},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			resume := make(chan struct{})
 			defer close(resume)
@@ -206,7 +213,13 @@ func TestProcessThatGetsNoTokenDelaysTheOthersOnlyOnce(t *testing.T) {
 			defer cancel()
 			store := memory.New(nil)
 			cutOff := newSession(t, fencing.Middleware(hangingSource(resume))(store), 0)
-			go cutOff.All(keys...).Do(ctx, func(context.Context, *mutex.Holds) error { return nil })
+			go func() {
+				for ctx.Err() == nil {
+					ctx, cancel := context.WithTimeout(ctx, c.deadline)
+					_ = cutOff.All(c.keys...).Do(ctx, func(context.Context, *mutex.Holds) error { return nil })
+					cancel()
+				}
+			}()
 
 			time.Sleep(15 * time.Second)
 			healthy := newSession(t, fencing.Middleware(fencing.NewCounter(0))(store), 0).Mutex("k")
@@ -216,6 +229,43 @@ func TestProcessThatGetsNoTokenDelaysTheOthersOnlyOnce(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestBatchChecksTheSourceForItsKeysConcurrently(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		resume := make(chan struct{})
+		defer close(resume)
+		b := backend.Resolve(fencing.Middleware(hangingSource(resume))(memory.New(nil)))
+		wants := []backend.Lease{{Key: "a", Owner: "1", TTL: time.Second}, {Key: "b", Owner: "2", TTL: time.Second}}
+		for range 2 {
+			began := time.Now()
+			got, err := b.AcquireBatch(t.Context(), wants)
+			if took := time.Since(began); err != nil || took > time.Second || !errors.Is(got[1].Err, backend.ErrUnavailable) {
+				t.Errorf("got %v and %v after %v, want ErrUnavailable within a TTL", got, err, took)
+			}
+		}
+	})
+}
+
+func TestHolderKeepsItsTokenAfterTheSourceHasFailed(t *testing.T) {
+	c, down := fencing.NewCounter(0), false
+	b := fencing.Middleware(sourceFunc(func(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
+		if down {
+			return 0, backend.ErrUnavailable
+		}
+		return c.Next(ctx, key, floor)
+	}))(memory.New(nil))
+	want := backend.Lease{Key: "k", Owner: "a", TTL: time.Hour}
+	first, _ := b.Acquire(t.Context(), want)
+	down = true
+	raise := want
+	raise.Token = first.Token + 100
+	if _, err := b.Acquire(t.Context(), raise); !errors.Is(err, backend.ErrUnavailable) {
+		t.Fatalf("got %v, want ErrUnavailable", err)
+	}
+	if again, err := b.Acquire(t.Context(), want); err != nil || again.Token != first.Token {
+		t.Errorf("got %d and %v, want the token %d", again.Token, err, first.Token)
 	}
 }
 

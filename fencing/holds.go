@@ -49,6 +49,14 @@ func (hs *holdTable) knownToken(l backend.Lease) (Token, bool) {
 	return h.token, true
 }
 
+// isValid reports whether l's hold is known and still valid. It does not extend the hold.
+func (hs *holdTable) isValid(l backend.Lease) bool {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	h := hs.byID[holdID{l.Key, l.Owner}]
+	return h != nil && time.Now().Before(h.validUntil)
+}
+
 // renewalToRaiseToken converts l, the argument of an Acquire that asks to raise a hold's token,
 // into the argument of a Renew that raises the token without shortening the term. It returns false
 // if the hold is unknown, or if l.Token is not above the hold's token. It also returns false for a

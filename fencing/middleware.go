@@ -81,9 +81,6 @@ type layer struct {
 	failures sync.Map
 }
 
-// failureRetention is longer than a session's longest pause between two attempts.
-const failureRetention = time.Minute
-
 // waitingLayer is the layer over a backend that has a Waiter.
 type waitingLayer struct {
 	_ bypass.Safe
@@ -103,11 +100,10 @@ func (l *layer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 		} // the hold is lost, so a grant from here on begins a new hold
 	}
 	if l.mustCheckSource(want) {
-		if _, err := l.fetchToken(ctx, "acquire", want.Clone(), 0); err != nil {
+		if err := l.checkSource(ctx, want); err != nil {
 			return backend.Lease{}, err
 		}
-		// The check has used up validity. If the rest is too short, the next call skips the check.
-		defer l.failures.Delete(want.Key)
+		defer l.skipNextCheck(want.Key)
 	}
 	got, err := l.Unwrap().Acquire(ctx, withoutTokens(want))
 	return l.finishAcquire(ctx, want, got, err)
@@ -122,14 +118,6 @@ func (l *layer) finishAcquire(ctx context.Context, want, got backend.Lease, err 
 		return withoutTokens(got), err
 	}
 	return l.assignToken(ctx, "acquire", want, got)
-}
-
-// mustCheckSource reports whether the Source has to give a spare token before the backend is asked
-// for want. Otherwise a process that gets no token would keep the key from the others, and such
-// processes would refuse each other in turn, so that none of them would report the outage.
-func (l *layer) mustCheckSource(want backend.Lease) bool {
-	_, failed := l.failures.Load(want.Key)
-	return failed
 }
 
 func (l *waitingLayer) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -276,15 +264,17 @@ func (l *layer) fetchToken(ctx context.Context, op string, lease backend.Lease, 
 		return token, nil
 	case ctx.Err() != nil:
 		err = ctx.Err()
+		if waited := validFor - time.Until(lease.Until()); waited >= minSilence {
+			l.noteFailure(sourceError(op, lease.Key, errTokenTooLate))
+		}
 	case within.Err() != nil:
 		err = fmt.Errorf("%w after %v without an answer", errTokenTooLate, errtext.Round(validFor))
 	default:
 		err = fmt.Errorf("no token was drawn: %w", asUnknownOutcome(err))
 	}
-	failure := &backend.Error{Op: op, Key: lease.Key, Node: "the source of tokens", Err: err}
+	failure := sourceError(op, lease.Key, err)
 	if errors.Is(err, backend.ErrUnavailable) {
-		l.failures.Store(failure.Key, failure)
-		time.AfterFunc(failureRetention, func() { l.failures.CompareAndDelete(failure.Key, failure) })
+		l.noteFailure(failure)
 	}
 	return 0, failure
 }
@@ -297,6 +287,10 @@ func asUnknownOutcome(err error) error {
 		return errors.New(err.Error())
 	}
 	return errmask.Context(err)
+}
+
+func sourceError(op, key string, err error) *backend.Error {
+	return &backend.Error{Op: op, Key: key, Node: "the source of tokens", Err: err}
 }
 
 func callError(op, key string, err error) error {

@@ -1,0 +1,46 @@
+package fencing
+
+import (
+	"context"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// A process that waits for its Source holds the key meanwhile. If it did so again and again, it
+// would lock out the others. Several such processes would refuse each other in turn, so that none
+// of them would report the outage. So after a failure, the layer checks the Source before it asks
+// the backend for the key.
+const (
+	// failureRetention is longer than a session's longest pause between two attempts.
+	failureRetention = time.Minute
+
+	// minSilence is how long a caller that gives up must have waited for the Source to count as
+	// unavailable.
+	minSilence = time.Second
+)
+
+// noteFailure records that the Source was unavailable for a key.
+func (l *layer) noteFailure(failure *backend.Error) {
+	l.failures.Store(failure.Key, failure)
+	time.AfterFunc(failureRetention, func() { l.failures.CompareAndDelete(failure.Key, failure) })
+}
+
+// mustCheckSource reports whether checkSource has to succeed before the backend is asked for want.
+func (l *layer) mustCheckSource(want backend.Lease) bool {
+	_, failed := l.failures.Load(want.Key)
+	return failed && !l.holds.isValid(want)
+}
+
+// checkSource draws a spare token. If that succeeds, it forgets the key's failure.
+func (l *layer) checkSource(ctx context.Context, want backend.Lease) error {
+	_, err := l.fetchToken(ctx, "acquire", want.Started().Clone(), 0)
+	if err == nil {
+		l.failures.Delete(want.Key)
+	}
+	return err
+}
+
+// skipNextCheck forgets a failure of the draw that has followed a successful check. The check has
+// used up validity, so a slow Source might otherwise never be in time.
+func (l *layer) skipNextCheck(key string) { l.failures.Delete(key) }
