@@ -1,6 +1,7 @@
 package lazy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,6 +52,45 @@ func TestContextEndsLikeAnOrdinaryContext(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func TestCatchUpDefersOnlyADeadlineThatNobodyHasSeen(t *testing.T) {
+	for name, tc := range map[string]struct {
+		before func(c *Context, cancelParent context.CancelFunc)
+		want   error
+	}{
+		"unseen":       {func(*Context, context.CancelFunc) {}, nil},
+		"seen":         {func(c *Context, _ context.CancelFunc) { _ = c.Err() }, context.DeadlineExceeded},
+		"cancelled":    {func(c *Context, _ context.CancelFunc) { c.Cancel(nil) }, context.Canceled},
+		"parent ended": {func(_ *Context, cancelParent context.CancelFunc) { cancelParent() }, context.Canceled},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				parent, cancelParent := context.WithCancel(t.Context())
+				defer cancelParent()
+				deadline := time.Now().Add(time.Second)
+				c := WithDeadline(parent, deadline)
+				defer c.Cancel(nil)
+				if CatchUp(c); !Is(c) {
+					t.Fatal("a context was made before the deadline")
+				}
+				time.Sleep(2 * time.Second)
+				tc.before(c, cancelParent)
+
+				CatchUp(c)
+				if got := c.Err(); got != tc.want {
+					t.Errorf("got %v, want %v", got, tc.want)
+				}
+				time.Sleep(2 * time.Millisecond)
+				if got, want := c.Err(), cmp.Or(tc.want, context.DeadlineExceeded); got != want {
+					t.Errorf("a moment later: got %v, want %v", got, want)
+				}
+				if got, _ := c.Deadline(); !got.Equal(deadline) {
+					t.Errorf("the deadline moved by %v", got.Sub(deadline))
+				}
+			})
+		})
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
+	"github.com/distmutex/distmutex/internal/lazy"
 )
 
 // latencyHook stands in for a server. It sends nothing, and answers the nth pipeline after
@@ -108,6 +109,52 @@ func TestRequestIsSentAtOnceWhileThereIsRoom(t *testing.T) {
 			t.Errorf("the calls took %v, want %v", got, want)
 		}
 	})
+}
+
+// In a busy process, a time-out can pass before the caller or the sender next gets a processor. A
+// time-out that is over before the caller starts to watch it forces the same order of events.
+func TestTimeOutThatPassedUnwatchedYieldsToTheReply(t *testing.T) {
+	const timeout, late = time.Millisecond, 5 * time.Millisecond
+	for name, tc := range map[string]struct {
+		callsAhead int32
+		latency    time.Duration
+		want       error
+	}{
+		"the caller is late":   {0, late, nil},
+		"the sender is late":   {4, 0, nil}, // four calls occupy all senders
+		"the server is silent": {0, time.Minute, context.DeadlineExceeded},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				redis := goredis.NewClient(&goredis.Options{
+					Dialer: func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no server") },
+				})
+				defer redis.Close()
+				server := &latencyHook{latency: func(n int32) time.Duration {
+					if n <= tc.callsAhead {
+						return late
+					}
+					return tc.latency
+				}}
+				redis.AddHook(server)
+				c := client.New(redis)
+				for range tc.callsAhead {
+					go func() { _ = incr(t, c, t.Context(), "k") }()
+					synctest.Wait()
+				}
+
+				ctx := lazy.WithDeadline(t.Context(), time.Now().Add(timeout))
+				defer ctx.Cancel(nil)
+				if err := incr(t, c, ctx, "k"); !errors.Is(err, tc.want) {
+					t.Errorf("got %v, want %v", err, tc.want)
+				}
+				if got := server.sent.Load(); got != tc.callsAhead+1 {
+					t.Errorf("%d pipelines were sent, want %d", got, tc.callsAhead+1)
+				}
+				time.Sleep(tc.latency) // let the sender end
+			})
+		})
+	}
 }
 
 // In a busy process, a yield lasts until all other goroutines have had their turn.
