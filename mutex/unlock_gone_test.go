@@ -32,6 +32,58 @@ func TestKeyThatIsGoneAtUnlockIsALoss(t *testing.T) {
 	}
 }
 
+// The process pauses inside Unlock, so the lease expires before its release reaches the store.
+func TestLeaseThatExpiresDuringUnlockIsNoLoss(t *testing.T) {
+	for _, takenOver := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			link := backendtest.New(memory.New(nil))
+			link.OnRelease(func(ctx context.Context, held backend.Lease) error {
+				ctx = context.WithoutCancel(ctx)
+				time.Sleep(2 * held.TTL)
+				if takenOver {
+					if _, err := link.Inner.Acquire(ctx, backend.Lease{Key: held.Key, Owner: "next", TTL: held.TTL}); err != nil {
+						t.Error(err)
+					}
+				}
+				return link.Inner.Release(ctx, held)
+			})
+			s, _ := reportingSession(t, link, mutex.Options{})
+			err := s.Mutex("k").Do(t.Context(), doNothing)
+			link.OnRelease(nil)
+			if err == nil || errors.Is(err, mutex.ErrLost) {
+				t.Errorf("taken over %v: got %v, want an unknown outcome", takenOver, err)
+			}
+		})
+	}
+}
+
+func TestLateAnswerToAReleaseHidesNoLossAndFailsNoClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wiped := backendtest.New(memory.New(nil))
+		wiped.OnRelease(func(ctx context.Context, held backend.Lease) error {
+			err := memory.New(nil).Release(ctx, held)
+			time.Sleep(held.TTL - time.Millisecond) // beyond the validity
+			return err
+		})
+		s, _ := reportingSession(t, wiped, mutex.Options{})
+		h := mustHold(t, s.Mutex("k"))
+		if err := h.Unlock(t.Context()); err == nil {
+			t.Error("the first Unlock has succeeded")
+		}
+		wiped.OnRelease(memory.New(nil).Release)
+		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
+
+		wiped.OnRelease(func(_ context.Context, held backend.Lease) error {
+			time.Sleep(2 * held.TTL)
+			return backend.ErrLost
+		})
+		mustHold(t, s.Mutex("l"))
+		if err := s.Close(t.Context()); err != nil {
+			t.Errorf("Close: %v", err)
+		}
+	})
+}
+
 func TestKeyThatIsGoneAfterAsyncUnlockIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		wiped := backendtest.New(memory.New(nil))
