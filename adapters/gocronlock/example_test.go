@@ -27,7 +27,7 @@ func ExampleNewLocker() {
 		}
 		defer locks.Close(ctx)
 
-		locker := gocronlock.NewLocker[Lock](locks).With(mutex.LockOptions{MinHold: time.Minute})
+		locker := gocronlock.NewLocker[Lock](locks).With(mutex.LockOptions{MinHold: 55 * time.Second})
 
 		// With gocron.WithDistributedLocker(locker), the scheduler does this for each run:
 		if lock, err := locker.Lock(ctx, "nightly"); err == nil {

@@ -1,10 +1,12 @@
 // Package gocronlock makes each job of a gocron scheduler (github.com/go-co-op/gocron/v2) run on
 // one host of many. It does not import gocron: the program passes gocron.Lock as a type argument.
 //
-//	locker := gocronlock.NewLocker[gocron.Lock](locks).With(mutex.LockOptions{MinHold: time.Minute})
+//	locker := gocronlock.NewLocker[gocron.Lock](locks).With(mutex.LockOptions{MinHold: 55 * time.Second})
 //	scheduler, err := gocron.NewScheduler(gocron.WithDistributedLocker(locker))
 //
-// A job's name (gocron.WithName) is the key of its lock, so it must be the same on all hosts.
+// A job's name (gocron.WithName) is the key of its lock, so it must be the same on all hosts. Give
+// each job a name of its own: gocron names a job without one after its function, and jobs that
+// share a name share a lock and skip each other's runs.
 //
 // gocron drops the errors of a Locker and an Elector. So they tell mutex.Options.Report when they
 // can't reach the backend or lose a lock, and again when that is over.
@@ -13,13 +15,20 @@
 //
 // A [Locker] needs a MinHold, or a short job runs again on each host that is late. A host that
 // waits out a quarantine can be late by the session's Patience, so MinHold has to be longer than
-// that: a minute by default. See "Choosing MinHold" in the cookbook.
+// that. It also has to be shorter than the time between two runs, or runs are skipped in silence.
+// With the default Patience and Skew, 55 s suits any cron expression of five fields. See "Choosing
+// MinHold" in the cookbook.
+//
+// Under gocron.LimitModeWait, a busy host asks for the lock only when the job's turn comes, so
+// MinHold has to cover that wait too.
 //
 // A gocron.DurationJob counts from the start of each host, so the hosts try at unrelated times.
 // Set MinHold to its interval less a few seconds. gocron.WithDistributedJobLocker gives a job a
 // Locker with its own MinHold.
 //
-// An [Elector] needs no MinHold with any schedule.
+// An [Elector] needs no MinHold with any schedule. But no host does a run that is due while the
+// leader shuts down, or within a TTL of its crash. And if the leader resigns just after a run, a
+// host that is late can do that run again.
 package gocronlock
 
 import (

@@ -16,6 +16,9 @@ import (
 // MinHold keeps the lock after the job ends, so that a host whose clock is behind does not run the
 // same job again. If a host dies during the job, no other host runs the job until the TTL has
 // passed.
+//
+// Half a second keeps this demonstration short, but is too short for a real job: after an outage,
+// the job could run twice. Follow "Choosing MinHold" in doc/cookbook.md.
 var options = mutex.LockOptions{MinHold: 500 * time.Millisecond, TTL: 2 * time.Second}
 
 func main() { hosts.Main(cron, nil) }

@@ -5,6 +5,7 @@ kind: CronJob
 metadata:
   name: nightly
 spec:
+  # Keep --min-hold shorter than the time between two runs, or runs are skipped in silence.
   schedule: "0 3 * * *"
   jobTemplate:
     spec:

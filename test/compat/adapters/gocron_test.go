@@ -236,7 +236,7 @@ func Example_gocron() {
 		panic(err)
 	}
 	defer locks.Close(ctx)
-	locker := gocronlock.NewLocker[gocron.Lock](locks).With(mutex.LockOptions{MinHold: time.Minute})
+	locker := gocronlock.NewLocker[gocron.Lock](locks).With(mutex.LockOptions{MinHold: 55 * time.Second})
 	scheduler, err := gocron.NewScheduler(gocron.WithDistributedLocker(locker))
 	if err != nil {
 		panic(err)
