@@ -91,7 +91,15 @@ func ExampleLeased_Reporter() {
 	reporter := m.Reporter()
 
 	for range 3 {
-		reporter.Report(m.TryDo(context.Background(), func(context.Context) error { return errors.New("no printer") }))
+		ran := false
+		err := m.TryDo(context.Background(), func(context.Context) error {
+			ran = true
+			return errors.New("no printer")
+		})
+		if !ran && errors.Is(err, mutex.ErrHeld) {
+			continue // it is no fault that another host runs the job
+		}
+		reporter.Report(err)
 	}
 	// Output: report: no printer
 }
