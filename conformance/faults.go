@@ -23,7 +23,7 @@ import (
 //	Hold        a call outlasts its context; a late Renew or Release hits the next holder
 //	Delay       a write arrives after its owner's Release, and locks the key again
 //	Slow        a slow reply shortens a lease; with Hold, a cas store reads the client's clock
-//	Disconnect  an error lacks ErrUnavailable, so Lock gives up at once
+//	Disconnect  an error lacks ErrUnavailable, so Lock gives up; a lease ends with its connection
 //	CutOff      a row stays locked when a client dies in the middle of a verb
 //	Pause       silence is taken for an answer
 //
@@ -99,7 +99,8 @@ type Faults struct {
 	Slow func(t testing.TB, b backend.Backend, by time.Duration) (restore func())
 
 	// Disconnect breaks b's connections, and each new one, until reconnect is called. b sees the
-	// errors that a stopped server causes, and has to mark them as backend.ErrUnavailable.
+	// errors that a stopped server causes, and has to mark them as backend.ErrUnavailable. With a
+	// Peer, one case keeps b disconnected for 10 s, during which b's lease has to last.
 	Disconnect func(t testing.TB, b backend.Backend) (reconnect func())
 
 	// Deny makes the store answer b with a permanent error, such as a missing permission, until

@@ -29,6 +29,7 @@ type Harness struct {
 
 	// Unfenced and NoExpiry declare features that the backend lacks. Cases that need those features
 	// are skipped with a reason. The suite detects a backend's optional interfaces by itself.
+	// NoExpiry does not allow a lease to end within its TTL because its client is cut off.
 	Unfenced bool // tokens are zero, or mean nothing
 	NoExpiry bool // only Release ends a lease
 

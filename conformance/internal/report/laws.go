@@ -58,6 +58,8 @@ var OnlyFoundBy = map[string]string{
 	"clock/back":     "a lease that ends when the store's clock is set back",
 	"expiry/retaken": "a cleaner that frees a new holder",
 
+	"disconnect/holds": "a lease that ends with its client's connection or session",
+
 	"late/grant":   "a term that counts from a late reply",
 	"longest/term": "a store that ends long terms early",
 

@@ -56,7 +56,7 @@ func simHarness(d simDefect) suite.Harness {
 			},
 			DelayAfter: func(_ testing.TB, b backend.Backend, answers int) func() bool { return connOf(b).DelayAfter(answers) },
 			Slow:       func(_ testing.TB, b backend.Backend, by time.Duration) func() { return connOf(b).Slow(by) },
-			Disconnect: func(_ testing.TB, b backend.Backend) func() { return connOf(b).Disconnect() },
+			Disconnect: func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.disconnect(connOf(b)) },
 			Deny:       func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.deny() },
 			Pause:      func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.pause() },
 			Minority:   func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.failMinority() },

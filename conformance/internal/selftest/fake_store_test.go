@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -58,6 +59,7 @@ type simDefect struct {
 
 	maxRowAge time.Duration // a row expires this long after its grant
 	clockTick time.Duration // the clock advances in such steps
+	session   time.Duration // leases end when a client has been disconnected for this long
 	client    func(*simConn) backend.Backend
 }
 
@@ -225,6 +227,26 @@ func (s *simStore) crash() (restart func()) {
 		if s.defect.crashRevivesLeases {
 			s.relockAllKeys()
 		}
+	}
+}
+
+// disconnect cuts c off. With the defect session, the present leases end unless c returns in time.
+func (s *simStore) disconnect(c *simConn) (reconnect func()) {
+	if s.defect.session == 0 {
+		return c.Disconnect()
+	}
+	s.mu.Lock()
+	keys := slices.Collect(maps.Keys(s.rows))
+	s.mu.Unlock()
+	expiry := time.AfterFunc(s.defect.session, func() {
+		for _, key := range keys {
+			s.delete(key)
+		}
+	})
+	restore := c.Disconnect()
+	return func() {
+		expiry.Stop()
+		restore()
 	}
 }
 

@@ -165,6 +165,8 @@ var outageFaults = []plantedFault{
 		})
 	})},
 	{fault: "an end that nobody notices who slept", id: "pause/term", defect: &simDefect{pauseStopsExpiry: true}},
+	{fault: "a lease that ends with its connection", id: "disconnect/holds", defect: &simDefect{session: time.Millisecond}},
+	{fault: "a lease that ends with a session of 9 s", id: "disconnect/holds", defect: &simDefect{session: 9 * time.Second}},
 	{fault: "a minority that everybody waits for", id: "minority/verbs", defect: &simDefect{waitsForMinority: true}},
 	{fault: "a minority that brings back what was released", id: "minority/after", defect: &simDefect{healRevivesLeases: true}},
 	{fault: "leases that a crash forgets", id: "crash/holds", defect: &simDefect{crashLosesLeases: true}},

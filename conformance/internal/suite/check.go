@@ -58,6 +58,7 @@ const (
 	needLister
 	needBatcher
 	needReaders
+	needPeer           // one client can't play both parts
 	mayUseCutOff       // the case uses Faults.CutOff if the harness has it
 	needTimeJump       // days pass, in virtual time or by MoveClock
 	needTimeToWatch    // in real time the case takes long, so it runs only beside others, and not with -short

@@ -61,7 +61,7 @@ func (f *Faults) isImpossible(o faultOffer) bool {
 	return slices.Contains(f.NotApplicable, o.name) || !o.offered && o.impliedBy != "" && slices.Contains(f.NotApplicable, o.impliedBy)
 }
 
-// missing returns the reason why the harness can't cause the faults of a case, or the zero finding.
+// missing returns the reason why the harness lacks a case's faults or peer, or the zero finding.
 func (f *Faults) missing(n needs, peer bool) report.Finding {
 	for _, k := range f.offers() {
 		switch {
@@ -73,6 +73,9 @@ func (f *Faults) missing(n needs, peer bool) report.Finding {
 		case k.requiresPeer && !peer:
 			return report.NeedsField("Harness.Peer")
 		}
+	}
+	if n&needPeer != 0 && !peer {
+		return report.NeedsField("Harness.Peer")
 	}
 	return report.Finding{}
 }

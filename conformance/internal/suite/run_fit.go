@@ -62,7 +62,8 @@ func checkExpirySettings(t *trial) {
 		return
 	case !ended:
 		t.harnessOrBackendFailed("a lease goes on %v after its term: check the expiry that the backend stores; "+
-			"set Harness.NoExpiry if it is to have none, or Harness.Late if the store is that slow", maxLateness+t.allowedLate)
+			"set Harness.NoExpiry if only Release is to end a lease, or Harness.Late if the store is that slow. "+
+			"Even with NoExpiry, %s", maxLateness+t.allowedLate, sessionAdvice)
 	}
 	if !unseenEnded && !t.h.ObservedExpiry {
 		time.Sleep(promptCallLimit + t.allowedLate) // a store may expire leases out of order

@@ -169,6 +169,7 @@ var waitTimeByCase = map[string]time.Duration{
 	"store/clock-bounds":  1500 * time.Millisecond,
 	"store/scan-limit":    5 * time.Second,
 	"term/default":        defaultTerm,
+	"disconnect/holds":    defaultTerm,
 	"term/lasts":          2 * time.Second,
 	"expiry/retaken":      realWatchTime,
 	"model/leases":        6 * time.Second,

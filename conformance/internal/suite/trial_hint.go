@@ -23,6 +23,9 @@ const returnWantAdvice = "Acquire has to return its argument want with only TTL 
 
 const durableAdvice = "make a grant or renewal durable before it is answered: the store has to confirm a write only when a crash can't undo it"
 
+const sessionAdvice = "a lease must not end with its client's connection or session at the server, " +
+	"since a holder that is cut off relies on the lease for its whole term"
+
 const renewTermAdvice = "Renew has to make the lease last for held.TTL from now, whatever the previous term was"
 
 // hints has the hint of a case, or of all cases of a group.
@@ -54,6 +57,8 @@ var hints = map[string]hint{
 	"share/after-writer": {`^a waiter .* did not get it`, "if wait/release passes: a reader at the head of the queue has to get the key " +
 		"while other readers hold it, without waiting for their Release"},
 	"share/writer-leaves": {`^a waiter .* did not get it`, "if share/after-writer fails too, the writer is not to blame"},
+
+	"disconnect/holds": {`^another was granted`, sessionAdvice},
 
 	"crash/holds":  {`granted with token|^Renew .*lease lost`, durableAdvice},
 	"crash/tokens": {`^token \d+, want more`, durableAdvice},
