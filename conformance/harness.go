@@ -20,6 +20,9 @@ type Harness struct {
 	// Peer returns another client of b's store, with its own connections and no shared state, like
 	// a client in another process. If all clients use one store, Peer does the same as New. If Peer
 	// is nil, b acts as both clients, and the report says that two clients were not checked.
+	//
+	// For a cas.Store, one case calls Peer again, and closes that client before the case ends. Like
+	// such a client of New, it gets its own t. Its cleanup should leave the store's records alone.
 	Peer func(t testing.TB, b backend.Backend) backend.Backend
 
 	// Around wraps each run of a case, including its call of New. For a store in memory, set it

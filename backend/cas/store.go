@@ -51,7 +51,7 @@ import (
 //
 // A request may be lost, arrive twice, or take effect long after its call has returned. The backend
 // is safe in all these cases. But a confirmed write must survive a failover, and no record may
-// expire within backend.MaxPark of its last write.
+// expire within backend.MaxPark of its last write, or end with the client that wrote it.
 //
 // If the store is a [backend.Closer], [Backend.Close] closes it.
 type Store interface {

@@ -59,6 +59,7 @@ var OnlyFoundBy = map[string]string{
 	"expiry/retaken": "a cleaner that frees a new holder",
 
 	"disconnect/holds": "a lease that ends with its client's connection or session",
+	"store/outlives":   "a record that ends with the client that wrote it",
 
 	"late/grant":   "a term that counts from a late reply",
 	"longest/term": "a store that ends long terms early",

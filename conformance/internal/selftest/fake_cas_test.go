@@ -47,6 +47,7 @@ type casStore struct {
 	// casServer.mu guards these.
 	cache        map[string]cas.Entry
 	unreadReply  *cas.Entry // the reply to a Get that was abandoned
+	ephemeral    []string   // the keys whose records end with this client
 	requestsHeld bool
 	down         bool
 	slow         time.Duration
@@ -56,6 +57,15 @@ func (s *casStore) withLock(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f()
+}
+
+// endSession deletes the client's ephemeral records.
+func (s *casStore) endSession() {
+	s.withLock(func() {
+		for _, key := range s.ephemeral {
+			delete(s.rows, key)
+		}
+	})
 }
 
 // sameRequestKey marks the context for a batch's keys after the first, so they add no latency.
@@ -256,6 +266,9 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 			s.rows[key] = cas.Entry{Data: data, Version: next}
 			if s.mistake == "caches its own writes" {
 				s.cache["written "+key] = s.rows[key]
+			}
+			if s.mistake == "has ephemeral records" && version == "" {
+				s.ephemeral = append(s.ephemeral, key)
 			}
 		}
 	}
@@ -511,6 +524,7 @@ func casHarness(m casMistake) suite.Harness {
 		if err != nil {
 			t.Fatal(err)
 		}
+		t.Cleanup(s.endSession)
 		t.Cleanup(func() { _ = b.Close(context.Background()) })
 		return casLayer{b, s}
 	}

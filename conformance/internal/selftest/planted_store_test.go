@@ -24,6 +24,7 @@ var storeMistakes = map[string][]casMistake{
 	"store/self-test":     {"has a Check that fails"},
 	"store/atomic":        {"compares before it writes"},
 	"store/versions":      {"counts versions from one", "reads the version after the write"},
+	"store/outlives":      {"has ephemeral records"},
 	"store/keys":          {"ignores the case of keys", "cuts keys", "takes keys for UTF-8"},
 	"store/busy-get":      {"empties a record before it writes", "writes the version before the data", "writes before it compares", "rewrites one file of all keys", "shares the answer of a Get"},
 	"store/busy-scan":     {"empties a record before it writes", "writes the version before the data"},
@@ -110,6 +111,29 @@ func TestSoundStoresPass(t *testing.T) {
 			if r.failed || r.skipped && (kind == "" || !strings.HasPrefix(r.String(), "not offered")) {
 				t.Errorf("case %s on a store that %q:\n%s", id, kind, r)
 			}
+		}
+	}
+}
+
+// A harness that can't end one client alone must neither fail the store, nor let it pass.
+func TestRecordsAreNotCheckedUnlessAPeerCanEnd(t *testing.T) {
+	sound := casHarness("")
+	for name, peer := range map[string]func(testing.TB, backend.Backend) backend.Backend{
+		"no peer": nil,
+		"a peer that needs a particular t": func(t testing.TB, b backend.Backend) backend.Backend {
+			return sound.Peer(t.(*recorder), b)
+		},
+		"a peer that empties the store": func(t testing.TB, b backend.Backend) backend.Backend {
+			s := b.(casLayer).store
+			t.Cleanup(func() { s.withLock(func() { clear(s.rows) }) })
+			return sound.Peer(t, b)
+		},
+	} {
+		h := sound
+		h.Peer = peer
+		r := recordRun(t, func(t testing.TB) { suite.Check(t, h, "store/outlives") })
+		if r.failed || !strings.HasPrefix(r.String(), "not checked: ") {
+			t.Errorf("with %s, want the case not checked\n%s", name, r)
 		}
 	}
 }

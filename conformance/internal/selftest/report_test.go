@@ -303,7 +303,7 @@ func TestSkippedCaseGivesItsReasonInJSON(t *testing.T) {
 
 func TestBlindSpotTableListsOnlyExistingCases(t *testing.T) {
 	for id := range report.OnlyFoundBy {
-		if !slices.Contains(suite.IDs(), id) {
+		if !slices.Contains(suite.IDs(), id) && suite.StoreRules()[id] == "" {
 			t.Errorf("there is no case %s", id)
 		}
 	}

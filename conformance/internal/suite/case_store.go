@@ -15,6 +15,7 @@ func storeChecks() []check {
 
 		storeCheck("store/atomic", lawExclusion, "Swap compares and writes in one atomic step, so only one of several with the same version succeeds.", needNothing, storeAtomic),
 		storeCheck("store/versions", lawExclusion, "Swap returns the version of its own write, and a key never has the same version twice, even after its record was deleted.", needNothing, storeVersions),
+		storeCheck("store/outlives", lawExclusion, "A record stays when the client that wrote it has ended.", needPeer, storeOutlives),
 		storeCheck("store/keys", lawInput, "Each key of up to MaxKey bytes without NUL has a record of its own, even if it is not UTF-8.", needNothing, storeKeys),
 		storeCheck("store/records", lawInput, "A record is any UTF-8 text of up to MaxRecord bytes, and comes back unchanged.", needNothing, storeRecords),
 		storeCheck("store/foreign", lawNoOrphans, "An Entry names a foreign holder only if another protocol holds the key.", needNothing, storeForeign),

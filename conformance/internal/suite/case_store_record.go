@@ -5,10 +5,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/conformance/internal/oddkeys"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 func storeAbsent(t *storeTrial) { t.wantEntry("before any Swap", t.key, cas.Entry{}) }
@@ -110,6 +112,28 @@ func wantOwnVersions(t *storeTrial) {
 		}
 		seen[version] = true
 	}
+}
+
+// storeOutlives finds records that the server deletes with their client, such as ephemeral nodes.
+func storeOutlives(t *storeTrial) {
+	if !t.seen.TwoClients { // Peer returns its argument
+		t.end(report.NeedsField("Harness.Peer"))
+	}
+	writer := newShortLivedPeer(t.trial)
+	written := t.mustPut(storeOf(unrecorded(writer.b)), t.key, cas.Entry{}, t.newRecord(""))
+	controlKey := t.key + "c"
+	t.mustCreate(controlKey)
+	writer.end()
+	time.Sleep(briefWait) // the server may notice the end a little later
+	var control cas.Entry
+	_, err := t.retryOutage(func() (err error) {
+		control, err = t.other.Get(t.ctx, controlKey)
+		return err
+	})
+	if err != nil || control.Version == "" { // the harness has closed or emptied the whole store
+		t.notChecked("after the cleanup of one Peer, the other clients could not read their own record")
+	}
+	t.wantEntry("after the client that wrote it has ended", t.key, written)
 }
 
 func storeKeys(t *storeTrial) {

@@ -4,12 +4,14 @@ import (
 	"context"
 	crand "crypto/rand"
 	"fmt"
+	"runtime"
 	"runtime/pprof"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/history"
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 	"github.com/distmutex/distmutex/internal/bypass"
@@ -37,11 +39,31 @@ type shortLivedClient struct {
 // newShortLivedClient makes a client, for a key of its own.
 func newShortLivedClient(t *trial) *shortLivedClient {
 	t.Helper()
+	return openShortLivedClient(t, t.h.New)
+}
+
+// newShortLivedPeer is like newShortLivedClient, but the client uses the store of t.b.
+func newShortLivedPeer(t *trial) *shortLivedClient {
+	t.Helper()
+	defer func() {
+		switch p := recover().(type) {
+		case nil:
+		case *runtime.TypeAssertionError: // only New has to accept any testing.TB
+			t.notChecked("let Harness.Peer accept a t that is not a *testing.T: " + p.Error())
+		default:
+			panic(p)
+		}
+	}()
+	return openShortLivedClient(t, func(tb testing.TB) backend.Backend { return t.h.Peer(tb, unrecorded(t.b)) })
+}
+
+func openShortLivedClient(t *trial, open func(testing.TB) backend.Backend) *shortLivedClient {
+	t.Helper()
 	m := &shortLivedClient{TB: t.TB, trial: t, name: crand.Text()}
 	t.key += "." + m.name
 	m.ctx, m.cancel = context.WithCancel(bypass.Trust(t.TB.Context()))
 	t.atEnd = append(t.atEnd, func() { m.endAndWait() }) // clean up even if the trial ends early
-	m.run(func() { m.b = t.history.Record("short-lived", t.h.New(m)) })
+	m.run(func() { m.b = t.history.Record("short-lived", open(m)) })
 	return m
 }
 
