@@ -285,7 +285,7 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 		return "", cas.ErrConflict
 	case s.mistake == "returns the old version" && version != "":
 		return version, nil
-	case s.mistake == "reads the version after the write":
+	case s.mistake == "reads the version after the write", s.mistake == "reads the version after a creation" && version == "":
 		time.Sleep(2 * time.Millisecond) // long enough for another client to read and write
 		e, err := s.Get(ctx, key)
 		return e.Version, err

@@ -23,7 +23,7 @@ var storeMistakes = map[string][]casMistake{
 	"store/replace":       {"replaces any version"},
 	"store/self-test":     {"has a Check that fails"},
 	"store/atomic":        {"compares before it writes"},
-	"store/versions":      {"counts versions from one", "reads the version after the write"},
+	"store/versions":      {"counts versions from one", "reads the version after the write", "reads the version after a creation"},
 	"store/outlives":      {"has ephemeral records"},
 	"store/keys":          {"ignores the case of keys", "cuts keys", "takes keys for UTF-8"},
 	"store/busy-get":      {"empties a record before it writes", "writes the version before the data", "writes before it compares", "rewrites one file of all keys", "shares the answer of a Get"},

@@ -2,9 +2,11 @@ package suite
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -89,28 +91,39 @@ func storeVersions(t *storeTrial) {
 			last = t.mustGet(t.mine, t.key)
 		}
 	}
-	wantOwnVersions(t)
+	wantOwnVersions(t, 20, func(int64) string { return t.key })
+	// A store may read the version back only after it has created a record. So move on to a new
+	// key as soon as one record has been created and replaced.
+	wantOwnVersions(t, creationTries, func(writes int64) string { return fmt.Sprint(t.key, ":", writes/2) })
 }
 
+// creationTries is how often each writer tries to create or replace a new record.
+const creationTries = 60
+
 // wantOwnVersions lets writers follow each other closely. If Swap reads the version after its
-// write, it sometimes returns the version that the next writer gets too.
-func wantOwnVersions(t *storeTrial) {
-	var versions [6][]string
-	t.runConcurrently(len(versions), func(i int, s cas.Store) {
-		for range 20 {
-			if e, err := s.Get(t.ctx, t.key); err == nil { // other cases judge the errors
-				if next, err := s.Swap(t.ctx, t.key, e.Version, t.newRecord("")); err == nil {
-					versions[i] = append(versions[i], next)
+// write, it sometimes returns the version that the next writer gets too. keyAfter chooses the key
+// of a try from the number of writes so far.
+func wantOwnVersions(t *storeTrial, tries int, keyAfter func(writes int64) string) {
+	type write struct{ key, version string }
+	var byWriter [6][]write
+	var writes atomic.Int64
+	t.runConcurrently(len(byWriter), func(i int, s cas.Store) {
+		for range tries {
+			key := keyAfter(writes.Load())
+			if e, err := s.Get(t.ctx, key); err == nil { // other cases judge the errors
+				if next, err := s.Swap(t.ctx, key, e.Version, t.newRecord("")); err == nil {
+					writes.Add(1)
+					byWriter[i] = append(byWriter[i], write{key, next})
 				}
 			}
 		}
 	})
-	seen := make(map[string]bool)
-	for _, version := range slices.Concat(versions[:]...) {
-		if seen[version] {
-			t.provenFatalf("two Swaps returned the version %.200q: choose the version before the write, or take it from the write's reply, never from a later read", version)
+	seen := make(map[write]bool)
+	for _, w := range slices.Concat(byWriter[:]...) {
+		if seen[w] {
+			t.provenFatalf("two Swaps returned the version %.200q: choose the version before the write, or take it from the write's reply, never from a later read", w.version)
 		}
-		seen[version] = true
+		seen[w] = true
 	}
 }
 

@@ -185,6 +185,7 @@ var callCountByCase = map[string]int{
 	"store/delete-atomic":   80,
 	"store/entry-writes":    500,
 	"store/model":           250,
+	"store/versions":        180,
 	"store/keys":            150,
 	"keys/any-bytes":        240,
 	"keys/apart":            440,
