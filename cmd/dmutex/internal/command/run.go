@@ -57,6 +57,7 @@ func runCommand(processArgs []string) *cli.Command {
 			"Exit codes:\n\n" + exitCodeTable() + "\n" +
 			"In the crontab of each host; one of them runs the job, and the others are silent:\n\n" +
 			"   0 3 * * *  /usr/local/bin/dmutex run -n --min-hold 5m nightly -- /opt/job\n\n" +
+			"Keep --min-hold shorter than the time between two runs, or runs are skipped.\n\n" +
 			"One after the other, waiting for at most ten minutes:\n\n" +
 			"   dmutex run -w 10m migrate -- ./migrate up\n\n" +
 			"On at most two hosts at once:\n\n" +
