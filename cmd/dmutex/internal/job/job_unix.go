@@ -54,6 +54,8 @@ type Job struct {
 	stoppedPIDs []int // the processes that dmutex has stopped
 
 	deadline time.Duration // the deadline that was last sent to the guard
+
+	gotSIGTERM map[processID]bool // the processes that have had a SIGTERM from dmutex
 }
 
 // afterFork is a hook for tests. Start calls it after starting the command, and before sending the
@@ -71,6 +73,7 @@ func Start(path string, args, env []string, until time.Time) (*Job, error) {
 		}
 	}
 	j := &Job{tree: processTree{Parent: os.Getpid(), Foreign: inheritedChildren()}, originalGroup: unix.Getpgrp(), tty: openTerminal()}
+	j.gotSIGTERM = make(map[processID]bool)
 	adoptOrphans()
 	share := j.tty != nil && othersMayNeedTerminal() && canListProcesses()
 	if j.guard = startGuard(share); j.guard != nil {
@@ -212,19 +215,61 @@ func (j *Job) Signal(s os.Signal) (denied []Process) {
 	if n == syscall.SIGTSTP {
 		return j.stopProcesses(group, n)
 	}
-	return j.tree.sendSignal(group, n)
+	denied = j.tree.sendSignal(group, n)
+	if n == syscall.SIGTERM {
+		j.recordSIGTERM(group, denied)
+	}
+	return denied
 }
 
 // outsideGroup reports whether p is neither the command nor in the command's process group.
 func (j *Job) outsideGroup(p process) bool { return p.group != j.group && p.PID != j.tree.Command }
 
-// Stop asks all processes of the job to end.
+// Stop asks the processes of the job to end. Many programs give up their clean-up at a second
+// signal, so SIGTERM follows this rule:
+//
+//   - When the command has ended, Stop does not repeat SIGTERM to a process group that is still
+//     busy with one.
+//   - The approaching end of the lock warns the whole job, except a group that the first point
+//     spares.
+//   - Signal passes on every signal of the operator, also a second one.
+//   - Nothing outlives the lock: Kill and the guard spare no group. Never killing a job too late
+//     comes before all of the above.
 func (j *Job) Stop() (denied []Process) {
 	all := j.tree.scan()
-	denied = j.tree.sendSignal(all, syscall.SIGTERM)
+	spared := j.sparedGroups(all)
+	targets := slices.DeleteFunc(slices.Clone(all), func(p process) bool { return spared[p.group] })
+	tree := j.tree
+	if spared[tree.Group] {
+		tree.Group = 0 // or sendSignal would signal this group, whatever the targets are
+	}
+	denied = tree.sendSignal(targets, syscall.SIGTERM)
+	j.recordSIGTERM(targets, denied)
 	// Also resume the processes, since a stopped process can't handle SIGTERM.
 	j.tree.sendSignal(all, syscall.SIGCONT)
 	return denied
+}
+
+// sparedGroups returns the process groups that Stop leaves out. A group is busy with a SIGTERM for
+// as long as it has a process that got the signal.
+func (j *Job) sparedGroups(all []process) map[int]bool {
+	commandEnded := j.tree.Command == 0
+	spared := make(map[int]bool)
+	for _, p := range all {
+		if commandEnded && j.gotSIGTERM[p.id()] {
+			spared[p.group] = true
+		}
+	}
+	return spared
+}
+
+// recordSIGTERM records which of the targets a SIGTERM has reached.
+func (j *Job) recordSIGTERM(targets []process, denied []Process) {
+	for _, p := range targets {
+		if !slices.Contains(denied, p.Process) {
+			j.gotSIGTERM[p.id()] = true
+		}
+	}
 }
 
 // Kill kills all processes of the job.

@@ -20,6 +20,14 @@ type process struct {
 	inStopHandler bool
 }
 
+// processID identifies a process, even if its PID is reused.
+type processID struct {
+	pid     int
+	started int64
+}
+
+func (p process) id() processID { return processID{p.PID, p.started} }
+
 // processTree finds the processes of a job: the command, its process group, and all their
 // descendants. The exported fields are sent to the guard.
 type processTree struct {
