@@ -16,6 +16,10 @@ import (
 // campaignBackOff sets how long Lead pauses after a Lock has failed.
 var campaignBackOff = fail.BackOff{First: 50 * time.Millisecond, Longest: 2 * time.Second}
 
+// lossPause is how long Lead pauses after a loss that it has found by asking the store. Without the
+// pause, a function that loses each hold and then fails would spin.
+const lossPause = time.Second
+
 // Lead runs f whenever this process is the leader. It waits for the lock and calls f. When the lock
 // is lost, Lead waits for the lock and calls f again. It returns when ctx ends, or when f returns
 // while the lock is held, as Do does. If ctx ends while somebody else leads, the error is
@@ -25,6 +29,11 @@ var campaignBackOff = fail.BackOff{First: 50 * time.Millisecond, Longest: 2 * ti
 // loss another process may be the leader although f still runs, so the resource that f writes to
 // should refuse the older token (package fencing). Lead ignores the result of f after a loss. Calls
 // of f never overlap.
+//
+// If f returns an error, Lead first asks the store whether the lock is lost, so f can just return
+// the error of a refused token. If the lock is lost, Lead starts over after a second. If it is not,
+// or the store gives no answer within a second or a quarter of the remaining validity, Lead returns
+// the error. If f returns nil and only the release finds a loss, Lead returns ErrLost.
 //
 // Lead waits out a server that is unavailable (backend.ErrUnavailable), full (backend.ErrFull) or
 // slow. It returns any other error of Lock. It tells Options.Report of such an outage and of a
@@ -83,7 +92,7 @@ func (s *Session) campaign(ctx context.Context, r request) (*Hold, error) {
 }
 
 // leadOnce tells the backend who the leader is, and calls f while holding h. It reports whether h
-// was lost before f returned.
+// was lost before f returned, or was found lost just after f had failed.
 func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Context) error) (lost bool, err error) {
 	// Report a loss at once, since f may take long to return.
 	ended, cancel := h.Context(context.Background())
@@ -98,11 +107,10 @@ func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Conte
 		cancel()
 		<-reported
 	}()
+	foundLoss := false
 	err = runAndUnlock(ctx, h, func(ctx context.Context) error {
 		if !h.s.leases.Anonymous() {
-			// Limit the time for Describe, so that a slow call does not delay the leader's work.
-			timeout := min(time.Second, time.Until(h.Until())/4)
-			naming, cancel := context.WithTimeout(ctx, timeout)
+			naming, cancel := withLeaderTimeout(ctx, h)
 			defer cancel()
 			h.inner.Describe(naming)
 		}
@@ -116,10 +124,26 @@ func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Conte
 			return nil
 		}
 		err := f(ctx)
+		// f may have met a loss before any renewal, as a refused token. ctx has ended if the loss is
+		// known, and at a shutdown.
+		if err != nil && ctx.Err() == nil && !h.s.closed() {
+			asking, cancel := withLeaderTimeout(ctx, h)
+			defer cancel()
+			foundLoss = errors.Is(h.Renew(asking), ErrLost)
+		}
 		lost = h.Err() != nil
 		return err
 	})
+	if foundLoss {
+		sleep.For(ctx, lossPause)
+	}
 	return lost, err
+}
+
+// withLeaderTimeout limits a request that Lead sends before or after its function, so that a slow
+// store delays neither the leader's work nor a standby for long.
+func withLeaderTimeout(ctx context.Context, h *Hold) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, min(time.Second, time.Until(h.Until())/4))
 }
 
 // Leader says who holds the lock of an election. The zero value means that nobody does.

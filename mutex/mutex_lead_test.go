@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -87,6 +88,99 @@ func TestDeposedLeaderCampaignsAgain(t *testing.T) {
 		}
 		wantKeyFree(t, n.Inner)
 	})
+}
+
+// The leader's write is refused before any renewal has seen the loss.
+func TestLeaderThatFailsAfterAnUnseenLossStartsOver(t *testing.T) {
+	for name, c := range map[string]struct {
+		async   bool
+		minHold time.Duration
+	}{"default": {}, "AsyncUnlock": {async: true}, "MinHold": {minHold: 5 * time.Second}} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
+				var told reportLog
+				s := newSession(t, n, &mutex.Options{AsyncUnlock: c.async, Report: told.report})
+				defer s.Close(t.Context())
+				begin, calls := time.Now(), 0
+				err := s.Mutex("k").With(mutex.LockOptions{MinHold: c.minHold}).Lead(t.Context(), func(context.Context) error {
+					if calls++; calls > 1 {
+						return nil
+					}
+					deleteKey(t, n, "k")
+					return fencing.ErrStale
+				})
+				if err != nil || calls != 2 {
+					t.Errorf("got %v after %d calls, want nil after 2", err, calls)
+				}
+				wantElapsed(t, begin, time.Second)
+				told.want(t, `lost "k"`, "recovered")
+			})
+		})
+	}
+}
+
+func TestLeadersErrorEndsLeadUnlessTheStoreConfirmsALoss(t *testing.T) {
+	for name, c := range map[string]struct {
+		renew backendtest.Answer
+		took  time.Duration
+	}{
+		"held":   {},
+		"broken": {renew: func(context.Context, backend.Lease) error { return errLinkDown }},
+		"silent": {renew: neverAnswer, took: time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
+				n.OnRenew(c.renew)
+				begin, calls := time.Now(), 0
+				err := newMutex(t, n, nil).Lead(t.Context(), func(context.Context) error {
+					calls++
+					return fencing.ErrStale
+				})
+				if err != fencing.ErrStale || calls != 1 {
+					t.Errorf("got %v after %d calls, want ErrStale after one", err, calls)
+				}
+				wantElapsed(t, begin, c.took)
+				wantKeyFree(t, n.Inner)
+			})
+		})
+	}
+}
+
+func TestLeadSendsNoRenewalAfterFinishedWorkOrAtAShutdown(t *testing.T) {
+	for _, end := range []string{"finished", "cancelled", "closing"} {
+		t.Run(end, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
+				s, _ := reportingSession(t, n, mutex.Options{})
+				locker := mutex.Locker(t.Context(), s.Mutex("other"))
+				locker.Lock() // Close waits for it, so the leader's hold is still valid
+				defer locker.Unlock()
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				calls := 0
+				err := s.Mutex("k").Lead(ctx, func(context.Context) error {
+					calls++
+					deleteKey(t, n, "k")
+					switch end {
+					case "finished":
+						return nil
+					case "cancelled":
+						cancel()
+					case "closing":
+						go s.Close(t.Context())
+						synctest.Wait()
+					}
+					return errJob
+				})
+				wantErr(t, err, mutex.ErrLost)
+				if renewals := len(n.Calls("renew")); calls != 1 || renewals != 0 {
+					t.Errorf("got %d calls and %d renewals, want one call and no renewal", calls, renewals)
+				}
+			})
+		})
+	}
 }
 
 // An unavailable server does not end a campaign, but a permanent error such as a wrong password
