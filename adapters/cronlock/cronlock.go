@@ -23,6 +23,7 @@ import (
 	"fmt"
 	"reflect"
 	"sync"
+	"sync/atomic"
 
 	"github.com/distmutex/distmutex/adapters/internal/watch"
 	"github.com/distmutex/distmutex/mutex"
@@ -55,8 +56,10 @@ func Wrapper[J Job](ctx context.Context, m *mutex.Leased, log Logger) func(J) J 
 		panic(fmt.Sprintf("cronlock: the type argument is cron.Job, not %v", reflect.TypeFor[J]()))
 	}
 	reporter := m.Reporter()
+	var running atomic.Int32 // the runs in progress on this host
 	report := func(err error) {
 		switch {
+		case errors.Is(err, mutex.ErrHeld) && running.Load() > 0: // no recovery: that run may hang
 		case log == nil:
 			watch.Attempt(reporter, err)
 		case err != nil && !errors.Is(err, mutex.ErrHeld):
@@ -70,6 +73,8 @@ func Wrapper[J Job](ctx context.Context, m *mutex.Leased, log Logger) func(J) J 
 			reportOnce(m.TryDo(ctx, func(ctx context.Context) error {
 				// Report a loss at once, since TryDo never returns if the job hangs.
 				watch.Loss(mutex.FromContext(ctx), reportOnce)
+				running.Add(1)
+				defer running.Add(-1)
 				job.Run()
 				return nil
 			}))

@@ -85,12 +85,15 @@ func (l *Locker[L]) Lock(ctx context.Context, job string) (L, error) {
 	m := l.s.Mutex(job).With(l.options)
 	reporter := jobReporter{l.failedJobs, m}
 	err := m.ForJob().TryLock(ctx)
-	watch.Attempt(reporter, err)
+	h := m.Current()
+	earlierRunHangs := err != nil && h != nil && h.Err() != nil
+	if !earlierRunHangs { // its ErrHeld would count as a recovery
+		watch.Attempt(reporter, err)
+	}
 	if err != nil {
 		var none L
 		return none, err
 	}
-	h := m.Current()
 	watch.Loss(h, func(err error) { watch.Failure(reporter, err) })
 	if lock, ok := any(jobLock{h, reporter}).(L); ok {
 		return lock, nil

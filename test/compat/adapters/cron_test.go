@@ -68,6 +68,24 @@ func TestCronLogsAJobThatHangs(t *testing.T) {
 	})
 }
 
+func TestCronReportsNoRecoveryWhileAJobHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r reportLog
+		s := newSession(t, memory.New(nil), r.options())
+		defer s.Close(t.Context())
+		resume := make(chan struct{})
+		job := cronlock.Wrapper[cron.Job](t.Context(), s.Mutex("report"), nil)(cron.FuncJob(func() { <-resume }))
+		go job.Run()
+		time.Sleep(time.Hour + time.Second)
+		job.Run()
+		r.want(t, "after a skipped run", mutex.ErrLost)
+		close(resume)
+		synctest.Wait()
+		job.Run()
+		r.want(t, "after the next run", mutex.ErrRecovered)
+	})
+}
+
 func TestCronWithoutALoggerReportsAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r reportLog

@@ -198,18 +198,27 @@ func TestGocronReportsAJobThatOutlastsMaxHold(t *testing.T) {
 		var r reportLog
 		s := newSession(t, memory.New(nil), r.options())
 		defer s.Close(t.Context())
-		lock, err := gocronlock.NewLocker[gocron.Lock](s).Lock(t.Context(), "report")
+		locker := gocronlock.NewLocker[gocron.Lock](s)
+		lock, err := locker.Lock(t.Context(), "report")
 		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Hour + time.Second)
 		r.want(t, "while the job hangs", mutex.ErrLost)
+		if _, err := locker.Lock(t.Context(), "report"); !errors.Is(err, mutex.ErrHeld) {
+			t.Errorf("the next run: got %v, want ErrHeld", err)
+		}
+		r.want(t, "after a skipped run")
 		time.Sleep(time.Hour)
 		r.want(t, "while it goes on hanging", mutex.ErrNotUnlocked)
 		if err := lock.Unlock(t.Context()); !errors.Is(err, mutex.ErrLost) {
 			t.Errorf("Unlock: got %v, want ErrLost", err)
 		}
 		r.want(t, "after the job")
+		if _, err := locker.Lock(t.Context(), "report"); err != nil {
+			t.Error(err)
+		}
+		r.want(t, "in the next run", mutex.ErrRecovered)
 	})
 }
 
