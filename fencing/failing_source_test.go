@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -282,6 +284,102 @@ func TestSlowSourceServesAgainAfterAnOutage(t *testing.T) {
 		}))(memory.New(nil)), 0)
 		if err := s.Mutex("k").Lock(t.Context()); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// The check and the draw together take longer than the lease lasts, so the batch after the check
+// has to go without one.
+func TestSlowSourceServesABatchAgainAfterAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, backAt := fencing.NewCounter(0), time.Now().Add(time.Second)
+		b := backend.Resolve(fencing.Middleware(sourceFunc(func(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
+			if time.Now().Before(backAt) {
+				return 0, backend.ErrUnavailable
+			}
+			time.Sleep(6 * time.Second)
+			return c.Next(ctx, key, floor)
+		}))(memory.New(nil)))
+		for i, want := range []error{backend.ErrUnavailable, backend.ErrUnavailable, nil} {
+			asked := backend.Lease{Key: "k", Owner: fmt.Sprint(i), TTL: 10 * time.Second, Start: time.Now()}
+			got, err := b.AcquireBatch(t.Context(), []backend.Lease{asked})
+			if err != nil || !errors.Is(got[0].Err, want) {
+				t.Errorf("batch %d: got %v and %v, want %v", i, got, err, want)
+			}
+			time.Sleep(10 * time.Second) // let the lease expire
+		}
+	})
+}
+
+// A second caller comes while the first, whose check has succeeded, still waits for the backend.
+func TestSuccessfulCheckSparesTheNextCallerItsCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var draws atomic.Int32
+		c := fencing.NewCounter(0)
+		source := sourceFunc(func(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
+			if draws.Add(1) == 1 {
+				return 0, backend.ErrUnavailable
+			}
+			return c.Next(ctx, key, floor)
+		})
+		slow := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			time.Sleep(time.Second)
+			return c.Next(ctx)
+		}})
+		b := backend.Wrap(memory.New(nil), fencing.Middleware(source), slow)
+		acquire := func(owner string, want error) {
+			if _, err := b.Acquire(t.Context(), backend.Lease{Key: "k", Owner: owner, TTL: time.Hour}); !errors.Is(err, want) {
+				t.Errorf("%s: got %v, want %v", owner, err, want)
+			}
+		}
+		acquire("a", backend.ErrUnavailable)
+		go acquire("b", backend.ErrHeld)
+		time.Sleep(time.Second / 2)
+		acquire("c", backend.ErrHeld)
+		if got := draws.Load(); got != 2 {
+			t.Errorf("got %d draws, want one that has failed and one check", got)
+		}
+	})
+}
+
+func TestFailureIsRememberedForAMinuteAfterTheLastOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := fencing.Middleware(sourceFunc(func(context.Context, string, fencing.Token) (fencing.Token, error) {
+			return 0, backend.ErrUnavailable
+		}))(memory.New(nil))
+		// The first attempt keeps the key, so only an attempt without a check gets ErrHeld.
+		for i, c := range []struct {
+			pause time.Duration
+			want  error
+		}{{0, backend.ErrUnavailable}, {59 * time.Second, backend.ErrUnavailable}, {59 * time.Second, backend.ErrUnavailable}, {61 * time.Second, backend.ErrHeld}} {
+			time.Sleep(c.pause)
+			if _, err := b.Acquire(t.Context(), backend.Lease{Key: "k", Owner: fmt.Sprint(i), TTL: time.Hour}); !errors.Is(err, c.want) {
+				t.Errorf("attempt %d: got %v, want %v", i, err, c.want)
+			}
+		}
+	})
+}
+
+func TestFailedAttemptsLeaveNoMemoryBehind(t *testing.T) {
+	liveHeap := func() int64 {
+		runtime.GC()
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		const attempts = 5000
+		b := fencing.Middleware(sourceFunc(func(context.Context, string, fencing.Token) (fencing.Token, error) {
+			return 0, backend.ErrUnavailable
+		}))(memory.New(nil))
+		before := liveHeap()
+		for range attempts {
+			if _, err := b.Acquire(t.Context(), newLease("a")); !errors.Is(err, backend.ErrUnavailable) {
+				t.Fatalf("got %v, want ErrUnavailable", err)
+			}
+		}
+		if each := (liveHeap() - before) / attempts; each > 50 {
+			t.Errorf("each attempt has left %d bytes, which is enough for a timer", each)
 		}
 	})
 }

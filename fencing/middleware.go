@@ -77,7 +77,8 @@ type layer struct {
 	source Source
 	holds  holdTable
 
-	// failures maps each key for which the Source was recently unavailable to that *backend.Error.
+	// failures maps each key for which the Source was recently unavailable to the *time.Timer that
+	// removes the key.
 	failures sync.Map
 }
 
@@ -236,8 +237,9 @@ var errTokenTooLate = backend.Unavailable(errors.New("the lease was not valid an
 func (l *layer) fetchToken(ctx context.Context, op string, lease backend.Lease, floor Token) (Token, error) {
 	validFor := time.Until(lease.Until())
 	if validFor <= 0 {
-		if failure, ok := l.failures.Load(lease.Key); ok && ctx.Err() == nil {
-			return 0, failure.(*backend.Error) // a layer has repeated the call that waited for the Source
+		if _, failed := l.failures.Load(lease.Key); failed && ctx.Err() == nil {
+			// A layer has repeated the call that waited for the Source.
+			return 0, sourceError(op, lease.Key, errTokenTooLate)
 		}
 		return 0, callError(op, lease.Key, cmp.Or(ctx.Err(), errTokenTooLate))
 	}
@@ -265,18 +267,17 @@ func (l *layer) fetchToken(ctx context.Context, op string, lease backend.Lease, 
 	case ctx.Err() != nil:
 		err = ctx.Err()
 		if waited := validFor - time.Until(lease.Until()); waited >= minSilence {
-			l.noteFailure(sourceError(op, lease.Key, errTokenTooLate))
+			l.noteFailure(lease.Key)
 		}
 	case within.Err() != nil:
 		err = fmt.Errorf("%w after %v without an answer", errTokenTooLate, errtext.Round(validFor))
 	default:
 		err = fmt.Errorf("no token was drawn: %w", asUnknownOutcome(err))
 	}
-	failure := sourceError(op, lease.Key, err)
 	if errors.Is(err, backend.ErrUnavailable) {
-		l.noteFailure(failure)
+		l.noteFailure(lease.Key)
 	}
-	return 0, failure
+	return 0, sourceError(op, lease.Key, err)
 }
 
 // asUnknownOutcome masks a Source's error, so that errors.Is finds neither a definite answer, such

@@ -20,10 +20,20 @@ const (
 	minSilence = time.Second
 )
 
-// noteFailure records that the Source was unavailable for a key.
-func (l *layer) noteFailure(failure *backend.Error) {
-	l.failures.Store(failure.Key, failure)
-	time.AfterFunc(failureRetention, func() { l.failures.CompareAndDelete(failure.Key, failure) })
+// noteFailure records that the Source was unavailable for a key. A race can make the layer forget
+// that early, which only lets one more attempt hold the key.
+func (l *layer) noteFailure(key string) {
+	if expiry, ok := l.failures.Load(key); ok {
+		expiry.(*time.Timer).Reset(failureRetention)
+		return
+	}
+	l.failures.Store(key, time.AfterFunc(failureRetention, func() { l.failures.Delete(key) }))
+}
+
+func (l *layer) forgetFailure(key string) {
+	if expiry, ok := l.failures.LoadAndDelete(key); ok {
+		expiry.(*time.Timer).Stop()
+	}
 }
 
 // mustCheckSource reports whether checkSource has to succeed before the backend is asked for want.
@@ -36,11 +46,11 @@ func (l *layer) mustCheckSource(want backend.Lease) bool {
 func (l *layer) checkSource(ctx context.Context, want backend.Lease) error {
 	_, err := l.fetchToken(ctx, "acquire", want.Started().Clone(), 0)
 	if err == nil {
-		l.failures.Delete(want.Key)
+		l.forgetFailure(want.Key)
 	}
 	return err
 }
 
 // skipNextCheck forgets a failure of the draw that has followed a successful check. The check has
 // used up validity, so a slow Source might otherwise never be in time.
-func (l *layer) skipNextCheck(key string) { l.failures.Delete(key) }
+func (l *layer) skipNextCheck(key string) { l.forgetFailure(key) }
