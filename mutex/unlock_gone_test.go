@@ -38,6 +38,7 @@ func TestLeaseThatExpiresDuringUnlockIsNoLoss(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			link := backendtest.New(memory.New(nil))
 			link.OnRelease(func(ctx context.Context, held backend.Lease) error {
+				link.OnRelease(nil) // the session repeats the release, and that must not outlast the bubble
 				ctx = context.WithoutCancel(ctx)
 				time.Sleep(2 * held.TTL)
 				if takenOver {
@@ -49,12 +50,27 @@ func TestLeaseThatExpiresDuringUnlockIsNoLoss(t *testing.T) {
 			})
 			s, _ := reportingSession(t, link, mutex.Options{})
 			err := s.Mutex("k").Do(t.Context(), doNothing)
-			link.OnRelease(nil)
 			if err == nil || errors.Is(err, mutex.ErrLost) {
 				t.Errorf("taken over %v: got %v, want an unknown outcome", takenOver, err)
 			}
 		})
 	}
+}
+
+// The answer comes after Unlock's time-out, but while the lease would still be valid.
+func TestLossThatIsAnsweredWithinTheValidityIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow := backendtest.New(memory.New(nil))
+		slow.OnRelease(func(ctx context.Context, _ backend.Lease) error {
+			<-ctx.Done()
+			return backend.ErrLost
+		})
+		s, _ := reportingSession(t, slow, mutex.Options{})
+		h := mustHold(t, s.Mutex("k"))
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		wantErr(t, h.Unlock(ended), mutex.ErrLost)
+	})
 }
 
 func TestLateAnswerToAReleaseHidesNoLossAndFailsNoClose(t *testing.T) {
