@@ -203,8 +203,8 @@ func TestWaiterSubscribedAtAReplicaGetsNoGrant(t *testing.T) {
 			return next.Client().Exists(t.Context(), "k", redis.HandoffKey("k")).Val() == 2
 		})
 		next.Client().Do(t.Context(), "replicaof", "no", "one")
+		addr.Store(next.Addr) // first, or a poll of the waiter could find only a replica
 		makeReplicaOf(t, old, next.Addr)
-		addr.Store(next.Addr)
 
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup
