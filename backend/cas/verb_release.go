@@ -1,12 +1,14 @@
 package cas
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/limit"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // Release implements [backend.Backend].
@@ -34,9 +36,15 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 			return err
 		}
 		// The lease was never granted, so its owner may have a queue entry.
-		if again := r.leaveQueue(ctx, last); !again {
+		if again := r.leaveQueue(ctx, last); again {
+			continue
+		}
+		if !sleep.IsOver(ctx) {
 			return nil
 		}
+		// The entry or its turn may still be there, so the caller has to repeat the call.
+		r.sent = true // the queue may have been written
+		return r.wrapError(ctx, cmp.Or(ctx.Err(), context.DeadlineExceeded))
 	}
 }
 
