@@ -28,6 +28,7 @@ type call struct {
 	// These fields are used to admit callers in queue order. checkedQueue is set once the call has
 	// read the queue record, to look for waiters that the lock's record does not mention.
 	checkedQueue bool
+	checkedTurn  period // the last turn that checkTurn has left standing
 
 	queue  *call   // see queueCall
 	joiner *joiner // nil unless a reader asks for the key

@@ -13,17 +13,19 @@ type applicant struct {
 	// number is the number of the caller's queue entry, or zero if it has none.
 	number int64
 
+	ahead int // the number of entries that were before the caller's when it last wrote the queue
+
 	isWait bool
 }
 
 // admit reports whether the applicant may have the key now. It may advance the turn list of s, and
 // the caller has to write that change even after a refusal.
 //
-// Once an owner is refused, a delayed Swap of that owner must not grant it the key. For a writer
-// this needs no extra step. A refusal that writes the record cancels the Swap. A refusal without a
-// write follows from the lock's record alone, so an earlier attempt that read the same version was
-// refused too, and sent no grant. A reader, however, may also be refused because of the queue, so
-// call.read has to cancel a reader's delayed Swap.
+// Once an owner is refused, a delayed Swap of that owner must not grant it the key. A refusal that
+// writes the record cancels the Swap. Most refusals without a write follow from the lock's record
+// alone, so an earlier attempt that read the same version was refused too, and sent no grant. But
+// the answer to a reader, and the answer after checkTurn, also depend on the queue. There call.read
+// has to cancel the delayed Swap.
 func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	switch {
 	case s.isRetired(a.ownerDigest):
@@ -64,6 +66,8 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 		}
 	case s.newTurn && s.hasQueueMark(): // a foreign holder has left
 		c.startNextTurn(ctx, s)
+	case c.timeToTurnCheck(s, a.ahead) <= 0:
+		c.checkTurn(ctx, s)
 	}
 
 	if s.isFirst(a.number) {

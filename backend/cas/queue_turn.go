@@ -16,6 +16,13 @@ const (
 	lateTimerMargin = 10 * time.Millisecond // margin for timers that fire late
 )
 
+// A caller checks a turn that has stood for turnCheckDelay. One check serves all waiters, so a
+// waiter adds turnCheckStagger for each waiter that is ahead of it.
+const (
+	turnCheckDelay   = 100 * time.Millisecond
+	turnCheckStagger = 5 * time.Millisecond
+)
+
 // maxPauseDuringTurn returns a waiter's longest pause between two reads during another waiter's
 // turn. length is the duration of that turn. The waiter can't simply sleep until the turn ends,
 // since that would need an exact clock.
@@ -47,7 +54,7 @@ func (s *state) turnHasJustEnded() bool {
 //
 // When a waiter leaves, it writes the queue and then reads the lock. This call has written the
 // lock, and now reads the queue. So at least one of them sees the other's write. After an error the
-// reservation simply expires.
+// reservation is left to checkTurn.
 //
 // When many waiters give up, this check raises the share of time in which the lock is held from
 // 37 % to 53 %.
@@ -73,4 +80,29 @@ func (c *call) confirmTurn(ctx context.Context, s state) {
 		}
 		s = *current
 	}
+}
+
+// timeToTurnCheck returns how long the turn in s may still stand before this call checks it. If
+// there is nothing to check, it returns turnLength. The delay grows with the store's latency, so
+// that an ordinary hand-over ends before anybody checks it.
+func (c *call) timeToTurnCheck(s *state, ahead int) time.Duration {
+	if !s.queueHasTurn() || s.Turn == c.checkedTurn {
+		return turnLength
+	}
+	handOver := neededTurnLength(s.roundTrip, c.writeTimes.estimateNext(s.roundTrip))
+	delay := turnCheckDelay + handOver + time.Duration(ahead)*turnCheckStagger
+	age := s.Turn.length() - s.left.turn
+	return delay - age
+}
+
+// checkTurn passes the turn in s on if its waiter has left the queue. The caller has to write s.
+// Such a turn remains if a call is cut short before it has finished confirmTurn or leaveQueue.
+func (c *call) checkTurn(ctx context.Context, s *state) {
+	changed := *s // change a copy, since startNextTurn would prolong the turn of a dead waiter
+	c.startNextTurn(ctx, &changed)
+	if changed.isFirst(s.next) {
+		c.checkedTurn = s.Turn
+		return
+	}
+	*s = changed
 }

@@ -123,7 +123,7 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 }
 
 func (w *waiter) applicant() applicant {
-	return applicant{ownerDigest: w.ownerDigest, ttl: w.want.TTL, number: w.number, isWait: true}
+	return applicant{ownerDigest: w.ownerDigest, ttl: w.want.TTL, number: w.number, ahead: w.ahead, isWait: true}
 }
 
 // classOfRead returns the limiter's class for the next read. If the key has had the same holder for
@@ -230,6 +230,10 @@ func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 	limit := min(rest+time.Millisecond, maxPause)
 	if s.reserved() {
 		limit = min(limit, maxPauseDuringTurn(s.Turn.length()))
+	}
+	// If this waiter saw nobody ahead of it, the turn is probably for a waiter that has left.
+	if s.reserved() && w.ahead == 0 {
+		limit = min(limit, max(w.timeToTurnCheck(s, w.ahead), minPauseInTurn))
 	}
 	// After joining the queue, read again soon. The holder may have found the queue empty just
 	// before this waiter joined. It would then remove the queue mark from the lock's record, and
