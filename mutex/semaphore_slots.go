@@ -482,6 +482,9 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 		held := errors.Is(err, ErrHeld)
 		refused := onlyTries && held
 		queuesLater := waits == acquire.ForServer && errors.Is(err, errOtherCallerAwaitsServer)
+		// Go by the error. If ctx has ended only after a refusal, that refusal would be returned
+		// without the error of ctx.
+		cutShort := ctx.Err() != nil && errors.Is(err, ctx.Err())
 
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -491,7 +494,7 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 			c.heldSlots[slots[i]] = h
 		case c.try && errors.Is(err, fail.ErrNoneAnswered) && ctx.Err() == nil:
 			c.silence = err // go on, since the silence may be that of another shard
-		case (refused || queuesLater) && ctx.Err() == nil: // a refused slot does not fail the call
+		case (refused || queuesLater) && !cutShort: // a refused slot does not fail the call
 		case failure == nil:
 			failure = err
 		case errors.Is(failure, ctx.Err()) && errors.Is(err, backend.ErrUnavailable):

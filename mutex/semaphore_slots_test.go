@@ -54,6 +54,48 @@ func TestSemaphoreReturnsAllItsSlotsOrAnError(t *testing.T) {
 	}
 }
 
+// watchedError calls examined whenever errors.Is or errors.As looks inside it.
+type watchedError struct {
+	error
+	examined func()
+}
+
+func (e watchedError) Unwrap() error {
+	e.examined()
+	return e.error
+}
+
+// The session makes no call between the refusal of a slot and its next step. To end the context at
+// each moment in between, the test cancels it when a refusal is examined for the nth time.
+func TestSemaphoreReturnsTheErrorOfAContextThatEndsAfterARefusal(t *testing.T) {
+	for nth, reached := int32(1), true; reached; nth++ {
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
+			mustAcquire(t, newSession(t, n.Inner, nil).Semaphore("k", 1), 1)
+			ctx, cancel := context.WithTimeout(t.Context(), ms)
+			defer cancel()
+			var looks atomic.Int32
+			examined := func() {
+				if looks.Add(1) == nth {
+					cancel()
+				}
+			}
+			n.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+				got, err := n.Inner.Acquire(ctx, want)
+				if err != nil {
+					err = watchedError{err, examined}
+				}
+				return got, err
+			})
+			_, err := newSession(t, n, nil).Semaphore("k", 1).Acquire(ctx, 1)
+			reached = looks.Load() >= nth
+			if ended := ctx.Err(); ended == nil || !errors.Is(err, ended) {
+				t.Errorf("at moment %d: got %v, want the context's error (%v)", nth, err, ended)
+			}
+		})
+	}
+}
+
 // Callers run jobs in a loop. Served in order, each would wait for 230 ms. None may wait for more
 // than 1.5 s.
 func TestNobodyStarvesAtABusySemaphore(t *testing.T) {
