@@ -94,6 +94,7 @@ func rootCommand(args []string) *cli.Command {
 		Version:   version(),
 		Description: "Cron starts a job on many hosts, and one of them runs it:\n\n" +
 			"   dmutex run -n --min-hold 5m nightly -- /usr/local/bin/report --all\n\n" +
+			"Keep --min-hold shorter than the time between two runs.\n\n" +
 			"Processes do something one after the other:\n\n" +
 			"   dmutex run migrate -- ./migrate up",
 		Commands: []*cli.Command{
