@@ -10,8 +10,8 @@
 // Without a MinHold, a short job runs again on each host that is late. A host that waits for the
 // store can be late by the session's Patience, so MinHold has to be longer than that. It also has
 // to be shorter than the time between two runs, or runs are skipped in silence. With the default
-// Patience and Skew, 55 s suits any cron expression of five fields. See "Choosing MinHold" in the
-// cookbook.
+// options, 55 s suits cron expressions of five fields. A job of each minute can then skip a run
+// after one that began over 5 s late. See "Choosing MinHold" in the cookbook.
 //
 // An interval such as "@every 10m" counts from the start of each host, so the hosts try at
 // unrelated times. Set MinHold to the interval less a few seconds.
