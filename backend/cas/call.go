@@ -159,6 +159,10 @@ func (c *call) read(ctx context.Context) (*state, error) {
 		s.markUsedFor(term)
 		s.dirty = true
 	}
+	// A conflict that has left the version unchanged does not cancel a duplicate of that Swap.
+	if c.refusals > 0 && s.version == c.refusedVersion {
+		s.dirty = true
+	}
 	return s, nil
 }
 

@@ -89,7 +89,7 @@ func (c *call) timeToTurnCheck(s *state, ahead int) time.Duration {
 	if !s.queueHasTurn() || s.Turn == c.checkedTurn {
 		return turnLength
 	}
-	handOver := neededTurnLength(s.roundTrip, c.writeTimes.estimateNext(s.roundTrip))
+	handOver := neededTurnLength(s.roundTrip, max(s.roundTrip, c.writeTimes.usual()))
 	delay := turnCheckDelay + handOver + time.Duration(ahead)*turnCheckStagger
 	age := s.Turn.length() - s.left.turn
 	return delay - age
@@ -99,10 +99,11 @@ func (c *call) timeToTurnCheck(s *state, ahead int) time.Duration {
 // Such a turn remains if a call is cut short before it has finished confirmTurn or leaveQueue.
 func (c *call) checkTurn(ctx context.Context, s *state) {
 	changed := *s // change a copy, since startNextTurn would prolong the turn of a dead waiter
-	c.startNextTurn(ctx, &changed)
-	if changed.isFirst(s.next) {
+	_, hasWaiter := c.startNextTurn(ctx, &changed)
+	switch {
+	case !changed.isFirst(s.next):
+		*s = changed
+	case hasWaiter: // otherwise the queue could not be read
 		c.checkedTurn = s.Turn
-		return
 	}
-	*s = changed
 }

@@ -62,6 +62,27 @@ func TestTurnOfAWaiterThatHasLeftIsPassedOn(t *testing.T) {
 		injectConflicts(c, 1)
 		mustAcquire(s.T, c, newLease("k", "try", time.Second))
 	})
+	runWithHeldKey(t, "by a client that has had one slow write", func(s heldKeyFixture) {
+		c := s.newClient()
+		for _, took := range []time.Duration{ms, 500 * ms} {
+			key := took.String()
+			c.intercept(key, "swap", 0, func(_ context.Context, r request) error { time.Sleep(took); r.apply(); return nil })
+			mustAcquire(s.T, c, newLease(key, "a", time.Minute))
+		}
+		s.addWaiterThatHasLeft()
+		s.releaseCutShort()
+		time.Sleep(turnCheckAge + 4*ms)
+		mustAcquire(s.T, c, newLease("k", "try", time.Second))
+	})
+	runWithHeldKey(t, "by a waiter whose first check fails", func(s heldKeyFixture) {
+		s.addWaiterThatHasLeft()
+		s.releaseCutShort()
+		c := s.newClient()
+		next := startWait(s.Context(), c, "next")
+		time.Sleep(100 * ms)
+		c.intercept(cas.QueueKey("k"), "get", 0, failingRoute)
+		wantServed(s.T, next, 100*ms)
+	})
 	for _, tick := range []time.Duration{0, fineClockResolution, time.Second} {
 		runInBubble(t, fmt.Sprint("by a waiter that comes at once,tick=", tick), func(t *testing.T) {
 			s := heldKeyFixture{T: t, fakeServer: newFakeServer(tick)}
@@ -141,6 +162,29 @@ func TestRefusalAfterATurnCheckCancelsADelayedGrant(t *testing.T) {
 		wantErrorIs(s.T, "the second Acquire", err, backend.ErrHeld)
 		deliver()
 		if seen, err := c.Inspect(s.Context(), "k"); err != nil || seen.Held {
+			s.Errorf("got %+v, %v; want a free key", seen, err)
+		}
+	})
+	runWithHeldKey(t, "that is the duplicate of a refused write", func(s heldKeyFixture) {
+		s.addWaiterThatHasLeft()
+		s.releaseCutShort()
+		time.Sleep(turnCheckAge)
+		c := s.newClient()
+		var duplicate func()
+		c.setRoute(func(ctx context.Context, r request) error {
+			switch {
+			case duplicate == nil && r.op == "swap" && r.key == "k":
+				duplicate = r.apply
+				return cas.ErrConflict
+			case duplicate != nil && r.key == cas.QueueKey("k"):
+				return failingRoute(ctx, r)
+			}
+			r.apply()
+			return nil
+		})
+		wantRefused(s.T, c, "k")
+		duplicate()
+		if seen, err := s.holder.Inspect(s.Context(), "k"); err != nil || seen.Held {
 			s.Errorf("got %+v, %v; want a free key", seen, err)
 		}
 	})
