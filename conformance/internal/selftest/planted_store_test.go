@@ -123,6 +123,12 @@ func TestRecordsAreNotCheckedUnlessAPeerCanEnd(t *testing.T) {
 		"a peer that needs a particular t": func(t testing.TB, b backend.Backend) backend.Backend {
 			return sound.Peer(t.(*recorder), b)
 		},
+		"a peer that finds its store by t": func(peerT testing.TB, b backend.Backend) backend.Backend {
+			if _, same := peerT.(*recorder); same {
+				return sound.Peer(peerT, b)
+			}
+			return sound.New(peerT)
+		},
 		"a peer that empties the store": func(t testing.TB, b backend.Backend) backend.Backend {
 			s := b.(casLayer).store
 			t.Cleanup(func() { s.withLock(func() { clear(s.rows) }) })

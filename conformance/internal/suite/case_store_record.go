@@ -134,6 +134,9 @@ func storeOutlives(t *storeTrial) {
 	}
 	writer := newShortLivedPeer(t.trial)
 	written := t.mustPut(storeOf(unrecorded(writer.b)), t.key, cas.Entry{}, t.newRecord(""))
+	if t.mustGet(t.other, t.key).Version == "" {
+		t.notChecked("let Harness.Peer connect to the store of its argument, whatever its t is")
+	}
 	controlKey := t.key + "c"
 	t.mustCreate(controlKey)
 	writer.end()

@@ -59,6 +59,7 @@ var hints = map[string]hint{
 	"share/writer-leaves": {`^a waiter .* did not get it`, "if share/after-writer fails too, the writer is not to blame"},
 
 	"disconnect/holds": {`^another was granted`, sessionAdvice},
+	"store/outlives":   {`has ended`, "neither the server nor the cleanup of Harness.Peer may delete a client's records when that client ends"},
 
 	"crash/holds":  {`granted with token|^Renew .*lease lost`, durableAdvice},
 	"crash/tokens": {`^token \d+, want more`, durableAdvice},
