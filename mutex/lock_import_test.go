@@ -143,6 +143,28 @@ func TestHoldRemainsValidAfterAFailedExport(t *testing.T) {
 	})
 }
 
+// Export waits for a renewal when Close ends the hold. Either Export or the release may wake first,
+// so the test has many rounds.
+func TestExportDoesNotWaitForTheReleaseOfItsHold(t *testing.T) {
+	for range 50 {
+		runInBubble(t, func(t *testing.T) {
+			b := newTransferringDouble()
+			b.OnRenew(neverAnswer)
+			delayReleases(b.Double, time.Second)
+			s, _ := reportingSession(t, b, mutex.Options{})
+			h := mustHold(t, s.Mutex("k"))
+			go h.Renew(t.Context())
+			time.Sleep(ms)
+			begin := time.Now()
+			time.AfterFunc(ms, func() { s.Close(context.Background()) })
+			_, _, err := h.Export(t.Context(), time.Minute)
+			wantErr(t, err, mutex.ErrLost)
+			wantElapsed(t, begin, ms)
+			time.Sleep(time.Second) // let Close end
+		})
+	}
+}
+
 func TestExportIsUnsupportedWithoutTransfer(t *testing.T) {
 	b := newDouble()
 	h := mustHold(t, newMutex(t, b, nil))

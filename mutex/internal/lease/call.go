@@ -15,19 +15,28 @@ import (
 // fails only if ctx ends first.
 func (m *Manager) awaitCallEnd(ctx context.Context) error {
 	for m.calling {
-		if m.callReturned == nil {
-			m.callReturned = make(chan struct{})
+		if err := m.awaitCurrentCall(ctx); err != nil {
+			return err
 		}
-		returned := m.callReturned
-		m.withoutLock(func() {
-			select {
-			case <-returned:
-			case <-ctx.Done():
-			}
-		})
-		if m.calling && ctx.Err() != nil {
-			return ctx.Err()
+	}
+	return nil
+}
+
+// awaitCurrentCall waits for the call that is in progress. Another call may have begun when it
+// returns. It fails only if ctx ends first.
+func (m *Manager) awaitCurrentCall(ctx context.Context) error {
+	if m.callReturned == nil {
+		m.callReturned = make(chan struct{})
+	}
+	returned := m.callReturned
+	m.withoutLock(func() {
+		select {
+		case <-returned:
+		case <-ctx.Done():
 		}
+	})
+	if m.calling {
+		return ctx.Err()
 	}
 	return nil
 }

@@ -22,8 +22,11 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Leas
 		return backend.Lease{}, time.Time{}, err
 	}
 	err = m.withResends(ctx, func() (err error) {
-		if err := m.awaitCallEnd(ctx); err != nil {
-			return fail.Unanswered(ctx, "export", m.key, err)
+		// Stop waiting once the hold has ended, or Export could wait for its release too.
+		for m.calling && h.isStillHeld(m.now()) {
+			if err := m.awaitCurrentCall(ctx); err != nil {
+				return fail.Unanswered(ctx, "export", m.key, err)
+			}
 		}
 		if err := h.checkStillHeld("export"); err != nil {
 			return err
