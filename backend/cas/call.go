@@ -29,6 +29,7 @@ type call struct {
 	// read the queue record, to look for waiters that the lock's record does not mention.
 	checkedQueue bool
 	checkedTurn  period // the last turn that checkTurn has left standing
+	passedTurn   bool   // checkTurn has passed a turn on
 
 	queue  *call   // see queueCall
 	joiner *joiner // nil unless a reader asks for the key
@@ -159,10 +160,6 @@ func (c *call) read(ctx context.Context) (*state, error) {
 		s.markUsedFor(term)
 		s.dirty = true
 	}
-	// A conflict that has left the version unchanged does not cancel a duplicate of that Swap.
-	if c.refusals > 0 && s.version == c.refusedVersion {
-		s.dirty = true
-	}
 	return s, nil
 }
 
@@ -220,7 +217,10 @@ func (c *call) write(ctx context.Context, s *state) error {
 		}
 		c.duplicates = max(c.duplicates, duplicateStatusOf(err))
 		answered := err == nil || errors.Is(err, ErrConflict)
-		if !answered && s.makesClaim {
+		// A conflict may leave the version unchanged, so that a duplicate can still succeed. No other
+		// write would cancel that duplicate while the record shows the old turn.
+		mayStillSucceed := !answered || err != nil && c.passedTurn
+		if mayStillSucceed && s.makesClaim {
 			c.tracker.noteUnanswered(c.key, s)
 		}
 		late := c.lateCreates.noteSwap(&s.draft, answered)

@@ -188,4 +188,25 @@ func TestRefusalAfterATurnCheckCancelsADelayedGrant(t *testing.T) {
 			s.Errorf("got %+v, %v; want a free key", seen, err)
 		}
 	})
+	runWithHeldKey(t, "whose call was cancelled after a conflict", func(s heldKeyFixture) {
+		s.addWaiterThatHasLeft()
+		s.releaseCutShort()
+		time.Sleep(turnCheckAge)
+		c, want := s.newClient(), newLease("k", "try", time.Minute)
+		ctx, cancel := context.WithCancel(s.Context())
+		defer cancel()
+		var duplicate func()
+		c.intercept("k", "swap", 0, func(_ context.Context, r request) error {
+			duplicate = r.apply
+			cancel()
+			return cas.ErrConflict
+		})
+		_, err := c.Acquire(ctx, want)
+		wantErrorIs(s.T, "Acquire", err, context.Canceled)
+		wantErrorIs(s.T, "Release", c.Release(s.Context(), want), nil)
+		duplicate()
+		if seen, err := s.holder.Inspect(s.Context(), "k"); err != nil || seen.Held {
+			s.Errorf("got %+v, %v; want a free key", seen, err)
+		}
+	})
 }
