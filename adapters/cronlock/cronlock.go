@@ -11,7 +11,7 @@
 // store can be late by the session's Patience, so MinHold has to be longer than that. It also has
 // to be shorter than the time between two runs, or runs are skipped in silence. With the default
 // options, 55 s suits cron expressions of five fields. A job of each minute can then skip a run
-// after one that began over 5 s late. See "Choosing MinHold" in the cookbook.
+// after one that began a few seconds late. See "Choosing MinHold" in the cookbook.
 //
 // An interval such as "@every 10m" counts from the start of each host, so the hosts try at
 // unrelated times. Set MinHold to the interval less a few seconds.

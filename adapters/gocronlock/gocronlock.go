@@ -17,7 +17,7 @@
 // waits out a quarantine can be late by the session's Patience, so MinHold has to be longer than
 // that. It also has to be shorter than the time between two runs, or runs are skipped in silence.
 // With the default options, 55 s suits cron expressions of five fields. A job of each minute can
-// then skip a run after one that began over 5 s late. See "Choosing MinHold" in the cookbook.
+// then skip a run after one that began a few seconds late. See "Choosing MinHold" in the cookbook.
 //
 // Under gocron.LimitModeWait, a busy host asks for the lock only when the job's turn comes, so
 // MinHold has to cover that wait too.

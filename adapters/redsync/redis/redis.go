@@ -17,7 +17,7 @@ type Pool interface {
 // Conn sends commands for one goroutine. Its methods return a nil reply as the zero value, without
 // an error.
 //
-// Eval over go-redis 9 is the exception: it should return redis.Nil as an error. The scripts of
+// Eval over go-redis 9 is the exception: it should return go-redis's error Nil. The scripts of
 // package redsync never reply nil, but go-redis returns that error if the sentinels don't know the
 // primary. Without the error, Extend succeeds, and the lock can get a second holder. A mock may
 // still reply nil.
