@@ -29,7 +29,6 @@ type call struct {
 	// read the queue record, to look for waiters that the lock's record does not mention.
 	checkedQueue bool
 	checkedTurn  period // the last turn that checkTurn has left standing
-	passedTurn   bool   // checkTurn has passed a turn on
 
 	queue  *call   // see queueCall
 	joiner *joiner // nil unless a reader asks for the key
@@ -217,9 +216,9 @@ func (c *call) write(ctx context.Context, s *state) error {
 		}
 		c.duplicates = max(c.duplicates, duplicateStatusOf(err))
 		answered := err == nil || errors.Is(err, ErrConflict)
-		// A conflict may leave the version unchanged, so that a duplicate can still succeed. No other
-		// write would cancel that duplicate while the record shows the old turn.
-		mayStillSucceed := !answered || err != nil && c.passedTurn
+		// A conflict may leave the version unchanged, so that a duplicate can still succeed. If there
+		// is no record, the retry or the Release cancels that duplicate anyway.
+		mayStillSucceed := !answered || s.exists() && duplicateStatusOf(err) != noDuplicate
 		if mayStillSucceed && s.makesClaim {
 			c.tracker.noteUnanswered(c.key, s)
 		}

@@ -103,7 +103,6 @@ func (c *call) checkTurn(ctx context.Context, s *state) {
 	switch {
 	case !changed.isFirst(s.next):
 		*s = changed
-		c.passedTurn = true
 	case hasWaiter: // otherwise the queue could not be read
 		c.checkedTurn = s.Turn
 	}

@@ -79,3 +79,53 @@ func TestReleaseDistinguishesALostLockFromADuplicateWrite(t *testing.T) {
 		})
 	}
 }
+
+// A conflict that leaves the version unchanged does not stop the other copy of that write.
+func TestDuplicateOfAGrantIsCancelledAfterAConflict(t *testing.T) {
+	runWithHeldKey(t, "the retry is refused, since the store's clock is behind", func(s heldKeyFixture) {
+		s.addDeadWaiters("dead", 1)
+		s.releaseHolder()
+		c := s.newClient()
+		wantRefused(s.T, c, "k")
+		s.withLock(func() { s.clockOffset = -50 * ms })
+		time.Sleep(2001 * ms) // the dead waiter's turn is over by the client's clock
+		var duplicate func()
+		c.intercept("k", "swap", 0, func(_ context.Context, r request) error {
+			duplicate = r.apply
+			time.Sleep(20 * ms)
+			return cas.Conflict(true)
+		})
+		_, err := c.Acquire(s.Context(), newLease("k", "try", time.Minute))
+		wantErrorIs(s.T, "Acquire", err, backend.ErrHeld)
+		duplicate()
+		if seen, err := s.holder.Inspect(s.Context(), "k"); err != nil || seen.Held {
+			s.Errorf("got %+v, %v; want a free key", seen, err)
+		}
+	})
+	runWithHeldKey(t, "a reader is cancelled while it joins another", func(s heldKeyFixture) {
+		s.releaseHolder()
+		first, second := newLease("k", "first", time.Minute), newLease("k", "second", time.Minute)
+		first.Reader = true
+		second.Reader = true
+		first, err := s.holder.Acquire(s.Context(), first)
+		wantErrorIs(s.T, "the first reader's Acquire", err, nil)
+
+		c := s.newClient()
+		ctx, cancel := context.WithCancel(s.Context())
+		defer cancel()
+		var duplicate func()
+		c.intercept("k", "swap", 0, func(_ context.Context, r request) error {
+			duplicate = r.apply
+			cancel()
+			return cas.Conflict(true)
+		})
+		_, err = c.Acquire(ctx, second)
+		wantErrorIs(s.T, "the second reader's Acquire", err, context.Canceled)
+		wantErrorIs(s.T, "the second reader's Release", c.Release(s.Context(), second), nil)
+		duplicate()
+		wantErrorIs(s.T, "the first reader's Release", s.holder.Release(s.Context(), first), nil)
+		if seen, err := s.holder.Inspect(s.Context(), "k"); err != nil || seen.Held {
+			s.Errorf("got %+v, %v; want a free key", seen, err)
+		}
+	})
+}
