@@ -216,13 +216,14 @@ func (c *call) write(ctx context.Context, s *state) error {
 		}
 		c.duplicates = max(c.duplicates, duplicateStatusOf(err))
 		answered := err == nil || errors.Is(err, ErrConflict)
-		// A conflict may leave the version unchanged, so that a duplicate can still succeed. If there
-		// is no record, the retry or the Release cancels that duplicate anyway.
-		mayStillSucceed := !answered || s.exists() && duplicateStatusOf(err) != noDuplicate
-		if mayStillSucceed && s.makesClaim {
+		// After a conflict, a duplicate of the write may still arrive. That of a create is not
+		// cancelled, since each lost race for a new record could then cost another write.
+		mayStillArrive := !answered || duplicateStatusOf(err) != noDuplicate
+		mustCancel := !answered || mayStillArrive && s.exists()
+		if mustCancel && s.makesClaim {
 			c.tracker.noteUnanswered(c.key, s)
 		}
-		late := c.lateCreates.noteSwap(&s.draft, answered)
+		late := c.lateCreates.noteSwap(&s.draft, mayStillArrive)
 		if late && err == nil {
 			return ErrConflict // the token may be outdated, so make the caller read again
 		}

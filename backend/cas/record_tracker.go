@@ -42,8 +42,8 @@ type trackedKey struct {
 	claims []unansweredClaim
 }
 
-// unansweredClaim is a Swap that got no reply. If it still reaches the store, it acquires the key
-// or adds a queue entry.
+// unansweredClaim is a Swap, or a duplicate of one, that got no reply. If it still reaches the
+// store, it acquires the key or adds a queue entry.
 type unansweredClaim struct {
 	version  string        // the version that the Swap expects
 	term     time.Duration // the term of the lease that the Swap writes

@@ -134,6 +134,36 @@ func TestTokensRiseAfterALateCreate(t *testing.T) {
 	})
 }
 
+func TestTokenRisesIfTheDuplicateOfARefusedCreateArrivesAfterASweep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow := newCheckedClient(t, newFakeServer(fineClockResolution))
+		other := newCheckedClient(t, slow.server)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var before backend.Token
+		var duplicate func()
+		slow.intercept("k", "swap", 0, func(_ context.Context, r request) error {
+			duplicate = r.apply
+			time.Sleep(10 * ms)
+			before = lockAndRelease(t, other, "k")
+			cancel()
+			return cas.ErrConflict
+		})
+		want := newLease("k", "slow", time.Hour)
+		_, err := slow.Acquire(ctx, want)
+		wantErrorIs(t, "Acquire", err, context.Canceled)
+
+		time.Sleep(30 * time.Minute)
+		if lockAndRelease(t, other, "new"); other.server.data("k") != "" {
+			t.Fatal("the record was not swept")
+		}
+		duplicate()
+		if got := mustAcquire(t, slow, want); got.Token <= before {
+			t.Errorf("token %d after %d", got.Token, before)
+		}
+	})
+}
+
 func TestRecordIsRetainedAfterALongHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCheckedClient(t, newFakeServer(fineClockResolution))
