@@ -3,6 +3,7 @@ package selftest_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -79,5 +80,26 @@ func TestSuiteReleasesEachFailedAcquire(t *testing.T) {
 		if r := recordCase(t, suite.LayerHarness(layer), "disconnect/recovers"); r.failed || r.skipped {
 			t.Errorf("with attempts that fail %s, the case did not hold\n%s", name, r)
 		}
+	}
+}
+
+// The case leaves more leases than its clean-up has time to release.
+func TestCleanUpStopsWhenItsTimeIsUp(t *testing.T) {
+	var late atomic.Int64
+	slowReleases := hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Op == backend.OpRelease {
+			if ctx.Err() != nil {
+				late.Add(1)
+			}
+			time.Sleep(800 * time.Millisecond)
+		}
+		return c.Next(ctx)
+	})
+	r := recordRun(t, func(t testing.TB) { suite.Check(t, suite.LayerHarness(slowReleases), "list/held") })
+	if r.failed || r.skipped {
+		t.Errorf("the case did not hold\n%s", r)
+	}
+	if n := late.Load(); n > 0 {
+		t.Errorf("got %d releases after their context had ended, want none", n)
 	}
 }

@@ -174,6 +174,11 @@ func (t *trial) cleanUp() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, l := range t.toRelease {
+		// A quorum sends a release even if ctx has ended, but does not wait for it. So the rest
+		// would all reach its nodes at once.
+		if ctx.Err() != nil {
+			return
+		}
 		_ = t.b.Release(ctx, l)
 	}
 }
