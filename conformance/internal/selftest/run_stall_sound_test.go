@@ -120,3 +120,19 @@ func isLargeLoad(id string) bool {
 	loads := append(suite.AllowanceIDs(), "expiry/calls", "expiry/retaken", "history/long", "size/waits")
 	return slices.Contains(loads, id)
 }
+
+// Several goroutines of the case find that their leases have ended, and each of them ends the case.
+// The race detector checks that they may.
+func TestCallersMayEndACaseAtTheSameTime(t *testing.T) {
+	lateReleases := hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Op == backend.OpRelease && strings.Contains(c.Keys()[0], ":idle:") {
+			time.Sleep(21 * time.Second)
+			return backend.Reply{}, backend.ErrLost
+		}
+		return c.Next(ctx)
+	})
+	r := recordRun(t, func(t testing.TB) { suite.Check(t, suite.LayerHarness(lateReleases), "size/keys") })
+	if r.failed || !r.skipped {
+		t.Errorf("want a case that is not checked\n%s", r)
+	}
+}

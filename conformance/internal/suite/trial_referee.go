@@ -42,6 +42,8 @@ type referee struct {
 	violation          *history.Violation // what the history shows to be wrong
 	uncheckedFinding   report.Finding     // the reason why the case could not be judged
 	inconclusiveReason string             // why the current timed scenario could not be judged
+
+	endMu sync.Mutex // several goroutines of a case may set uncheckedFinding at once
 }
 
 func (r *referee) Logf(format string, args ...any) {
@@ -130,7 +132,9 @@ func (r *referee) notChecked(why string) { r.end(report.Unchecked(why)) }
 
 // end stops the case early, and records f as the reason why it was not checked.
 func (r *referee) end(f report.Finding) {
+	r.endMu.Lock()
 	r.uncheckedFinding = f
+	r.endMu.Unlock()
 	runtime.Goexit()
 }
 
