@@ -216,8 +216,9 @@ func (c *call) write(ctx context.Context, s *state) error {
 		}
 		c.duplicates = max(c.duplicates, duplicateStatusOf(err))
 		answered := err == nil || errors.Is(err, ErrConflict)
-		// After a conflict, a duplicate of the write may still arrive. That of a create is not
-		// cancelled, since each lost race for a new record could then cost another write.
+		// After a conflict, a duplicate of the write may still arrive. The client cancels that
+		// duplicate only if the record exists. Otherwise each lost race to create a record could cost
+		// another write.
 		mayStillArrive := !answered || duplicateStatusOf(err) != noDuplicate
 		mustCancel := !answered || mayStillArrive && s.exists()
 		if mustCancel && s.makesClaim {
