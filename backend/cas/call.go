@@ -224,7 +224,9 @@ func (c *call) write(ctx context.Context, s *state) error {
 		if mustCancel && s.makesClaim {
 			c.tracker.noteUnanswered(c.key, s)
 		}
-		late := c.lateCreates.noteSwap(&s.draft, mayStillArrive)
+		// The duplicate of a guessed write can't bring an old token, since the store fills that in.
+		mayBringOldToken := !answered || mayStillArrive && !s.guessed
+		late := c.lateCreates.noteSwap(&s.draft, mayBringOldToken)
 		if late && err == nil {
 			return ErrConflict // the token may be outdated, so make the caller read again
 		}

@@ -17,9 +17,9 @@ type lateCreates struct {
 }
 
 // noteSwap remembers the lease in d if the Swap that wrote d both creates the record and was slow
-// or may still arrive. It returns true if such a Swap was slow. The caller then has to read the
-// record again before it returns the token, which may be outdated.
-func (l *lateCreates) noteSwap(d *draft, mayStillArrive bool) (late bool) {
+// or may still arrive with an old token. It returns true if such a Swap was slow. The caller then
+// has to read the record again before it returns the token, which may be outdated.
+func (l *lateCreates) noteSwap(d *draft, mayBringOldToken bool) (late bool) {
 	createsLease := !d.exists() && d.Owner != ""
 	if !createsLease || !d.hasClock() { // without a clock there is no sweep
 		return false
@@ -29,7 +29,7 @@ func (l *lateCreates) noteSwap(d *draft, mayStillArrive bool) (late bool) {
 	// stops while the machine is suspended.
 	underWay := max(now.Sub(d.askedAt), now.Round(0).Sub(d.askedAt))
 	late = underWay > minRetain/2
-	if !mayStillArrive && !late {
+	if !mayBringOldToken && !late {
 		return false
 	}
 	l.mu.Lock()

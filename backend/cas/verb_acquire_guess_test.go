@@ -6,6 +6,7 @@ import (
 	"maps"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -68,6 +69,34 @@ func TestGuessingStopsAfterAWrongGuess(t *testing.T) {
 		countLockUnlockRequests(t, c, "k")
 		if got := c.countRequests(func() { wantRefused(t, c, "held") }); got != 1 {
 			t.Errorf("a second refusal took %d requests", got)
+		}
+	})
+}
+
+// The client wrongly guesses that the key has no record. It need not remember that create, since
+// the store refuses a duplicate that arrives after a sweep.
+func TestWrongGuessOfANewKeyIsNotRemembered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFakeServer(fineClockResolution)
+		c, other := newGuessingClient(t, s), newCheckedClient(t, s)
+		lockAndRelease(t, other, "used")
+		var duplicate func()
+		c.intercept("used", "swap", 0, func(_ context.Context, r request) error {
+			duplicate = r.apply
+			return cas.ErrConflict
+		})
+		if got := countLockUnlockRequests(t, c, "used"); got != 4 {
+			t.Fatalf("the cycle took %d requests, want the 4 of a wrong guess", got)
+		}
+		if n := c.LateCreates(); n != 0 {
+			t.Errorf("the client remembers %d creates, want none", n)
+		}
+
+		time.Sleep(30 * time.Minute)
+		lockAndRelease(t, other, "new")
+		duplicate()
+		if record := s.data("used"); record != "" {
+			t.Errorf("got the record %s after the sweep and the duplicate, want none", record)
 		}
 	})
 }
