@@ -9,6 +9,9 @@ import "errors"
 // whether another owner got the key before the release, which means that the lock was lost, or
 // after it. If Swap returns a bare ErrConflict, Unlock has to guess: it reports a loss only if the
 // other owner still has the key.
+//
+// Return a bare ErrConflict if a proxy may repeat a write. After Conflict(false), the backend does
+// not expect another copy of the write, which could block the key or bring back an old token.
 func Conflict(sentAgain bool) error {
 	if sentAgain {
 		return conflictError{knownDuplicate}
