@@ -224,7 +224,8 @@ func (c *call) write(ctx context.Context, s *state) error {
 		if mustCancel && s.makesClaim {
 			c.tracker.noteUnanswered(c.key, s)
 		}
-		// The duplicate of a guessed write can't bring an old token, since the store fills that in.
+		// The store fills in the token of a guessed write, so the client need not remember each
+		// wrong guess.
 		mayBringOldToken := !answered || mayStillArrive && !s.guessed
 		late := c.lateCreates.noteSwap(&s.draft, mayBringOldToken)
 		if late && err == nil {
