@@ -58,16 +58,6 @@ var acceptedGaps = []acceptedGap{
 		timesOut := slices.ContainsFunc(r.wire.plan, func(f wireFault) bool { return f.mishap == silentTimeout })
 		return len(r.wire.plan) == 2 && timesOut && r.holderAfterGap == "the program"
 	}},
-
-	// A request has failed, and its retry or cleanup has timed out too. The lease then expires
-	// after its TTL at the latest (law 10 of doc/dev/design.md). So does a lease that the session
-	// kept for its next waiting goroutine.
-	{"a request and its repetition both fail", func(r *run) bool {
-		p := r.wire.plan
-		firstFails := len(p) == 2 && slices.Contains([]mishap{brokenConnection, silentTimeout, abandonedRequest}, p[0].mishap)
-		sameServer := firstFails && p[0].request.server == p[1].request.server
-		return sameServer && p[1].mishap == silentTimeout && r.longestGap <= ttl+clientTimeout
-	}},
 }
 
 // importLostTwoNodes reports whether an Import has failed after faults on two nodes of a quorum. If
