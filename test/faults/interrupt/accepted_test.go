@@ -21,10 +21,10 @@ type acceptedGap struct {
 // acceptedGaps lists the known situations in which an unused key stays locked. They are tried in
 // order, and each entry's comment gives the reason. "make long" fails if an entry no longer occurs.
 var acceptedGaps = []acceptedGap{
-	// The caller gets the error, and may call Unlock again. The session does not repeat the
-	// release, since it sends nothing for a hold after its Unlock (law 7 of doc/dev/design.md), and
-	// nothing after Close. This case occurs with package cas, and with any other client that
-	// abandons a request at its deadline.
+	// The caller gets the error. The session repeats a release that has no answer, but not after
+	// Close. If no release arrives, the lock ends with its term (law 10 of doc/dev/design.md). This
+	// case occurs with package cas, and with any other client that abandons a request at its
+	// deadline.
 	{"an Unlock or Close returns an error", func(r *run) bool {
 		return slices.Contains(r.unconfirmedCalls, "Unlock") || slices.Contains(r.unconfirmedCalls, "Close")
 	}},
