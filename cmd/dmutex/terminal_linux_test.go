@@ -124,10 +124,14 @@ func (s *terminalShell) awaitPIDAfter(text string) (pid string) {
 	return pid
 }
 
-// awaitContinued waits until fg has taken effect. A Ctrl-Z before that would be discarded.
-func awaitContinued(t *testing.T, pid string) {
-	t.Helper()
-	await(t, "continued job", func() bool { return procStat(pid)[0] != "T" })
+// fg continues a suspended job, and waits until that has taken effect. A Ctrl-Z before that would
+// be discarded. fg first waits until the job has stopped: the shell reports a stop as soon as its
+// own children have stopped, and a job that still ran would be mistaken for a continued one.
+func (s *terminalShell) fg(job string) {
+	s.t.Helper()
+	await(s.t, "stopped job", func() bool { return procStat(job)[0] == "T" })
+	s.typeKeys("fg\n")
+	await(s.t, "continued job", func() bool { return procStat(job)[0] != "T" })
 }
 
 // awaitSeparateProcessGroups waits until each dmutex ancestor of the job has left the job's process
@@ -196,8 +200,7 @@ func TestCtrlZStopsTheCommandAndFgContinuesIt(t *testing.T) {
 		sh.awaitText("Stopped")
 		sh.typeKeys("echo the shell is ba''ck\n")
 		sh.awaitText("the shell is back")
-		sh.typeKeys("fg\n")
-		awaitContinued(t, job)
+		sh.fg(job)
 	}
 	sh.typeKeys("bob\n")
 	sh.awaitText("it is bob")
@@ -264,8 +267,7 @@ func TestJobInAPipelineGetsCtrlZAndOneCtrlC(t *testing.T) {
 	for range 2 {
 		sh.typeKeys(ctrlZ)
 		sh.awaitText("Stopped")
-		sh.typeKeys("fg\n")
-		awaitContinued(t, job)
+		sh.fg(job)
 	}
 	awaitSeparateProcessGroups(t, job)
 	sh.typeKeys("bob\n")
@@ -406,8 +408,7 @@ func TestCtrlCAndCtrlZReachACommandInItsOwnProcessGroup(t *testing.T) {
 			sh.typeKeys(ctrlZ)
 			sh.awaitText("Stopped")
 			await(t, "stopped dmutex", func() bool { return procStat(pid)[0] == "T" && procStat(dmutex)[0] == "T" })
-			sh.typeKeys("fg\n")
-			awaitContinued(t, pid)
+			sh.fg(pid)
 			sh.typeKeys(ctrlC)
 			await(t, "end of dmutex", func() bool { return !isAlive(t, pid) && !isAlive(t, dmutex) })
 			sh.typeKeys("echo do''ne\n")
@@ -496,8 +497,7 @@ func TestCtrlZWorksRightAfterFg(t *testing.T) {
 			for range 5 {
 				sh.typeKeys(ctrlZ)
 				sh.awaitText("Stopped")
-				sh.typeKeys("fg\n")
-				awaitContinued(t, job)
+				sh.fg(job)
 			}
 			sh.typeKeys("bob\n")
 			sh.awaitText("it is bob")
