@@ -505,6 +505,50 @@ func TestCtrlZWorksRightAfterFg(t *testing.T) {
 	}
 }
 
+// suspendJobInAScript starts a job in a script and types Ctrl-Z. It returns when the job and dmutex
+// have stopped, and the shell has the terminal.
+func suspendJobInAScript(t *testing.T) (job, dmutex string) {
+	t.Helper()
+	sh := startShellWithFileLocks(t)
+	command, commandPID := sleepCommand(t)
+	sh.typeKeys(writeBashScript(t, "dmutex run a -- "+command+"; true") + "\n")
+	job = commandPID()
+	dmutex = parentOf(job)
+	t.Cleanup(func() {
+		signalPID(job, syscall.SIGKILL)
+		signalPID(dmutex, syscall.SIGKILL)
+	})
+	const group = 2
+	await(t, "dmutex in another group", func() bool { return procStat(dmutex)[group] != procStat(job)[group] })
+	sh.typeKeys(ctrlZ)
+	sh.awaitText("Stopped")
+	await(t, "stopped job and dmutex", func() bool { return procStat(job)[0] == "T" && procStat(dmutex)[0] == "T" })
+	return job, dmutex
+}
+
+// In a script, or under another dmutex, the shell does not wait for dmutex to stop. So fg and the
+// next Ctrl-Z may both be over before dmutex is scheduled. The test gets that order by sending the
+// job their signals before it continues dmutex.
+func TestLateDmutexDoesNotUndoCtrlZ(t *testing.T) {
+	t.Parallel()
+	job, dmutex := suspendJobInAScript(t)
+	signalPID(job, syscall.SIGCONT)
+	signalPID(job, syscall.SIGTSTP)
+	await(t, "job that has stopped again", func() bool { return procStat(job)[0] == "T" })
+	signalPID(dmutex, syscall.SIGCONT)
+	await(t, "reaction of dmutex", func() bool { return procStat(dmutex)[0] == "T" || procStat(job)[0] != "T" })
+	if procStat(job)[0] != "T" {
+		t.Error("dmutex has continued the job after the second Ctrl-Z")
+	}
+}
+
+func TestSIGCONTToDmutexContinuesAJobAfterCtrlZ(t *testing.T) {
+	t.Parallel()
+	job, dmutex := suspendJobInAScript(t)
+	signalPID(dmutex, syscall.SIGCONT)
+	await(t, "continued job", func() bool { return procStat(job)[0] != "T" })
+}
+
 // The test sends SIGTSTP and SIGCONT to dmutex alone, so no shell resumes the job. dmutex must
 // resume the job itself, even though the job's process group is in the foreground.
 func TestSignalsToDmutexPauseAJobInAPipeline(t *testing.T) {

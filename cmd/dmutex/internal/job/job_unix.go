@@ -47,8 +47,8 @@ type Job struct {
 	guard *guard
 
 	// Resume resets these.
-	// resumedByFg is true if the command stopped while in the shared process group. The shell's fg
-	// resumes that whole group, including the command.
+	// resumedByFg is true if the command stopped while in the shared process group, and needs no
+	// SIGCONT from dmutex. The shell's fg resumes that whole group, including the command.
 	resumedByFg bool
 
 	stoppedPIDs []int // the processes that dmutex has stopped
@@ -339,6 +339,7 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 		// of each Ctrl-Z.
 		defer ignoreSignal(syscall.SIGTSTP, signals)()
 		j.joinSharedGroup()
+		stoppedAgain := watchForStop(command.PID)
 		// Stop this process only if the command is still stopped. The terminal has already stopped
 		// the rest of the process group, so the shell may resume the group at any moment.
 		stopSelfIf(func() bool {
@@ -346,6 +347,12 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 			return stopped
 		})
 		j.leaveSharedGroup()
+		// Somebody may have continued this process alone. The terminal does not always tell that
+		// from fg, since the next Ctrl-Z may already have given it back to the shell.
+		if j.resumedByFg && !j.HasTerminal() {
+			_, stopped := j.stoppedCommand()
+			j.resumedByFg = !stopped || stoppedAgain()
+		}
 	} else {
 		j.tty.takeFrom(j.group)
 		// Stop this process's whole group, since a shell reports a job only when all of it has
@@ -416,11 +423,10 @@ func (j *Job) awaitNestedDmutexStop() {
 // user may have typed Ctrl-Z again after that SIGCONT. A second SIGCONT would then resume only a
 // part of the pipeline, and the shell would hang.
 func (j *Job) Resume() {
-	afterFg := j.resumedByFg && j.HasTerminal()
 	// Scan before handing over the terminal. Otherwise the SIGCONT below would discard a Ctrl-Z
 	// typed during the scan.
 	stopped := slices.DeleteFunc(j.tree.scan(), func(p process) bool {
-		return !slices.Contains(j.stoppedPIDs, p.PID) && (afterFg || j.outsideGroup(p))
+		return !slices.Contains(j.stoppedPIDs, p.PID) && (j.resumedByFg || j.outsideGroup(p))
 	})
 	if !j.sharesProcessGroup() && !j.relaysSignals && j.tree.Command != 0 && j.tty.inForeground() {
 		j.tty.giveTo(j.group)

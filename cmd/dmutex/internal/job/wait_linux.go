@@ -2,6 +2,7 @@ package job
 
 import (
 	"runtime"
+	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
@@ -12,6 +13,10 @@ import (
 // helperReapDelay is how long waitChild leaves an ended helper process to be reaped by the
 // goroutine that started it.
 var helperReapDelay = 200 * time.Millisecond
+
+// commandEvents counts the stops and the end of the command. waitChild counts each before it
+// consumes it, so that watchForStop finds it either here or in the kernel.
+var commandEvents atomic.Int64
 
 // waitChild waits until the command or an adopted process ends or stops, and returns its PID.
 //
@@ -25,6 +30,9 @@ func waitChild(command int, status *syscall.WaitStatus) (int, error) {
 		if err != nil {
 			return 0, err
 		}
+		if pid == command {
+			commandEvents.Add(1)
+		}
 		if group, err := unix.Getpgid(pid); err == nil && group == unix.Getpgrp() && pid != command {
 			for end := time.Now().Add(helperReapDelay); time.Now().Before(end); time.Sleep(time.Millisecond) {
 				if ended, _ := peekChild(unix.P_PID, pid, unix.WEXITED|unix.WNOHANG); ended != pid {
@@ -37,6 +45,16 @@ func waitChild(command int, status *syscall.WaitStatus) (int, error) {
 		if got, _ := syscall.Wait4(pid, status, syscall.WUNTRACED|syscall.WNOHANG, nil); got == pid {
 			return pid, nil
 		}
+	}
+}
+
+// watchForStop returns a function that reports whether the stopped command has stopped anew since
+// this call, which means that it was continued in between.
+func watchForStop(command int) (stoppedAgain func() bool) {
+	before := commandEvents.Load()
+	return func() bool {
+		pid, _ := peekChild(unix.P_PID, command, unix.WSTOPPED|unix.WNOHANG)
+		return pid == command || commandEvents.Load() != before
 	}
 }
 
