@@ -505,16 +505,18 @@ func TestCtrlZWorksRightAfterFg(t *testing.T) {
 	}
 }
 
-// suspendJobInAScript starts a job in a script and types Ctrl-Z. It returns when the job and dmutex
-// have stopped, and the shell has the terminal.
-func suspendJobInAScript(t *testing.T) (job, dmutex string) {
+// suspendJobInAScript starts a job with one child in a script, and types Ctrl-Z. It returns when
+// these and dmutex have stopped, and the shell has the terminal.
+func suspendJobInAScript(t *testing.T) (dmutex, job, child string) {
 	t.Helper()
 	sh := startShellWithFileLocks(t)
-	command, commandPID := sleepCommand(t)
-	sh.typeKeys(writeBashScript(t, "dmutex run a -- "+command+"; true") + "\n")
-	job = commandPID()
+	step, stepPID := sleepCommand(t)
+	sh.typeKeys(writeBashScript(t, "dmutex run a -- "+writeBashScript(t, step+"; true")+"; true") + "\n")
+	child = stepPID()
+	job = parentOf(child)
 	dmutex = parentOf(job)
 	t.Cleanup(func() {
+		signalPID(child, syscall.SIGKILL)
 		signalPID(job, syscall.SIGKILL)
 		signalPID(dmutex, syscall.SIGKILL)
 	})
@@ -522,8 +524,10 @@ func suspendJobInAScript(t *testing.T) (job, dmutex string) {
 	await(t, "dmutex in another group", func() bool { return procStat(dmutex)[group] != procStat(job)[group] })
 	sh.typeKeys(ctrlZ)
 	sh.awaitText("Stopped")
-	await(t, "stopped job and dmutex", func() bool { return procStat(job)[0] == "T" && procStat(dmutex)[0] == "T" })
-	return job, dmutex
+	for _, pid := range []string{child, job, dmutex} {
+		await(t, "stop of process "+pid, func() bool { return procStat(pid)[0] == "T" })
+	}
+	return dmutex, job, child
 }
 
 // In a script, or under another dmutex, the shell does not wait for dmutex to stop. So fg and the
@@ -531,7 +535,7 @@ func suspendJobInAScript(t *testing.T) (job, dmutex string) {
 // job their signals before it continues dmutex.
 func TestLateDmutexDoesNotUndoCtrlZ(t *testing.T) {
 	t.Parallel()
-	job, dmutex := suspendJobInAScript(t)
+	dmutex, job, _ := suspendJobInAScript(t)
 	signalPID(job, syscall.SIGCONT)
 	signalPID(job, syscall.SIGTSTP)
 	await(t, "job that has stopped again", func() bool { return procStat(job)[0] == "T" })
@@ -544,9 +548,18 @@ func TestLateDmutexDoesNotUndoCtrlZ(t *testing.T) {
 
 func TestSIGCONTToDmutexContinuesAJobAfterCtrlZ(t *testing.T) {
 	t.Parallel()
-	job, dmutex := suspendJobInAScript(t)
+	dmutex, job, child := suspendJobInAScript(t)
 	signalPID(dmutex, syscall.SIGCONT)
-	await(t, "continued job", func() bool { return procStat(job)[0] != "T" })
+	await(t, "continued job", func() bool { return procStat(job)[0] != "T" && procStat(child)[0] != "T" })
+}
+
+// pkill -CONT -f finds dmutex and the command by the command's name, but not the command's child.
+func TestSIGCONTToDmutexAndTheCommandContinuesTheRest(t *testing.T) {
+	t.Parallel()
+	dmutex, job, child := suspendJobInAScript(t)
+	signalPID(job, syscall.SIGCONT)
+	signalPID(dmutex, syscall.SIGCONT)
+	await(t, "continued child", func() bool { return procStat(child)[0] != "T" })
 }
 
 // The test sends SIGTSTP and SIGCONT to dmutex alone, so no shell resumes the job. dmutex must

@@ -47,11 +47,11 @@ type Job struct {
 	guard *guard
 
 	// Resume resets these.
-	// resumedByFg is true if the command stopped while in the shared process group, and needs no
-	// SIGCONT from dmutex. The shell's fg resumes that whole group, including the command.
+	// resumedByFg is true if the command stopped while in the shared process group. The shell's fg
+	// resumes that whole group, including the command.
 	resumedByFg bool
 
-	stoppedPIDs []int // the processes that dmutex has stopped
+	stoppedPIDs []int // the processes that dmutex has stopped, or that fg has not continued
 
 	deadline time.Duration // the deadline that was last sent to the guard
 
@@ -326,6 +326,8 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 	// renews the lock from now on. Leave a nested dmutex's guard process running, since the nested
 	// lock may expire first.
 	j.stopProcesses(slices.DeleteFunc(j.tree.scan(), func(p process) bool { return p.group == j.group || isGuard(p) }), syscall.SIGSTOP)
+	wasContinued := watchForContinue(j.tree.Command)
+	defer j.recordLeftStopped(wasContinued)
 	command, stopped := j.stoppedCommand()
 	j.resumedByFg = j.sharesProcessGroup() && (!stopped || command.group == j.originalGroup)
 	if canListProcesses() && !stopped {
@@ -339,7 +341,6 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 		// of each Ctrl-Z.
 		defer ignoreSignal(syscall.SIGTSTP, signals)()
 		j.joinSharedGroup()
-		stoppedAgain := watchForStop(command.PID)
 		// Stop this process only if the command is still stopped. The terminal has already stopped
 		// the rest of the process group, so the shell may resume the group at any moment.
 		stopSelfIf(func() bool {
@@ -347,17 +348,28 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 			return stopped
 		})
 		j.leaveSharedGroup()
-		// Somebody may have continued this process alone. The terminal does not always tell that
-		// from fg, since the next Ctrl-Z may already have given it back to the shell.
-		if j.resumedByFg && !j.HasTerminal() {
-			_, stopped := j.stoppedCommand()
-			j.resumedByFg = !stopped || stoppedAgain()
-		}
 	} else {
 		j.tty.takeFrom(j.group)
 		// Stop this process's whole group, since a shell reports a job only when all of it has
 		// stopped.
 		stopSelf(0)
+	}
+}
+
+// recordLeftStopped records what is still stopped in the command's group if this process was
+// continued without fg, so that Resume continues it. The terminal alone does not rule out fg, since
+// the next Ctrl-Z may already have given it back to the shell.
+func (j *Job) recordLeftStopped(wasContinued func() bool) {
+	if !j.resumedByFg || j.HasTerminal() {
+		return
+	}
+	left := slices.DeleteFunc(j.tree.scan(), func(p process) bool { return !p.stopped || j.outsideGroup(p) })
+	commandStopped := slices.ContainsFunc(left, func(p process) bool { return p.PID == j.tree.Command })
+	if commandStopped && wasContinued() {
+		return // this is a new stop, which must not be undone
+	}
+	for _, p := range left {
+		j.stoppedPIDs = append(j.stoppedPIDs, p.PID)
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 var helperReapDelay = 200 * time.Millisecond
 
 // commandEvents counts the stops and the end of the command. waitChild counts each before it
-// consumes it, so that watchForStop finds it either here or in the kernel.
+// consumes it, so that watchForContinue finds it either here or in the kernel.
 var commandEvents atomic.Int64
 
 // waitChild waits until the command or an adopted process ends or stops, and returns its PID.
@@ -48,12 +48,13 @@ func waitChild(command int, status *syscall.WaitStatus) (int, error) {
 	}
 }
 
-// watchForStop returns a function that reports whether the stopped command has stopped anew since
-// this call, which means that it was continued in between.
-func watchForStop(command int) (stoppedAgain func() bool) {
+// watchForContinue returns a function that reports whether the command has been continued since its
+// last stop before this call. A new stop counts too, since it replaces the kernel's record of the
+// SIGCONT.
+func watchForContinue(command int) (wasContinued func() bool) {
 	before := commandEvents.Load()
 	return func() bool {
-		pid, _ := peekChild(unix.P_PID, command, unix.WSTOPPED|unix.WNOHANG)
+		pid, _ := peekChild(unix.P_PID, command, unix.WCONTINUED|unix.WSTOPPED|unix.WNOHANG)
 		return pid == command || commandEvents.Load() != before
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// watchForStop returns a function that always reports false. Only on Linux does it tell whether the
-// command has stopped anew.
-func watchForStop(int) (stoppedAgain func() bool) { return func() bool { return false } }
+// watchForContinue returns a function that always reports false. Only on Linux does it tell whether
+// the command has been continued.
+func watchForContinue(int) (wasContinued func() bool) { return func() bool { return false } }
 
 // awaitSignalDelivery gives a signal that this process has sent to itself time to reach each
 // thread.
