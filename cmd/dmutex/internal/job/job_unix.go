@@ -363,9 +363,10 @@ func (j *Job) recordLeftStopped(wasContinued func() bool) {
 	if !j.resumedByFg || j.HasTerminal() {
 		return
 	}
+	continued := wasContinued() // ask first, or a SIGCONT during the scan would look like a new stop
 	left := slices.DeleteFunc(j.tree.scan(), func(p process) bool { return !p.stopped || j.outsideGroup(p) })
 	commandStopped := slices.ContainsFunc(left, func(p process) bool { return p.PID == j.tree.Command })
-	if commandStopped && wasContinued() {
+	if commandStopped && continued {
 		return // this is a new stop, which must not be undone
 	}
 	for _, p := range left {
