@@ -13,18 +13,24 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 	"github.com/distmutex/distmutex/mutex"
 )
 
+// exampleServer is a simulated Redis server that may be closed while it has clients.
+type exampleServer struct{ *miniredis.Miniredis }
+
+func (s exampleServer) Close() { redistest.CloseMiniredis(s.Miniredis) }
+
 // startExampleServer starts a simulated Redis server, so that the examples run anywhere.
-func startExampleServer() *miniredis.Miniredis {
+func startExampleServer() exampleServer {
 	s := miniredis.NewMiniRedis()
 	if err := s.Start(); err != nil {
 		panic(err)
 	}
 	// Freeze the server's clock too, since miniredis does not count TTLs down.
 	s.SetTime(time.Now())
-	return s
+	return exampleServer{s}
 }
 
 // newExampleClient starts a simulated server, and returns a client for it.

@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/alicebob/miniredis/v2"
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend"
@@ -425,7 +424,7 @@ func TestIdentityReportsDeadServerAsUnavailable(t *testing.T) {
 }
 
 func TestClusterNodeWithoutRoomForAClientIsUnavailable(t *testing.T) {
-	m := miniredis.RunT(t)
+	m := redistest.RunMiniredis(t)
 	m.SetError("ERR max number of clients + cluster connections reached")
 	for constructor, err := range firstCallErrors(t, redistest.NewClient(t, m.Addr())) {
 		if !errors.Is(err, backend.ErrUnavailable) {
@@ -494,7 +493,7 @@ func TestProtectedModeIsNamedAndIsNoOutage(t *testing.T) {
 
 // A leader or a waiter must outlast a server that has restarted with a wrong configuration.
 func TestProtectedModeOfAServerThatWorkedIsAnOutage(t *testing.T) {
-	working, protected := miniredis.RunT(t), startProtectedServer(t)
+	working, protected := redistest.RunMiniredis(t), startProtectedServer(t)
 	var target atomic.Pointer[string]
 	target.Store(new(working.Addr()))
 	dial := client.Dialer(longTimeout, nil)
@@ -505,7 +504,7 @@ func TestProtectedModeOfAServerThatWorkedIsAnOutage(t *testing.T) {
 	}))
 	warmUp(t, b)
 	target.Store(&protected)
-	working.Close()
+	redistest.CloseMiniredis(working)
 	eventually(t, "the error names protected mode", func() bool {
 		_, err := b.Acquire(t.Context(), newLease("k", time.Second))
 		if !errors.Is(err, backend.ErrUnavailable) {
@@ -518,7 +517,8 @@ func TestProtectedModeOfAServerThatWorkedIsAnOutage(t *testing.T) {
 func TestQuorumLocksBesideANodeInProtectedMode(t *testing.T) {
 	o := &redis.Options{Unguarded: true, Logger: slog.New(slog.DiscardHandler)}
 	o.Quorum.NodeTimeout = longTimeout
-	q, err := openForSlowMachine(t, o, "redis://"+startProtectedServer(t), "redis://"+miniredis.RunT(t).Addr(), "redis://"+miniredis.RunT(t).Addr())
+	q, err := openForSlowMachine(t, o, "redis://"+startProtectedServer(t),
+		"redis://"+redistest.RunMiniredis(t).Addr(), "redis://"+redistest.RunMiniredis(t).Addr())
 	if err != nil {
 		t.Fatal(err)
 	}

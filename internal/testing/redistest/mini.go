@@ -16,17 +16,29 @@ func startMiniredis(tb testing.TB, n int) []*Server {
 	tb.Helper()
 	var all []*Server
 	for range n {
-		m, ahead := miniredis.RunT(tb), new(atomic.Int64)
+		m, ahead := RunMiniredis(tb), new(atomic.Int64)
 		m.Server().SetPreHook(ExpiryHook(m, func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }))
-		// Stop the server before RunT's cleanup calls m.Close, which has a data race with a running
-		// INFO command.
-		tb.Cleanup(func() {
-			m.CtxCancel()
-			m.Server().Close()
-		})
 		all = append(all, &Server{Addr: m.Addr(), Flavour: Miniredis, tb: tb, miniredisClockOffset: ahead})
 	}
 	return all
+}
+
+// RunMiniredis is miniredis.RunT, except that CloseMiniredis closes the server when the test ends.
+func RunMiniredis(tb testing.TB) *miniredis.Miniredis {
+	tb.Helper()
+	m := miniredis.RunT(tb)
+	tb.Cleanup(func() { CloseMiniredis(m) })
+	return m
+}
+
+// CloseMiniredis closes m once its running commands have ended. m.Close alone makes a running INFO
+// panic, and a backend may send INFO in the background.
+func CloseMiniredis(m *miniredis.Miniredis) {
+	if s := m.Server(); s != nil {
+		m.CtxCancel()
+		s.Close()
+	}
+	m.Close()
 }
 
 // ExpiryHook returns a hook that makes keys expire in miniredis. Before each command, it sets the
