@@ -3,7 +3,7 @@ module github.com/distmutex/distmutex/backend/kubernetes
 go 1.26.0
 
 require (
-	github.com/distmutex/distmutex v0.0.0-20270105103912-0a16a2096971
+	github.com/distmutex/distmutex v0.0.0-20270105111644-e47d6d303065
 	k8s.io/api v0.35.0
 	k8s.io/apimachinery v0.35.0
 	k8s.io/client-go v0.35.0
