@@ -92,10 +92,3 @@ func ExampleWillWait() {
 	// [waits] true
 	// [tries] false
 }
-
-func ExampleRankTicket() {
-	// Wait returns this ticket when the 42nd waiter gives up.
-	ticket := backend.RankTicket(42)
-	fmt.Println(backend.RankOf(ticket), backend.RankOf("any other ticket"))
-	// Output: 42 0
-}

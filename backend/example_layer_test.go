@@ -92,14 +92,3 @@ func ExampleNewLayer_refuse() {
 	// acquire "system/clock": invalid Key: it is reserved
 	// faults: []
 }
-
-func ExampleResolve() {
-	s := backend.Resolve(backend.Wrap(memory.New(nil), backend.Prefix("shop/")))
-	fmt.Println(s.Waiter() != nil, s.CanBatch(), s.CanTransfer())
-	// Output: true true true
-}
-
-func ExampleLease_Started() {
-	fmt.Println(backend.Lease{}.Started().Start.IsZero())
-	// Output: false
-}

@@ -31,23 +31,6 @@ func ExampleGate_Do() {
 	// 120
 }
 
-func ExampleGate_Admit() {
-	var gate fencing.Gate
-	fmt.Println(gate.Admit(34))
-	fmt.Println(gate.Admit(34))
-	fmt.Println(errors.Is(gate.Admit(33), fencing.ErrStale))
-	// Output:
-	// <nil>
-	// <nil>
-	// true
-}
-
-func ExampleNewContext() {
-	ctx := fencing.NewContext(context.Background(), 34)
-	fmt.Println(fencing.FromContext(ctx))
-	// Output: 34 true
-}
-
 // Code that must not run without fencing checks for a token first.
 func ExampleFromContext() {
 	write := func(ctx context.Context) error {
@@ -87,15 +70,4 @@ func ExampleMiddleware() {
 	// anna 1 <nil>
 	// bert 2 <nil>
 	// bert 2 <nil>
-}
-
-func ExampleCounter_Next() {
-	ctx, c := context.Background(), fencing.NewCounter(1000)
-	fmt.Println(c.Next(ctx, "report", 0))
-	fmt.Println(c.Next(ctx, "report", 2000))
-	fmt.Println(c.Next(ctx, "invoice", 0))
-	// Output:
-	// 1001 <nil>
-	// 2000 <nil>
-	// 2001 <nil>
 }

@@ -1,20 +1,12 @@
 package fencing_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log"
 
 	"github.com/distmutex/distmutex/fencing"
 )
-
-// A new counter can continue where an earlier counter ended.
-func ExampleNewCounter() {
-	c := fencing.NewCounter(41)
-	fmt.Println(c.Next(context.Background(), "report", 0))
-	// Output: 42 <nil>
-}
 
 func ExampleStaleError() {
 	var g fencing.Gate

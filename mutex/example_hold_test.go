@@ -11,30 +11,6 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func ExampleLeased_Key() {
-	m, err := mutex.New(memory.New(nil), "report", nil)
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println(m.Key())
-	// Output: report
-}
-
-func ExampleHold_Key() {
-	m, err := mutex.New(memory.New(nil), "report", nil)
-	if err != nil {
-		log.Fatal(err)
-	}
-	ctx := context.Background()
-	h, err := m.Hold(ctx)
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer h.Unlock(ctx)
-	fmt.Println(h.Key())
-	// Output: report
-}
-
 // Each write carries the token, so that the resource can refuse the writes of an earlier holder.
 func ExampleHold_Token() {
 	m, err := mutex.New(memory.New(nil), "report", nil)

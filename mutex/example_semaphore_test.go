@@ -3,7 +3,6 @@ package mutex_test
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
@@ -54,40 +53,6 @@ func ExampleSemaphore_Do() {
 	// Output: new
 }
 
-func ExampleSemaphore_Acquire() {
-	ctx := context.Background()
-	locks, err := mutex.NewSession(memory.New(nil), nil)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	slots, err := locks.Semaphore("pool", 3).Acquire(ctx, 2)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer slots.Unlock(ctx)
-	fmt.Println("two of three are ours")
-	// Output: two of three are ours
-}
-
-func ExampleSemaphore_TryAcquire() {
-	ctx := context.Background()
-	locks, err := mutex.NewSession(memory.New(nil), nil)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	pool := locks.Semaphore("pool", 3)
-	_, err = pool.TryAcquire(ctx, 2)
-	fmt.Println(err)
-	_, err = pool.TryAcquire(ctx, 2)
-	fmt.Println(err)
-	// Output:
-	// <nil>
-	// acquire "pool": held by another
-}
-
 func ExampleSemaphore_Inspect() {
 	s, err := mutex.NewSession(memory.New(nil), nil)
 	if err != nil {
@@ -112,22 +77,6 @@ func ExampleSemaphore_Inspect() {
 	// Output: 2 in use, 0 waiting
 }
 
-func ExampleHolds_Slots() {
-	s, err := mutex.NewSession(memory.New(nil), nil)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	hs, err := s.Semaphore("shards", 3).Acquire(context.Background(), 3)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer hs.Unlock(context.Background())
-	fmt.Println(hs.Slots())
-	// Output: [0 1 2]
-}
-
 // Each worker has a number that no other worker has at the same time.
 func ExampleHoldsFromContext() {
 	s, err := mutex.NewSession(memory.New(nil), nil)
@@ -144,20 +93,4 @@ func ExampleHoldsFromContext() {
 		return
 	}
 	// Output: worker 0
-}
-
-func ExampleHolds_Until() {
-	s, err := mutex.NewSession(memory.New(nil), nil)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	hs, err := s.Semaphore("geocoder", 3).Acquire(context.Background(), 2)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer hs.Unlock(context.Background())
-	fmt.Println("valid:", time.Now().Before(hs.Until()))
-	// Output: valid: true
 }

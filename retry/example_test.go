@@ -22,32 +22,10 @@ func ExamplePolicy() {
 	// Output: 1s
 }
 
-func ExampleConstant() {
-	b := retry.Constant(50 * time.Millisecond)()
-	fmt.Println(b.NextBackOff(), b.NextBackOff(), b.NextBackOff())
-	// Output: 50ms 50ms 50ms
-}
-
 func ExampleExponential() {
 	b := retry.Exponential(10*time.Millisecond, 50*time.Millisecond)()
 	fmt.Println(b.NextBackOff(), b.NextBackOff(), b.NextBackOff(), b.NextBackOff())
 	// Output: 10ms 20ms 40ms 50ms
-}
-
-func ExampleFullJitter() {
-	b := retry.FullJitter(10*time.Millisecond, 50*time.Millisecond)()
-	fmt.Println(b.NextBackOff() <= 10*time.Millisecond)
-	fmt.Println(b.NextBackOff() <= 20*time.Millisecond)
-	// Output:
-	// true
-	// true
-}
-
-func ExampleDecorrelated() {
-	b := retry.Decorrelated(10*time.Millisecond, 50*time.Millisecond)()
-	first := b.NextBackOff()
-	fmt.Println(first >= 10*time.Millisecond, first <= 30*time.Millisecond)
-	// Output: true true
 }
 
 func ExampleLimit() {

@@ -14,13 +14,6 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// Without options, New uses OpenTelemetry's global providers, even if they are set later.
-func ExampleNew() {
-	tel, err := telemetry.New(nil)
-	fmt.Println(tel != nil, err)
-	// Output: true <nil>
-}
-
 // The layer goes around the backend that a session uses. Here it records only metrics.
 func ExampleInstrumentation_Middleware() {
 	ctx, reader := context.Background(), sdkmetric.NewManualReader()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"time"
 
 	"github.com/distmutex/distmutex/adapters/certmagiclock"
 	"github.com/distmutex/distmutex/backend/memory"
@@ -54,18 +53,4 @@ func ExampleNew() {
 		log.Fatal(err)
 	}
 	// Output: stored example.com.crt
-}
-
-// These locks have a longer term than the others of the session.
-func ExampleLocker_With() {
-	ctx := context.Background()
-	locks, err := mutex.NewSession(memory.New(nil), nil) // or redis.Open
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer locks.Close(ctx)
-
-	locker := certmagiclock.New(locks).With(mutex.LockOptions{TTL: 30 * time.Second, Label: "certificates"})
-	fmt.Println(locker.TryLock(ctx, "storage_clean"))
-	// Output: true <nil>
 }

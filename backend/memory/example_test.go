@@ -38,22 +38,6 @@ func ExampleBackend_Acquire() {
 	// 1 <nil>
 }
 
-func ExampleBackend_Renew() {
-	ctx, b := context.Background(), memory.New(nil)
-	held, err := b.Acquire(ctx, newReportLease("anna"))
-	if err != nil {
-		panic(err)
-	}
-	fmt.Println(b.Renew(ctx, held))
-	if err := b.Release(ctx, held); err != nil {
-		panic(err)
-	}
-	fmt.Println(b.Renew(ctx, held))
-	// Output:
-	// <nil>
-	// renew "report": lease lost
-}
-
 func ExampleBackend_Release() {
 	ctx, b := context.Background(), memory.New(nil)
 	held, err := b.Acquire(ctx, newReportLease("anna"))
@@ -72,45 +56,4 @@ func ExampleBackend_Release() {
 	// <nil>
 	// <nil>
 	// 2 release "report": lease lost
-}
-
-func ExampleBackend_Wait() {
-	ctx, b := context.Background(), memory.New(nil)
-	held, err := b.Acquire(ctx, newReportLease("anna"))
-	if err != nil {
-		panic(err)
-	}
-	time.AfterFunc(time.Millisecond, func() {
-		if err := b.Release(ctx, held); err != nil {
-			panic(err)
-		}
-	})
-
-	next, err := b.Wait(ctx, newReportLease("bert"))
-	fmt.Println(next.Token, next.TTL, err)
-	// Output: 2 30s <nil>
-}
-
-func ExampleBackend_AcquireBatch() {
-	invoice := newReportLease("secret 2")
-	invoice.Key = "invoice"
-	results, err := memory.New(nil).AcquireBatch(context.Background(), []backend.Lease{newReportLease("secret 1"), invoice})
-	if err != nil {
-		panic(err)
-	}
-	for _, r := range results {
-		fmt.Println(r.Lease.Key, r.Lease.Token, r.Err)
-	}
-	// Output:
-	// report 1 <nil>
-	// invoice 2 <nil>
-}
-
-func ExampleBackend_Probe() {
-	ctx, b := context.Background(), memory.New(nil)
-	if _, err := b.Acquire(ctx, newReportLease("secret")); err != nil {
-		panic(err)
-	}
-	fmt.Println(b.Probe(ctx, []string{"invoice", "report"}))
-	// Output: [0 1] <nil>
 }

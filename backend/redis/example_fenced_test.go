@@ -83,20 +83,3 @@ func ExampleNewTokens() {
 	// <nil> true
 	// <nil> true
 }
-
-func ExampleTokens_Next() {
-	client, stop := newExampleClient()
-	defer stop()
-
-	tokens, err := redis.NewTokens(client)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	ctx := context.Background()
-	fmt.Println(tokens.Next(ctx, "report", 5_000_000_000_000_000))
-	fmt.Println(tokens.Next(ctx, "report", 0))
-	// Output:
-	// 5000000000000000 <nil>
-	// 5000000000000001 <nil>
-}

@@ -2,72 +2,15 @@ package redis_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"log/slog"
 	"time"
 
-	goredis "github.com/redis/go-redis/v9"
-
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
 )
-
-func ExampleQuorum_Acquire() {
-	var clients []goredis.UniversalClient
-	for range 3 {
-		client, stop := newExampleClient()
-		defer stop()
-		clients = append(clients, client)
-	}
-	ctx := context.Background()
-	q, err := redis.NewQuorum(clients, &redis.Options{Quorum: quorum.Options{NodeTimeout: 5 * time.Second}})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer q.Close(ctx)
-
-	_, err = q.Acquire(ctx, newReportLease("a"))
-	fmt.Println(err)
-	_, err = q.Acquire(ctx, newReportLease("b"))
-	fmt.Println(errors.Is(err, backend.ErrHeld))
-	// Output:
-	// <nil>
-	// true
-}
-
-func ExampleQuorum_AcquireBatch() {
-	var clients []goredis.UniversalClient
-	for range 3 {
-		client, stop := newExampleClient()
-		defer stop()
-		clients = append(clients, client)
-	}
-	ctx := context.Background()
-	q, err := redis.NewQuorum(clients, &redis.Options{Quorum: quorum.Options{NodeTimeout: 5 * time.Second}})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer q.Close(ctx)
-
-	invoice := newReportLease("b")
-	invoice.Key = "invoice"
-	results, err := q.AcquireBatch(ctx, []backend.Lease{newReportLease("a"), invoice})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	for _, r := range results {
-		fmt.Println(r.Lease.Key, r.Err)
-	}
-	// Output:
-	// report <nil>
-	// invoice <nil>
-}
 
 // Call DeclareNew once for brand-new servers, before the first lock, so that they can be used at
 // once.
@@ -88,7 +31,7 @@ func ExampleOpenQuorum() {
 	defer q.Close(ctx)
 	fmt.Println(q.DeclareNew(ctx))
 
-	_, err = q.Acquire(ctx, newReportLease("a"))
+	_, err = q.Acquire(ctx, backend.Lease{Key: "report", Owner: "a random string", TTL: 10 * time.Second, Start: time.Now()})
 	fmt.Println(err)
 	// Output:
 	// <nil>

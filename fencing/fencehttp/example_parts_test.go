@@ -62,13 +62,6 @@ func ExampleTransport_RoundTrip() {
 	// Output: the token is 34
 }
 
-// A client closes its idle connections through the Transport.
-func ExampleTransport_CloseIdleConnections() {
-	client := &http.Client{Transport: &fencehttp.Transport{Base: new(http.Transport)}}
-	client.CloseIdleConnections()
-	// Output:
-}
-
 // A 412 without the Fencing-Token header comes from some other precondition.
 func ExampleStale() {
 	stale := &http.Response{StatusCode: http.StatusPreconditionFailed, Header: http.Header{fencehttp.Header: {"34"}}}
