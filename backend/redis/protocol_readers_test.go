@@ -508,7 +508,7 @@ func readersLeaveAGap(l *readerRig) {
 }
 
 // readersLeaveAGapToASubscriber checks that readers periodically make way for a writer that only
-// subscribes and polls, as Plain writers do in earlier versions of distmutex.
+// subscribes and polls, as a Plain writer does.
 func readersLeaveAGapToASubscriber(l *readerRig) {
 	l.needsClock()
 	writer := l.admin.Subscribe(l.t.Context(), redis.WakeChannel(l.key))

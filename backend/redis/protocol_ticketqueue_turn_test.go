@@ -204,8 +204,7 @@ func TestAnyPollReservesAFreeLockForTheFirstWaiter(t *testing.T) {
 	})
 }
 
-// A caller without a ticket is woken by any release, as in the previous version. An unguarded
-// quorum makes no use of tickets.
+// A caller without a ticket is woken by any release. An unguarded quorum makes no use of tickets.
 func TestUnguardedQuorumHasNoQueue(t *testing.T) {
 	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
 		q := newUndeclaredQuorum(t, redistest.Addrs(servers), &redis.Options{Unguarded: true})
@@ -233,7 +232,7 @@ func TestUnguardedQuorumHasNoQueue(t *testing.T) {
 }
 
 // If the queue is empty, the release of a holder that had queued must wake the waiters outside the
-// queue, such as clients of the previous distmutex version.
+// queue, such as Unordered clients.
 func TestReleaseNotifiesWaitersOutsideTheQueue(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		holder := c.holdEverywhere()
@@ -251,8 +250,7 @@ func TestReleaseNotifiesWaitersOutsideTheQueue(t *testing.T) {
 	})
 }
 
-// Clients that queue, and clients that don't (as in the previous version of distmutex), must all
-// get the lock, one at a time.
+// Clients that queue, and clients that don't, must all get the lock, one at a time.
 func TestQueuedAndUnorderedClientsTakeTurns(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		for range 2 {
