@@ -84,7 +84,7 @@ func ExampleBackend_Check() {
 func ExampleTurn() {
 	// A store with notifications calls Turn in Swap to learn whose turn it is, and wakes the Watch
 	// of that waiter.
-	data := []byte(`{"format":1,"nonce":"N","token":9,"queue":["ann","bob"],"turn":{"stamp":"T","length_ms":2000}}`)
+	data := []byte(`{"format":1,"nonce":"N","token":9,"queue":["hJ3kQ9aZ~2a"],"turn":{"stamp":"T","length_ms":2000}}`)
 	fmt.Println(cas.Turn(data))
-	// Output: ann
+	// Output: hJ3kQ9aZ~2a
 }

@@ -230,7 +230,7 @@ func TestOneClientSweepsAtATime(t *testing.T) {
 	})
 }
 
-func TestSweepIgnoresTheScheduleOfAnOlderClient(t *testing.T) {
+func TestSweepIgnoresAStoredPeriodWithoutAPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serverWithSweepDue(t, 20)
 		s.put(cas.ControlKey, fmt.Appendf(nil, `{"format":1,"nonce":"N","token":1,"sweep":{"stamp":"J4TLQ6YVA2GFXE7B","length_ms":600000,"ends_us":%d}}`,
