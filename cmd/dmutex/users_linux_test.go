@@ -91,7 +91,7 @@ func TestUsersShareAFolder(t *testing.T) {
 		mustRunScript(t, "umask 077; "+dmutexPath+" run --backend file://"+folder+" a -- true")
 		startAsUnlistedUser(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").wantExit(0, "")
 
-		mustRunScript(t, "chmod 644 "+folder+"/*") // older versions created files with this mode
+		mustRunScript(t, "chmod 644 "+folder+"/*")
 		startAsUnlistedUser(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").wantExit(69, "use chmod")
 		startAsUnlistedUser(t, dir, nil, "status", "--backend", "file://"+folder, "a").wantExit(0, "")
 	}

@@ -132,7 +132,7 @@ func serverOptions(ttl time.Duration) *redis.Options {
 
 // newOurLocker returns a distmutex locker whose settings vary with the seed: half of the processes
 // use package retry, half use RESP2, and half set Linger. With several servers, client 5 bypasses
-// the queue, as earlier versions of distmutex do.
+// the queue.
 func newOurLocker(c clientConfig) (locker, error) {
 	o := serverOptions(c.TTL)
 	o.Unguarded, o.Unordered = c.Make == implUnguarded, len(c.Nodes) > 1 && c.Seed/100%10 == 5
