@@ -69,10 +69,21 @@ func (w *simulation) newLowLatencySession() *mutex.Session {
 
 func (w *simulation) newSessionOn(n *network) *mutex.Session {
 	b := w.newClient(n)
+	if *slowdown > 0 {
+		b = backend.NewLayer(backend.Hooks{Around: delayCall})(b)
+	}
 	s := must(mutex.NewSession(b, &mutex.Options{Report: func(string, error) {}}))
 	w.backends = append(w.backends, b)
 	w.sessions = append(w.sessions, s)
 	return s
+}
+
+// delayCall is the planted slowdown.
+func delayCall(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	if err := sleep(ctx, *slowdown); err != nil {
+		return backend.Reply{}, err
+	}
+	return c.Next(ctx)
 }
 
 // close closes all sessions and backends. It ignores errors, since some loads leave the store
