@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The current client shortens the expiry of a token counter. A client of an earlier distmutex
-// version must continue from that counter's value. It must also restore the counter's full expiry,
+// The current client shortens the expiry of a token counter. A client of the last release
+// must continue from that counter's value. It must also restore the counter's full expiry,
 // which Inspect relies on to recognize the token.
 func TestOldClientReusesATokenCounterWithAShortExpiry(t *testing.T) {
 	effort.Full(t, "released clients beside today's")

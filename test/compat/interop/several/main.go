@@ -1,5 +1,5 @@
 // Command several runs jobs in a loop, each under a group of keys or under a semaphore. It is built
-// against both the current distmutex and a released version, so it must use no newer API.
+// against both the current distmutex and the last release, so it must use no newer API.
 //
 //	several group|acquire|try URL…
 //
