@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints what scripts rely on in the dmutex of a checkout, one fact a line: its commands, flags and
 # their defaults, environment variables, JSON fields and exit codes. scripts/api.sh compares these
-# lines with those of the last released commit.
+# lines with those of the last release.
 #
 #   scripts/command-api.sh CHECKOUT
 set -euo pipefail
@@ -31,7 +31,8 @@ flags() {
     }' | grep . # fails if the page has another form
 }
 
-sources() { find . -name '*.go' ! -name '*_test.go' -exec cat {} +; }
+# The JSON of package filelock is a stored format, which scripts don't see.
+sources() { find . ! -path './internal/filelock/*' -name '*.go' ! -name '*_test.go' -exec cat {} +; }
 
 names() {
   sources | grep -oE '"DMUTEX_[A-Z_]+' | sed 's/^"/variable /'
