@@ -25,7 +25,7 @@ jobs:
     timeout-minutes: 300
     steps:
       - uses: actions/checkout@v5
-        with: { fetch-depth: 0 } # released commits are compared with
+        with: { fetch-depth: 0 } # today's code is compared with the last release
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update && apt-get install -y bzip2
       - uses: mamba-org/setup-micromamba@v2 # for kube-apiserver, MinIO and Garage
@@ -49,7 +49,7 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
-        with: { fetch-depth: 0 } # released commits are compared with
+        with: { fetch-depth: 0 } # today's code is compared with the last release
       - uses: actions/setup-go@v6
         with:
           go-version: ${{ matrix.go || env.GO }}

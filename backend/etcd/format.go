@@ -18,8 +18,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// This file is the stored format, which doc/dev/formats/etcd.md describes. Released clients rely on
-// it.
+// This file is the stored format, which doc/dev/formats/etcd.md describes. All clients must agree
+// on it.
 
 const formatVersion = 1
 
@@ -56,8 +56,7 @@ func (k lockKeys) entry(s slot) string { return k.queue() + string(s) }
 // readers. It is part of the stored format, so all clients must agree on it.
 //
 // Keys with this prefix sort after all other entry keys, so a single range covers the entries that
-// a reader has to wait for. The mark is in the key because a client that does not support readers
-// would drop it from the value when it rewrites the entry.
+// a reader has to wait for.
 const readerSlotPrefix = "~read1/"
 
 // keyRange is the half-open range of keys [from, to).

@@ -132,9 +132,7 @@ func (l lock) unrevokedSince(revision int64) *pb.Compare {
 }
 
 // read is like lock.read. In addition, if the owner is a reader and another reader of the same hold
-// was revoked, read revokes the owner too. That completes a Revoke that has missed some readers:
-// either it failed halfway, or it came from a client that does not support readers and marks only
-// the oldest entry.
+// was revoked, read revokes the owner too. That completes a Revoke that has failed halfway.
 func (a *attempt) read(ctx context.Context) (*view, error) {
 	if a.readerGrant == nil {
 		return a.lock.read(ctx)

@@ -18,7 +18,7 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// This file defines what is stored in a Lease. It is a released format, so all clients must agree
+// This file defines what is stored in a Lease. It is a stored format, so all clients must agree
 // on the constants below: see doc/dev/formats/objects.md.
 const (
 	formatVersion = "1"

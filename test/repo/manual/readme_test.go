@@ -22,7 +22,7 @@ func readPages(t *testing.T) map[string]string {
 		switch {
 		case err != nil:
 			return err
-		// Skip hidden folders, since .cache has copies of released commits.
+		// Skip hidden folders, such as .git and .cache.
 		case d.IsDir() && name != "." && strings.HasPrefix(d.Name(), "."):
 			return fs.SkipDir
 		case d.IsDir() || filepath.Ext(name) != ".md":
