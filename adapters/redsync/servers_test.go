@@ -221,3 +221,24 @@ func TestGenValueFuncIsCalledAgainOnlyAfterAnUndo(t *testing.T) {
 		})
 	}
 }
+
+// nilServer answers every script with nil, as a pool over go-redis does if nothing was sent.
+type nilServer struct{ *fakeServer }
+
+func (nilServer) Eval(*redis.Script, ...any) (any, error) { return nil, nil }
+
+type nilPool struct{}
+
+func (nilPool) Get(context.Context) (redis.Conn, error) { return nilServer{&fakeServer{}}, nil }
+
+func TestNilReplyToAScriptIsAnError(t *testing.T) {
+	m := redsync.New(nilPool{}).NewMutex("k", redsync.WithExpiry(time.Hour))
+	if err := m.Lock(); err != nil {
+		t.Fatal(err)
+	}
+	for _, call := range []func() (bool, error){m.Extend, m.Unlock} {
+		if ok, err := call(); ok || !errors.As(err, new(*redsync.RedisError)) {
+			t.Errorf("got %v and %v, want a RedisError", ok, err)
+		}
+	}
+}

@@ -16,11 +16,6 @@ type Pool interface {
 
 // Conn sends commands for one goroutine. Its methods return a nil reply as the zero value, without
 // an error.
-//
-// Eval over go-redis 9 is the exception: it should return go-redis's error Nil. The scripts of
-// package redsync never reply nil, but go-redis returns that error if the sentinels don't know the
-// primary. Without the error, Extend succeeds, and the lock can get a second holder. A mock may
-// still reply nil.
 type Conn interface {
 	Get(name string) (string, error)
 	Set(name string, value string) (bool, error)
@@ -28,6 +23,7 @@ type Conn interface {
 	PTTL(name string) (time.Duration, error)
 
 	// Eval runs a script, even if the server does not know it yet. An integer reply is an int64.
+	// Package redsync treats a nil reply to one of its scripts as a failure of the server.
 	Eval(script *Script, keysAndArgs ...any) (any, error)
 
 	// ScriptLoad stores a script on the server, and sets its Hash.

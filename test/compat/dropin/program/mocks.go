@@ -39,7 +39,7 @@ type mockPool struct{ conn mockConn }
 func (p mockPool) Get(context.Context) (redis.Conn, error) { return p.conn, nil }
 
 func redsyncReplies() {
-	for _, reply := range []any{nil, int64(0), int64(1), 1, true, "OK"} {
+	for _, reply := range []any{int64(0), int64(1), 1, true, "OK"} {
 		m := redsync.New(mockPool{mockConn{reply: reply}}).NewMutex("k", redsync.WithExpiry(time.Hour))
 		printResult("reply", reply, describeError(m.Lock()), describeResult(m.Extend()), describeResult(m.Unlock()))
 	}
