@@ -173,6 +173,8 @@ func TestNewRefusesBadArguments(t *testing.T) {
 		{"Config", nil, "locks", Options{}},
 		{"Config", &rest.Config{}, "locks", Options{}},
 		{"Config", &rest.Config{Host: "127.0.0.1", TLSClientConfig: rest.TLSClientConfig{CAData: []byte("no PEM")}}, "locks", Options{}},
+		{"Config", &rest.Config{Host: "https://app:secret%zz@host"}, "locks", Options{}},
+		{"Config", &rest.Config{Host: "https://app:secret/x@host"}, "locks", Options{}},
 		{"Namespace", f.config(), "", Options{}},
 		{"Namespace", f.config(), "a/../b", Options{}},
 		{"Namespace", f.config(), strings.Repeat("a", 64), Options{}},
@@ -184,7 +186,7 @@ func TestNewRefusesBadArguments(t *testing.T) {
 		{"Retain", f.config(), "locks", Options{Retain: time.Second}},
 	} {
 		_, err := New(c.config, c.namespace, &c.o)
-		if invalid, ok := errors.AsType[*backend.InvalidError](err); !ok || invalid.Field != c.field {
+		if invalid, ok := errors.AsType[*backend.InvalidError](err); !ok || invalid.Field != c.field || strings.Contains(err.Error(), "secret") {
 			t.Errorf("New(%q, %+v): %v, want an invalid %s", c.namespace, c.o, err, c.field)
 		}
 	}

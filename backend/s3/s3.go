@@ -14,10 +14,12 @@ package s3
 
 import (
 	"cmp"
+	"net/url"
 	"regexp"
 	"strings"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
@@ -90,6 +92,8 @@ func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) 
 		return nil, err
 	case client == nil:
 		return nil, &backend.InvalidError{Field: "Client", Reason: "is nil"}
+	case errorsWouldShowPassword(aws.ToString(client.Options().BaseEndpoint)):
+		return nil, &backend.InvalidError{Field: "Client", Reason: "has a BaseEndpoint that is not like https://host:port; give it credentials by its field Credentials"}
 	case len(bucket) > 255 || !bucketNamePattern.MatchString(bucket):
 		return nil, &backend.InvalidError{Field: "Bucket", Reason: "is not the name of a bucket; leave out s3://, and put a folder into Options.Prefix"}
 	case strings.HasSuffix(bucket, ".mrap"):
@@ -118,4 +122,11 @@ func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) 
 		s.kmsKeyID = new(strings.Clone(opts.KMSKeyID))
 	}
 	return cas.New(s, &cas.Options{Name: s.name, Timeout: s.timeout, Poll: cmp.Or(opts.Poll, 50*time.Millisecond), Retain: -1})
+}
+
+// errorsWouldShowPassword reports whether endpoint has an @, but no user that a URL's parser finds.
+// The SDK would quote all of it in the error of each request.
+func errorsWouldShowPassword(endpoint string) bool {
+	u, err := url.Parse(endpoint)
+	return strings.Contains(endpoint, "@") && (err != nil || u.User == nil)
 }

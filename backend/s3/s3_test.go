@@ -29,6 +29,11 @@ func TestNewChecksItsArgumentsAndSendsNothing(t *testing.T) {
 	}
 	client := f.client()
 	check(nil, "locks", s3.Options{}, "Client")
+	for endpoint, want := range map[string]string{
+		"https://app:secret%zz@host": "Client", "https://app:1/secret@host": "Client", "app:secret@host": "Client", "https://app:secret@host": "",
+	} {
+		check(awss3.New(awss3.Options{BaseEndpoint: &endpoint}), "locks", s3.Options{}, want)
+	}
 	for _, bucket := range []string{"", "s3://locks", "locks/app", "..", "a b", strings.Repeat("a", 256), "arn:aws:s3::123456789012:accesspoint/abc.mrap"} {
 		check(client, bucket, s3.Options{}, "Bucket")
 	}

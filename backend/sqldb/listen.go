@@ -143,7 +143,7 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 	closed := l.closed
 	l.mu.Unlock()
 	if !closed && err != nil {
-		l.report("listen", err)
+		l.report("listen", withoutPassword(err))
 	}
 }
 

@@ -1,0 +1,32 @@
+package redis
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/redisclient"
+)
+
+// checkAddresses refuses a client that has user:password@host in place of an address. Such a client
+// never connects, and errors, logs and spans would name the server by that text.
+func checkAddresses(c goredis.UniversalClient) error {
+	var addrs []string
+	switch c := redisclient.Below(c).(type) {
+	case *goredis.Client:
+		addrs = []string{c.Options().Addr}
+	case *goredis.ClusterClient:
+		addrs = c.Options().Addrs
+	case *goredis.Ring:
+		addrs = slices.Collect(maps.Values(c.Options().Addrs))
+	}
+	for _, addr := range addrs {
+		if _, afterColon, _ := strings.Cut(addr, ":"); strings.Contains(afterColon, "@") {
+			return &backend.InvalidError{Field: "client", Reason: "has a URL where go-redis takes host:port; pass the URL to redis.Open or goredis.ParseURL"}
+		}
+	}
+	return nil
+}
