@@ -521,17 +521,17 @@ func TestStatementsStayWithTheFirstSchema(t *testing.T) {
 		catalog oneRow
 		verbs   []string
 	}{
-		{oneRow{"a", "me", "me", "a", "a", "a", true, int64(1)}, []string{"INSERT INTO", "UPDATE"}},
-		{oneRow{"a", "me", "me", "a", "a", "", false, int64(0)}, []string{"CREATE TABLE IF NOT EXISTS", "INSERT INTO", "UPDATE"}},
+		{oneRow{"a", "me", "me", "a", "a", "a", true, int64(1), "a", false}, []string{"INSERT INTO", "UPDATE"}},
+		{oneRow{"a", "me", "me", "a", "a", "", false, int64(0), "a", false}, []string{"CREATE TABLE IF NOT EXISTS", "INSERT INTO", "UPDATE"}},
 	} {
 		runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 			r.table, _ = newTable(PostgreSQL, "locks")
-			r.server.catalog = oneRow{"b", "me", "me", "a", "b", "a", false, int64(1)}
+			r.server.catalog = oneRow{"b", "me", "me", "a", "b", "a", false, int64(1), "a", false}
 			r.wantErrorIs(r.swap(), ErrSearchPath)
 			r.server.catalog = first.catalog
 			_, err := r.Swap(t.Context(), "k", "", nil)
 			r.wantErrorIs(err, nil)
-			r.server.catalog = oneRow{"b", "me", "me", "a", "b", "b", true, int64(2)}
+			r.server.catalog = oneRow{"b", "me", "me", "a", "b", "b", true, int64(2), "a", false}
 			r.wantErrorIs(r.swap(), nil)
 			if !slices.EqualFunc(r.server.writes, first.verbs, func(text, verb string) bool { return strings.HasPrefix(text, verb+` "a"."locks" `) }) {
 				t.Errorf("got %q, want %q in the schema a", r.server.writes, first.verbs)

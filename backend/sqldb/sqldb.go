@@ -43,12 +43,12 @@ var (
 
 	// ErrSearchPath reports that the search_path of a connection to PostgreSQL is unusable in one
 	// of these ways:
-	//   - It hides the table.
+	//   - It hides the table, as the default path does if the table is in another user's schema.
 	//   - It has no schema in which to create the table.
 	//   - Behind a pooler, it would put a new table where other connections don't look.
 	//
-	// The cause may be another client's SET of the path or the role, so the backend creates
-	// nothing. Name the schema in Options.Table.
+	// The backend creates nothing, since clients with different tables would not exclude each
+	// other. Name the schema in Options.Table.
 	ErrSearchPath = errors.New("the connection's search_path hides the table of locks")
 )
 
