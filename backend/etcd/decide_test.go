@@ -84,6 +84,17 @@ func TestTokensFollowRevisionsOffsetsAndFloors(t *testing.T) {
 	wantEqual(t, "a clock that would use up the tokens", clockToken(now.AddDate(200, 0, 0)), 0)
 }
 
+func TestTokensAreRaisedToTheClockOnlyWhenNeeded(t *testing.T) {
+	const offset = 1 << 50
+	const token = offset + 7
+	v := &view{first: &entry{createRevision: 7}, offset: offset}
+	wantEqual(t, "the first grant", v.clockFloor(moment{clock: token + 1}), token+1)
+	wantEqual(t, "a small lag", v.clockFloor(moment{clock: token + maxTokenLag, lastGranted: 6}), 0)
+	wantEqual(t, "a large lag", v.clockFloor(moment{clock: token + maxTokenLag + 1, lastGranted: 6}), token+maxTokenLag+1)
+	wantEqual(t, "a revision that has come twice", v.clockFloor(moment{clock: token + 1, lastGranted: 7}), token+1)
+	wantEqual(t, "NoClockTokens", v.clockFloor(moment{}), 0)
+}
+
 func TestStoringALargerTokenRaisesTheOffset(t *testing.T) {
 	l := (&Backend{layout: "p/"}).lock("key", "owner")
 	for _, c := range []struct {

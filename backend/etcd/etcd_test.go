@@ -150,6 +150,17 @@ func TestSlotsAreReusedAndNeverShared(t *testing.T) {
 	}
 }
 
+func TestEndpointWithAMisplacedPasswordIsRefused(t *testing.T) {
+	for _, before := range []string{"app:secret@", "http://app:secret/x@"} {
+		client := clientOfUntrustedServer(t)
+		client.SetEndpoints(before + client.Endpoints()[0])
+		_, err := New(client, nil)
+		if _, ok := errors.AsType[*backend.InvalidError](err); !ok || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: got %v, want an InvalidError without the password", before, err)
+		}
+	}
+}
+
 func TestNewAppliesDefaultOptions(t *testing.T) {
 	b, err := New(clientOfUntrustedServer(t), nil)
 	if err != nil {

@@ -64,6 +64,7 @@ func TestBackendOnOneMember(t *testing.T) {
 		"ReadersEndDuringRevoke": testReadersEndDuringRevoke, "TransferOfTheLargestToken": testTransferOfTheLargestToken, "LostReaderWaitsAgain": testLostReaderWaitsAgain,
 		"ReaderFinishesARevoke": testReaderFinishesARevoke, "SpareLeaseAfterFailedRenewal": testSpareLeaseAfterFailedRenewal,
 		"ReleaseOfAnUnknownOwner": testReleaseOfAnUnknownOwner, "ClockAfterAnOldGrant": testTokenFollowsClockAfterARepeatedGrant,
+		"TokensCatchUpWithTheClock": testTokensCatchUpWithTheClock,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -713,7 +714,9 @@ func testRequestCounts(t *testing.T, s fixture) {
 		}
 	}
 	var held backend.Lease
-	takes("the first lock", 3, 0, func() { held = mustAcquire(t, s.b, newLease("key", longTTL)) })
+	first := newLease("key", longTTL)
+	first.Token = backend.Token(time.Now().Add(time.Hour).UnixMicro()) // so that no stall leaves tokens behind the clock
+	takes("the first lock", 3, 0, func() { held = mustAcquire(t, s.b, first) })
 	takes("a renewal", 0, 2, func() { must(t, s.b.Renew(ctx, held)) })
 	takes("a release", 1, 0, func() { must(t, s.b.Release(ctx, held)) })
 	time.Sleep(time.Second)
