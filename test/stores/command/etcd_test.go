@@ -41,6 +41,7 @@ func TestDmutexAuthenticatesToEtcd(t *testing.T) {
 	}
 	newHost(t, "etcd:///team", "ETCDCTL_ENDPOINTS=http://"+m.Addr, "ETCDCTL_USER=app:"+testPassword).wantLockSucceeds()
 	h.withEnv("DMUTEX_PASSWORD="+testSecret).wantLockFails(69, "authentication failed")
+	h.withEnv("DMUTEX_PASSWORD="+testSecret+" ").wantLockFails(69, "the password in DMUTEX_PASSWORD begins or ends with white space")
 	h.withEnv("DMUTEX_PASSWORD="+testSecret).wantDoctorReport(69, "BROKEN .*authentication failed")
 	h.withURL("etcd://app@"+m.Addr).wantLockFails(69, "needs readwrite on the prefix")
 	h.withURL("etcd://app@"+m.Addr).wantDoctorReport(69, "BROKEN .*needs readwrite on the prefix")

@@ -95,6 +95,8 @@ func TestDmutexAuthenticatesToPostgreSQL(t *testing.T) {
 	h.withURL("postgres://").withEnv("PGHOST="+ip, "PGPORT="+port, "PGUSER=app", "PGDATABASE=postgres", "PGPASSWORD="+testPassword).wantLockSucceeds()
 	h.withEnv("PGPASSWORD="+testSecret).wantLockFails(69, `password authentication failed for user "app"`)
 	h.withEnv("PGPASSWORD="+testSecret).wantDoctorReport(69, "BROKEN +can't be used: .*28P01.*PGPASSWORD")
+	h.withEnv("PGPASSWORD='"+testSecret+"'").wantLockFails(69, "the password in PGPASSWORD begins or ends with a quote")
+	h.withEnv("DMUTEX_PASSWORD="+testSecret+" ").wantDoctorReport(69, "BROKEN .*DMUTEX_PASSWORD begins or ends with white space")
 	h.writeFile(".pgpass", "*:*:*:app:"+testPassword+"\n")
 	h.wantLockSucceeds()
 	h.withURL("postgres://app@" + pg.Addr + "/postgres?connect_timeout=60&sslmode=require").wantLockSucceeds()
@@ -150,6 +152,21 @@ func TestDmutexLocksThroughPgBouncer(t *testing.T) {
 	h.wantDoctorReport(0, "healthy +is behind a pooler, so waiters poll", "healthy +a lock was taken")
 }
 
+// Each of two users owns a schema of its name, to which the default search_path leads.
+func TestDmutexNamesTheTableOfAnotherUser(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	pg := sqltest.PostgreSQL(t)
+	mustExec(t, pg.Open(t), "CREATE USER ann", "CREATE SCHEMA AUTHORIZATION ann", "CREATE USER bob", "CREATE SCHEMA AUTHORIZATION bob")
+	bob := newHost(t, "postgres://bob@"+pg.Addr+"/postgres")
+	bob.withURL("postgres://ann@" + pg.Addr + "/postgres").wantLockSucceeds()
+	bob.wantLockFails(69, "in the URL, write ?table=schema.name")
+	bob.wantDoctorReport(69, `BROKEN .*in the schema ann, and a second table.*\?table=schema.name`)
+
+	bob.withURL("postgres://bob@" + pg.Addr + "/postgres?table=bob.distmutex_locks").wantLockSucceeds()
+	bob.wantDoctorReport(0, "AT RISK .*in the schema bob, which this user finds, and also in ann")
+}
+
 // Restoring a pg_dump empties search_path, and that setting stays on the pooler's server
 // connection. dmutex must then ask for an explicit schema before it creates its table.
 func TestDmutexNeedsASchemaToCreateItsTableWithAnEmptySearchPath(t *testing.T) {
@@ -183,6 +200,7 @@ func TestDmutexAuthenticatesToMySQL(t *testing.T) {
 	h.withURL("mariadb://" + url.UserPassword("app", testPassword).String() + "@" + s.Addr + "/app").wantLockSucceeds()
 	h.withURL("mysql://app@/app").withEnv("MYSQL_HOST="+ip, "MYSQL_TCP_PORT="+port, "MYSQL_PWD="+testPassword).wantLockSucceeds()
 	h.withEnv("MYSQL_PWD="+testSecret).wantLockFails(69, "Access denied")
+	h.withEnv("MYSQL_PWD="+testSecret+" ").wantLockFails(69, "the password in MYSQL_PWD begins or ends with white space")
 	h.withEnv("MYSQL_PWD="+testSecret).wantDoctorReport(69, "BROKEN +can't be used: .*1045.*MYSQL_PWD")
 	h.withURL("mysql://app@"+s.Addr+"/app?ssl-mode=DISABLED").withEnv("MYSQL_PWD="+testPassword).wantLockFails(69, "Access denied")
 

@@ -25,6 +25,7 @@ type storeKind struct {
 	parse    func(Config) (target, error)
 
 	takesPassword, takesCertificates bool
+	passwordVariable                 string // the variable of the store's own clients, if any
 }
 
 func (s *storeKind) prefix() string { return s.prefixes[0] }
@@ -36,11 +37,11 @@ var storeKinds = []storeKind{
 		},
 		parse: parseRedis, takesPassword: true, takesCertificates: true,
 	},
-	{prefixes: []string{"postgres://", "postgresql://"}, parse: parsePostgres, takesPassword: true, takesCertificates: true},
-	{prefixes: []string{"mysql://", "mariadb://"}, parse: parseMySQL, takesPassword: true, takesCertificates: true},
+	{prefixes: []string{"postgres://", "postgresql://"}, parse: parsePostgres, takesPassword: true, takesCertificates: true, passwordVariable: "PGPASSWORD"},
+	{prefixes: []string{"mysql://", "mariadb://"}, parse: parseMySQL, takesPassword: true, takesCertificates: true, passwordVariable: "MYSQL_PWD"},
 	{prefixes: []string{"sqlite:"}, parse: parseSQLite},
 	{prefixes: []string{"kubernetes://"}, parse: parseKubernetes},
-	{prefixes: []string{"etcd://", "etcds://"}, parse: parseEtcd, takesPassword: true, takesCertificates: true},
+	{prefixes: []string{"etcd://", "etcds://"}, parse: parseEtcd, takesPassword: true, takesCertificates: true, passwordVariable: "ETCDCTL_PASSWORD"},
 	{prefixes: []string{"s3://"}, parse: parseS3, takesCertificates: true},
 	{prefixes: []string{"file://"}, parse: parseFolder},
 }
@@ -65,6 +66,8 @@ type Config struct {
 	urls     []setting
 	dir      string // relative paths in the URLs start here; empty for the working directory
 	password string // used if a URL has no password
+
+	passwordHint string // see describeOddPassword
 
 	// certs is nil if TLS uses the system's authorities and no client certificate.
 	certs *certificates

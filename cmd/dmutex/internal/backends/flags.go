@@ -95,6 +95,7 @@ func (s settings) config() (Config, error) {
 	if c.password, err = s.loadPassword(); err != nil {
 		return c, err
 	}
+	c.passwordHint = c.describeOddPassword(cmp.Or(s.passwordFile.value, s.password.origin))
 	c.dir = s.dir
 	c.target, err = c.kind.parse(c)
 	return c, err

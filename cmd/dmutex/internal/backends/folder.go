@@ -1,6 +1,7 @@
 package backends
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -37,7 +38,7 @@ func parseFolder(c Config) (target, error) {
 	if strings.ContainsAny(raw.value, "#?") {
 		return nil, configErrorf(raw.origin, "a # or ? would cut the folder's name short: write %%23 or %%3F")
 	}
-	if err := checkFolderURLSuffix(raw.value); err != nil {
+	if err := cmp.Or(checkFolderURLSuffix(raw.value), checkStrayQuote(raw.value)); err != nil {
 		return nil, configErrorf(raw.origin, "%v", err)
 	}
 	u, err := url.Parse(raw.value)

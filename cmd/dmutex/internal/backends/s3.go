@@ -74,7 +74,7 @@ func s3Client(l parsedURL, c Config) (*awss3.Client, error) {
 	case endpoint == "" && shared.Region == "":
 		return nil, l.errorf("nothing names the bucket's region: set AWS_REGION, or add ?region= to the URL")
 	case endpoint == "":
-	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.Contains(endpoint, "@"):
+	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || strings.Contains(endpoint, "@"):
 		return nil, l.errorf("the endpoint, in the URL or in AWS_ENDPOINT_URL, is not like https://host:port")
 	case u.Scheme == "http" && c.certs != nil:
 		return nil, l.errorf("the endpoint does not use TLS, although a certificate was given: begin it with https, or give no certificate")

@@ -2,6 +2,7 @@ package backends
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"net/url"
 	"regexp"
@@ -103,6 +104,9 @@ func (l *parsedURL) parseTail(tail string) error {
 		return s
 	}
 	path, query, _ := strings.Cut(tail, "?")
+	if err := checkStrayQuote(path); err != nil {
+		return l.errorf("%v", err)
+	}
 	l.user, l.password, l.path, l.params = unescape(l.user), unescape(l.password), unescape(path), map[string]string{}
 	l.recordMisjoinedParams(path)
 	for pair := range strings.FieldsFuncSeq(query, func(r rune) bool { return r == '&' }) {
@@ -120,6 +124,20 @@ func (l *parsedURL) parseTail(tail string) error {
 	}
 	if !valid {
 		return l.errorf("the URL has a %% that begins no valid escape: write it as %%25")
+	}
+	return nil
+}
+
+// quotes has the characters with which shells and editors quote a text.
+const quotes = "\"'`“”„‘’‚«»"
+
+// checkStrayQuote refuses a path, still escaped, that begins or ends with a quote. It would name
+// another file or prefix, and so other locks.
+func checkStrayQuote(path string) error {
+	for _, quote := range strings.Split(quotes, "") {
+		if strings.HasPrefix(path, quote) || strings.HasSuffix(path, quote) {
+			return fmt.Errorf("the URL's path begins or ends with the quote %s: delete that, or write it as %s", quote, url.QueryEscape(quote))
+		}
 	}
 	return nil
 }

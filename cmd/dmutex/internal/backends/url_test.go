@@ -95,6 +95,18 @@ func TestBadURLsAreRefusedWithoutRevealingPasswords(t *testing.T) {
 		"s3://bucket?profile=missing":                 "failed to get shared config profile",
 		"s3://bucket?endpoint=host:9000":              "not like https://host:port",
 		"s3://bucket?endpoint=http://u:secret@h":      "not like https://host:port",
+		"redis://":                                    "has no host",
+		"redis://:6379":                               "has no host",
+		"rediss://:secret@:6379/0":                    "has no host",
+		"redis://a redis:///0":                        "URL 2: the URL has no host",
+		"mysql://u@:3306/x":                           "one host",
+		"etcd://:2379":                                "host or host:port",
+		"s3://bucket?endpoint=http://:9000":           "not like https://host:port",
+		`sqlite:/var/locks.db"`:                       `the quote ": delete that, or write it as %22`,
+		`sqlite:'locks.db?table=t`:                    "the quote '",
+		`etcd://h/locks"`:                             `the quote "`,
+		"s3://bucket/locks”?region=r":                 "the quote ”",
+		"file:///var/locks”":                          "the quote ”",
 		"sqlite:a,sqlite:b":                           "takes one URL",
 	} {
 		t.Setenv(BackendVariable, url)

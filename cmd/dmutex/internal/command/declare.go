@@ -34,7 +34,7 @@ func declareNewCommand() *cli.Command {
 			if err := config.DeclareNew(ctx); errors.Is(err, errors.ErrUnsupported) {
 				result = "nothing to do: only a quorum has to be declared new, or a URL with quarantine=true"
 			} else if err != nil {
-				return toExitError(err)
+				return withPasswordHint(config, toExitError(err))
 			}
 			_, err = fmt.Fprintln(c.Root().Writer, result)
 			return exitForWriteError(err)

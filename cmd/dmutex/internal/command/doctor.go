@@ -11,7 +11,6 @@ import (
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/backends"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/doctor"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/text"
@@ -36,12 +35,15 @@ func doctorCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			if err := backend.ValidateKey(name); err != nil {
-				return toExitError(err)
+			if err := validateNameToTake(name); err != nil {
+				return err
 			}
 			report, err := examineStores(ctx, config, name)
 			if err != nil {
 				return err
+			}
+			for i := range report {
+				report[i].Text += config.PasswordHint(report[i].Text)
 			}
 			err = exitForWriteError(printReport(c.Root().Writer, report, asJSON))
 			if report.Broken() {

@@ -2,12 +2,15 @@ package command
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/backends"
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -35,6 +38,16 @@ func resolveConfig(f backends.Flags) (backends.Config, error) {
 		return config, &exitError{code: codeUsage, err: err}
 	}
 	return config, nil
+}
+
+// withPasswordHint adds the hint of backends.Config.PasswordHint to the message of an *exitError.
+func withPasswordHint(config backends.Config, err error) error {
+	if e, ok := errors.AsType[*exitError](err); ok && e.err != nil {
+		if hint := config.PasswordHint(explain.Error(e.err)); hint != "" {
+			e.err = fmt.Errorf("%w%s", e.err, hint)
+		}
+	}
+	return err
 }
 
 // newSession returns a session that owns b. The error is an *exitError.
@@ -78,12 +91,12 @@ func withOpenedSession(ctx context.Context, flags backends.Flags, open func(back
 	}
 	b, err := open(config)
 	if err != nil {
-		return toExitError(err)
+		return withPasswordHint(config, toExitError(err))
 	}
 	s, err := newSession(ctx, config, b, nil)
 	if err != nil {
 		return err
 	}
 	defer s.close()
-	return toExitError(f(s))
+	return withPasswordHint(config, toExitError(f(s)))
 }
