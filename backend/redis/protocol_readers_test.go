@@ -49,7 +49,7 @@ var readerScenarios = map[string]struct {
 	"elsewhere":   {writerWinsOnOtherNodes, []string{"tickets"}},
 	"crossing":    {writerLeavesWithTheLastReader, []string{"handoff", "tickets"}},
 	"alone":       {readersAloneAreNeverRefused, waitingKinds},
-	"gap":         {readersLeaveAGap, []string{"unordered"}},
+	"gap":         {readersLeaveAGap, []string{"unordered", "handoff"}},
 	"subscriber":  {readersLeaveAGapToASubscriber, []string{"unordered"}},
 	"plain":       {plainWriterStopsReaders, []string{"unordered"}},
 }
@@ -503,7 +503,7 @@ func readersAloneAreNeverRefused(l *readerRig) {
 
 func readersLeaveAGap(l *readerRig) {
 	l.needsClock()
-	l.b = newQuietBackend(l.t, l.connect(), redis.Options{Unordered: true, Gaps: true, MaxTTL: readerTestTTL})
+	l.b = newQuietBackend(l.t, l.connect(), redis.Options{Unordered: l.kind == "unordered", Gaps: true, MaxTTL: readerTestTTL})
 	l.wantGaps()
 }
 

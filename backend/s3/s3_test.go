@@ -53,8 +53,7 @@ func TestNewChecksItsArgumentsAndSendsNothing(t *testing.T) {
 	}
 }
 
-// Object names must never change, or new clients and those of earlier distmutex versions would not
-// exclude each other.
+// Object names are a stored format. Clients that disagree on them don't exclude each other.
 func TestObjectNamesAndMetadataFollowFormat1(t *testing.T) {
 	for _, c := range []struct{ prefix, key, name, metadata string }{
 		{"", "report", "distmutex-v1/report.845e91831319e89c4d656bdb80c278ac09a7230d61e5dfd2e1b1fbb436ac8917", "cmVwb3J0"},

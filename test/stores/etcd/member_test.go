@@ -634,7 +634,7 @@ func testRaisingAnotherKeysTokenHasNoEffect(t *testing.T, s fixture) {
 }
 
 // Escaping is part of the stored format: a client that escaped names differently would not exclude
-// clients of earlier versions.
+// the others.
 func testEscaping(t *testing.T, s fixture) {
 	mustAcquire(t, s.b, newLease("aZ9-._~$&+:=@ !\"#%'()*,/;<>?[\\]^`{|}\x7f\xffä", longTTL))
 	const want = "aZ9-._~$&+:=@%20%21%22%23%25%27%28%29%2A%2C%2F%3B%3C%3E%3F%5B%5C%5D%5E%60%7B%7C%7D%7F%FF%C3%A4/queue/"
