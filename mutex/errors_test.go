@@ -60,7 +60,7 @@ func TestUnlockErrorsMatchOnlyTheirSentinel(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				n := newDouble()
-				m := newMutex(t, n, nil)
+				m := newMutex(t, n, &mutex.Options{MaxHold: time.Hour})
 				if err := m.Lock(t.Context()); err != nil {
 					t.Fatal(err)
 				}

@@ -62,7 +62,7 @@ func ExampleHold_Err() {
 	}
 	time.Sleep(300 * time.Millisecond) // a holder that hangs
 	fmt.Println(h.Err())
-	// Output: lost "report": max_hold: held for all that MaxHold allows (an hour by default)
+	// Output: lost "report": max_hold: held for all that MaxHold allows
 }
 
 func ExampleLostError() {

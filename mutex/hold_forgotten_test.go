@@ -153,11 +153,11 @@ func TestHoldThatHasEndedWithoutUnlockIsReported(t *testing.T) {
 		export, unlock, close bool
 		want                  []error
 	}{
-		"lost":                  {want: []error{mutex.ErrNotUnlocked}},
+		"lost":                  {want: []error{mutex.ErrLost, mutex.ErrNotUnlocked}},
 		"exported":              {export: true, want: []error{mutex.ErrNotUnlocked}},
-		"lost and unlocked":     {unlock: true},
+		"lost and unlocked":     {unlock: true, want: []error{mutex.ErrLost}},
 		"exported and unlocked": {export: true, unlock: true},
-		"lost and closed":       {close: true},
+		"lost and closed":       {close: true, want: []error{mutex.ErrLost}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

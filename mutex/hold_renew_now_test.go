@@ -136,7 +136,7 @@ func ExampleSession_TTL() {
 }
 
 func ExampleSession_MaxHold() {
-	locks, err := mutex.NewSession(memory.New(nil), nil)
+	locks, err := mutex.NewSession(memory.New(nil), &mutex.Options{MaxHold: time.Hour})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -108,8 +108,10 @@ func TestDoRepeatsAReleaseThatFailed(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		n.OnRelease(func(context.Context, backend.Lease) error { return errLinkDown })
-		m := newMutex(t, n, nil)
-		wantErr(t, m.Do(t.Context(), func(context.Context) error { return nil }), errLinkDown)
+		var told reportLog
+		m := newMutex(t, n, &mutex.Options{Report: told.report})
+		wantNoErr(t, m.Do(t.Context(), doNothing))
+		told.want(t, "link down")
 		time.Sleep(100 * ms)
 		n.OnRelease(nil)
 		time.Sleep(time.Second)

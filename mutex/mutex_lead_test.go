@@ -18,7 +18,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// A healthy leader keeps leading, although MaxHold is an hour by default. An explicit MaxHold
+// A healthy leader keeps leading. An explicit MaxHold
 // deposes the leader, which then campaigns again.
 func TestLeaderStaysAsLongAsItIsHealthy(t *testing.T) {
 	for _, c := range []struct {
@@ -226,10 +226,16 @@ func TestLeadReportsEachFaultOnceAndItsEnd(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				n := newDouble()
 				var leader, standby reportLog
+				var leads atomic.Pointer[reportLog]
 				ctx, cancel := context.WithCancel(t.Context())
 				var all sync.WaitGroup
 				for _, told := range []*reportLog{&leader, &standby} {
-					all.Go(func() { _ = newMutex(t, n, &mutex.Options{Report: told.report}).Lead(ctx, leadUntilDone) })
+					all.Go(func() {
+						_ = newMutex(t, n, &mutex.Options{Report: told.report}).Lead(ctx, func(ctx context.Context) error {
+							leads.Store(told)
+							return leadUntilDone(ctx)
+						})
+					})
 					time.Sleep(time.Second)
 				}
 				n.OnRequest(func(context.Context, backendtest.Call) error { return fault })
@@ -239,7 +245,11 @@ func TestLeadReportsEachFaultOnceAndItsEnd(t *testing.T) {
 
 				n.OnRequest(nil)
 				time.Sleep(time.Minute)
-				leader.want(t, "recovered", "recovered")
+				if leads.Load() == &leader { // its loss is over too
+					leader.want(t, "recovered", "recovered")
+				} else {
+					leader.want(t, "recovered")
+				}
 				standby.want(t, "recovered")
 				wantErr(t, newMutex(t, n.Inner, nil).TryLock(t.Context()), mutex.ErrHeld)
 				cancel()

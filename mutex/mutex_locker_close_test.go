@@ -61,8 +61,7 @@ func TestCloseWaitsForALockerToUnlock(t *testing.T) {
 
 func TestAllLockersAndCallsOfCloseShareOneSecond(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		b := memory.New(nil)
-		s := newSession(t, b, &mutex.Options{Report: func(string, error) {}})
+		s := newSession(t, memory.New(nil), &mutex.Options{Report: func(string, error) {}})
 		mutex.Locker(t.Context(), s.Mutex("a")).Lock()
 		mutex.RWLocker(t.Context(), s.RWMutex("b")).RLock()
 		time.Sleep(time.Minute)
@@ -72,7 +71,6 @@ func TestAllLockersAndCallsOfCloseShareOneSecond(t *testing.T) {
 		wantCloseToTake(t, s, 600*ms)
 		first.Wait()
 		wantCloseToTake(t, s, 0)
-		wantKeysFree(t, b, "a", "b")
 	})
 }
 
@@ -121,8 +119,7 @@ func TestCloseWaitsForALockerWhoseHoldIsLost(t *testing.T) {
 	})
 }
 
-// RUnlock ends the oldest read lock, whoever has acquired it.
-func TestCloseWaitsForALockerWhoseHoldAnotherReaderHasEnded(t *testing.T) {
+func TestCloseWaitsForALockerAfterAnotherReaderHasLeft(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		s := newSession(t, memory.New(nil), nil)
 		m := s.RWMutex("k")

@@ -104,7 +104,7 @@ func TestLockerCountsTheTimeToExitFromTheEndOfClose(t *testing.T) {
 		n.OnRelease(neverAnswer)
 		s := newSession(t, n, &mutex.Options{Report: func(string, error) {}})
 		mu := mutex.Locker(t.Context(), s.Mutex("k"))
-		mu.Lock()
+		wantNoErr(t, s.Mutex("k").Lock(t.Context()))
 		panickedAt := make(chan time.Time, 1)
 		go func() {
 			wantErr(t, recoverError(mu.Lock), mutex.ErrClosed)
@@ -138,6 +138,7 @@ func TestLockerKeepsRetryingDuringAnOutage(t *testing.T) {
 		if l.TryLock() {
 			t.Error("locked without a server")
 		}
+		told = nil
 		begin := time.Now()
 		time.AfterFunc(time.Minute, func() { n.OnAcquire(nil) })
 		l.Lock()
@@ -167,7 +168,8 @@ func TestLockerReportsALostOrUnconfirmedUnlock(t *testing.T) {
 		n := newDouble()
 		var got []error
 		l := mutex.Locker(t.Context(), newMutex(t, n, &mutex.Options{
-			RenewEvery: -1,
+			RenewEvery:    -1,
+			NoPanicOnLoss: true,
 			Report: func(key string, err error) {
 				if key != "k" || strings.Contains(err.Error(), n.Calls("acquire")[0].Lease.Owner) {
 					t.Errorf("reported %q: %v", key, err)
@@ -281,13 +283,13 @@ func TestLockerReportsALossImmediatelyAndOnlyOnce(t *testing.T) {
 		l.Unlock()
 		told.want(t)
 
-		// A caller of Lock can check its hold itself, so its loss is not reported.
+		// The loss of a plain Lock is not reported if the holder watches.
 		wantNoErr(t, m.Lock(t.Context()))
 		stealKey(t, n.Inner, n.Calls("acquire")[4].Lease.Owner)
 		<-m.Current().Lost()
 		told.want(t)
 		l.Unlock()
-		told.want(t, "lease lost")
+		told.want(t)
 	})
 }
 

@@ -24,7 +24,7 @@ type Observer interface {
 	Observe(ctx context.Context, e Event) (context.Context, func(error))
 }
 
-// Op is the kind of an Event.
+// Op is the kind of an Event. An observer has to ignore the kinds that it does not know.
 type Op string
 
 const (

@@ -123,7 +123,7 @@ func TestObserverSeesEachEndOnce(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				n := newDouble()
 				r := newEventRecorder(n)
-				m := newMutex(t, r, nil)
+				m := newMutex(t, r, &mutex.Options{MaxHold: time.Hour})
 				if err := m.Lock(t.Context()); err != nil {
 					t.Fatal(err)
 				}

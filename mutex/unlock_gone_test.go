@@ -49,7 +49,7 @@ func TestLeaseThatExpiresDuringUnlockIsNoLoss(t *testing.T) {
 				return link.Inner.Release(ctx, held)
 			})
 			s, _ := reportingSession(t, link, mutex.Options{})
-			err := s.Mutex("k").Do(t.Context(), doNothing)
+			err := mustHold(t, s.Mutex("k")).Unlock(t.Context())
 			if err == nil || errors.Is(err, mutex.ErrLost) {
 				t.Errorf("taken over %v: got %v, want an unknown outcome", takenOver, err)
 			}

@@ -282,7 +282,8 @@ func TestManyRepeatedReleasesShareFewGoroutines(t *testing.T) {
 func TestRepeatedReleasesOnASilentShardDelayNoOtherRelease(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
-		s := newSession(t, n, nil)
+		var told reportLog
+		s := newSession(t, n, &mutex.Options{Report: told.report})
 		for i := range 1000 {
 			unlockInOutage(t, n, s.Mutex(strconv.Itoa(i)))
 		}
@@ -294,7 +295,8 @@ func TestRepeatedReleasesOnASilentShardDelayNoOtherRelease(t *testing.T) {
 			return failUnsent(ctx, l)
 		})
 		time.Sleep(3 * time.Second)
-		wantErr(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { return nil }), errLinkDown)
+		wantNoErr(t, s.Mutex("k").Do(t.Context(), doNothing))
+		told.want(t, "link down")
 		time.Sleep(time.Second)
 		wantKeyFree(t, n.Inner)
 		wantNoErr(t, s.Close(t.Context()))

@@ -97,7 +97,9 @@ type clusterRig struct {
 // onServerAndQuorum runs f with a session that renews, on one server and on seven nodes.
 func onServerAndQuorum(t *testing.T, o mutex.Options, f func(t *testing.T, c *clusterRig)) {
 	o.TTL = ttl
-	o.Report = func(string, error) {}
+	if o.Report == nil {
+		o.Report = func(string, error) {}
+	}
 	for name, nodes := range map[string]int{"alone": 0, "quorum": 7} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -187,14 +189,16 @@ func TestUnlockThatParksMakesFewSpans(t *testing.T) {
 
 func TestDoInAnOutageMakesFewSpans(t *testing.T) {
 	effort.Full(t, "many keys on seven nodes")
-	onServerAndQuorum(t, mutex.Options{}, func(t *testing.T, c *clusterRig) {
+	var failures []error
+	onServerAndQuorum(t, mutex.Options{Report: func(_ string, err error) { failures = append(failures, err) }}, func(t *testing.T, c *clusterRig) {
+		failures = nil
 		c.wantFewSpans("Do", func() {
 			err := c.session.All(keysUpTo(100)...).Do(t.Context(), func(context.Context, *mutex.Holds) error {
 				c.down.Store(true)
 				return nil
 			})
-			if err == nil {
-				t.Error("the releases have succeeded")
+			if err != nil || len(failures) == 0 {
+				t.Errorf("Do returned %v, and reported %d failed releases", err, len(failures))
 			}
 			time.Sleep(ttl / 4)
 			// End the outage, so that the session and the quorum send their postponed releases.
@@ -289,8 +293,8 @@ func TestReleasesThatKeepFailingMakeFewSpans(t *testing.T) {
 		r.server.OnRelease(func(context.Context, backend.Lease) error { return errors.New("refused") })
 		r.wantFewSpans("Do", func() {
 			err := r.session.All(keysUpTo(100)...).Do(t.Context(), func(context.Context, *mutex.Holds) error { return nil })
-			if err == nil {
-				t.Error("the releases have succeeded")
+			if releases := len(r.server.Calls("release")); err != nil || releases < 100 {
+				t.Errorf("Do returned %v after %d releases", err, releases)
 			}
 			time.Sleep(2 * ttl)
 		})

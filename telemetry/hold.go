@@ -33,6 +33,7 @@ type holdPart struct {
 	lease   leaseID
 	holder  *holder
 	element *list.Element // the argument for contentionTracker.removeHold
+	isLong  bool          // distmutex.held counts the part as a long hold
 }
 
 // leaseID identifies a hold by its key and the token that the store reports with ErrHeld.
@@ -109,6 +110,23 @@ func (l *layer) onAcquired(ctx context.Context, e mutex.Event) {
 	}
 }
 
+// onLongHold moves a hold whose holder may hang to a series of its own in distmutex.held, where an
+// alert finds it until it ends.
+func (l *layer) onLongHold(ctx context.Context, e mutex.Event) {
+	o := l.lockOperation(e)
+	if o == nil || !o.metricsEnabled {
+		return
+	}
+	h := &o.lock.hold
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if p, lasts := h.parts[e.Key]; lasts {
+		p.isLong = true
+		h.parts[e.Key] = p
+		l.tel.meters.addLongHolds(ctx, 1, e.Key)
+	}
+}
+
 func (h *trackedHold) isUntraced(key string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -135,6 +153,9 @@ func (l *layer) onHoldEnded(ctx context.Context, e mutex.Event) func(error) {
 	key, why := e.Key, e.Why
 	return func(loss error) {
 		if p, ok := o.lock.hold.endPart(key, why, loss); ok {
+			if p.isLong {
+				l.tel.meters.addLongHolds(ctx, -1, key)
+			}
 			l.contention.removeHold(o.lock.id, p.element, loss != nil)
 			// Delete only this hold's entry: another goroutine may have taken over the lease.
 			l.tel.holders.CompareAndDelete(p.lease, p.holder)

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
+	"github.com/distmutex/distmutex/internal/hooks"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -16,14 +18,25 @@ import (
 // A lock that expired or was taken is logged as an error. These are warnings: a hold that MaxHold
 // or Close ended, the first failed renewal since the last success, and each Session.Revoke.
 // Everything else has the debug level, since the caller gets the error or a warning came before. A
-// record has the key and any token, but never the owner. A reader's record has reader=true.
+// record has the key and any token, but never the owner. A reader's record has reader=true. The
+// default of mutex.Options.Report does not log a loss a second time.
 func Log(l *slog.Logger) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		lg := &logObserver{l: l}
 		lg.next, _ = backend.As[mutex.Observer](b)
-		return &observerLayer{Stack: backend.Resolve(b), Observer: lg, inner: b}
+		return &logLayer{observerLayer: &observerLayer{Stack: backend.Resolve(b), Observer: lg, inner: b}}
 	}
 }
+
+// logLayer is the result of Log.
+type logLayer struct {
+	_ bypass.Safe
+	*observerLayer
+}
+
+var _ hooks.LossLogger = (*logLayer)(nil)
+
+func (*logLayer) LogsLosses() {}
 
 // LogNode returns a function for quorum.Options.OnNode. It logs a warning when a
 // node is set aside, and an info record when it is in use again. If l is nil, each

@@ -82,7 +82,7 @@ func TestLogReportsLossesAboveInfo(t *testing.T) {
 		"held too long": {
 			options: &mutex.Options{TTL: ttl, MaxHold: 11 * time.Second, RenewEvery: 5 * time.Second},
 			run:     func(t *testing.T, r *testRig) { time.Sleep(12 * time.Second) },
-			want:    []string{`level=WARN msg="lock lost" key=k duration=10.999s token=1 reason=max_hold error="lost \"k\": max_hold: held for all that MaxHold allows (an hour by default)"`}},
+			want:    []string{`level=WARN msg="lock lost" key=k duration=10.999s token=1 reason=max_hold error="lost \"k\": max_hold: held for all that MaxHold allows"`}},
 		"taken": {
 			run: func(t *testing.T, r *testRig) {
 				r.server.stealKey(t)

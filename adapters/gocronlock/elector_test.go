@@ -9,26 +9,65 @@ import (
 	"github.com/distmutex/distmutex/adapters/gocronlock"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/mutex/mutextest"
 )
 
-func TestElectorAppliesLockMinHoldButNotSessionMinHold(t *testing.T) {
-	for own, want := range map[time.Duration]error{0: nil, time.Hour: mutex.ErrHeld} {
-		b := memory.New(nil)
-		leadAndResign := func() error {
-			s, err := mutex.NewSession(b, &mutex.Options{MinHold: time.Hour})
-			if err != nil {
+// leadAndResign lets a new host ask for one run, and close its session after the given time.
+func leadAndResign(t *testing.T, store *mutextest.Store, own mutex.LockOptions, after time.Duration) error {
+	s := store.Session(&mutex.Options{MinHold: time.Hour})
+	err := gocronlock.NewElector(s.Mutex("leader").With(own)).IsLeader(t.Context())
+	time.Sleep(after)
+	return errors.Join(err, s.Close(t.Context()))
+}
+
+func TestElectorKeepsItsKeyAtCloseOnlyAfterARunOrForItsOwnMinHold(t *testing.T) {
+	for name, c := range map[string]struct {
+		minHold, closeAfter, nextAfter time.Duration
+		want                           error
+	}{
+		"long after a run":   {closeAfter: 10 * time.Second},
+		"just after a run":   {closeAfter: time.Second, nextAfter: 5 * time.Second, want: mutex.ErrHeld},
+		"after the lease":    {closeAfter: time.Second, nextAfter: 10 * time.Second},
+		"within its MinHold": {minHold: time.Hour, closeAfter: time.Second, nextAfter: time.Minute, want: mutex.ErrHeld},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			store, own := mutextest.New(t), mutex.LockOptions{MinHold: c.minHold}
+			if err := leadAndResign(t, store, own, c.closeAfter); err != nil {
 				t.Fatal(err)
 			}
-			e := gocronlock.NewElector(s.Mutex("leader").With(mutex.LockOptions{MinHold: own}))
-			return errors.Join(e.IsLeader(t.Context()), s.Close(t.Context()))
+			time.Sleep(c.nextAfter)
+			if err := leadAndResign(t, store, own, 0); !errors.Is(err, c.want) {
+				t.Errorf("%s: the next host got %v; want %v", name, err, c.want)
+			}
+		})
+	}
+}
+
+func TestElectorsLossIsOverOnlyWhenItLeadsAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, reports := mutextest.New(t), make(chan error, 10)
+		e := gocronlock.NewElector(store.Session(&mutex.Options{Report: func(_ string, err error) { reports <- err }}).Mutex("leader"))
+		ask := func(want error, wantReports ...error) {
+			t.Helper()
+			if err := e.IsLeader(t.Context()); !errors.Is(err, want) || len(reports) != len(wantReports) {
+				t.Fatalf("got %v and %d reports, want %v and %v", err, len(reports), want, wantReports)
+			}
+			for _, want := range wantReports {
+				if got := <-reports; !errors.Is(got, want) {
+					t.Errorf("got the report %v, want %v", got, want)
+				}
+			}
 		}
-		if err := leadAndResign(); err != nil {
+		ask(nil)
+		store.Lose("leader")
+		other := store.Session(nil).Mutex("leader")
+		if err := other.Lock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if err := leadAndResign(); !errors.Is(err, want) {
-			t.Errorf("with a MinHold of %v for the lock, the next host got %v; want %v", own, err, want)
-		}
-	}
+		ask(mutex.ErrHeld, mutex.ErrLost)
+		_ = other.Unlock(t.Context())
+		ask(nil, mutex.ErrRecovered)
+	})
 }
 
 func TestIdleElectorReportsALostLockOnlyOnce(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
@@ -39,7 +40,7 @@ func testRemembersOnlyAFewJobs(t *testing.T) {
 		{err: &backend.Error{Err: backend.ErrUnavailable, Unsent: true}, want: maxFailedJobs},
 	} {
 		b := &refusingBackend{memory.New(nil), c.err}
-		s, err := mutex.NewSession(b, &mutex.Options{Report: func(string, error) {}})
+		s, err := mutex.NewSession(b, &mutex.Options{MinHold: time.Minute, Report: func(string, error) {}})
 		if err != nil {
 			t.Fatal(err)
 		}

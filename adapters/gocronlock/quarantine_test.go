@@ -1,6 +1,7 @@
 package gocronlock_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -26,6 +27,7 @@ func withQuarantine(store backend.Backend) backend.Backend {
 }
 
 func newHostSession(t *testing.T, b backend.Backend, o mutex.Options) *mutex.Session {
+	o.MinHold = cmp.Or(o.MinHold, time.Millisecond) // too short to hide a second run
 	o.Report = func(string, error) {}
 	s, err := mutex.NewSession(b, &o)
 	if err != nil {
@@ -57,7 +59,7 @@ var schedulers = map[string]func(context.Context, *mutex.Session, job){
 	},
 }
 
-// Five hosts wait for the store's quarantine to end. The job has no MinHold, and is much shorter
+// Five hosts wait for the store's quarantine to end. The job and its MinHold are much shorter
 // than the pause between two attempts. It must still run only once.
 func TestJobRunsOnceAfterAQuarantine(t *testing.T) {
 	for name, due := range schedulers {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/hooks"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -53,8 +54,19 @@ func (s *Store) Session(o *mutex.Options) *mutex.Session {
 
 // Backend returns the store for code that adds layers, or makes and closes its own session.
 func (s *Store) Backend() backend.Backend {
-	return backend.Wrap(s.locks, backend.NewLayer(backend.Hooks{Around: s.serve}))
+	return backend.Wrap(testBackend{s.locks, s.t.Context()}, backend.NewLayer(backend.Hooks{Around: s.serve}))
 }
+
+// testBackend tells its sessions when the test has ended, so that a Locker that the test has left
+// locked does not panic in a later test.
+type testBackend struct {
+	*memory.Backend
+	test context.Context
+}
+
+var _ hooks.TestStore = testBackend{}
+
+func (b testBackend) TestEnded() bool { return b.test.Err() != nil }
 
 // Down begins an outage, which lasts until up is called or the test ends. All calls fail with
 // [backend.ErrUnavailable], including calls that are already waiting. The store keeps its locks,

@@ -34,6 +34,14 @@ func Failure(r Reporter, err error) {
 	r.Report(err)
 }
 
+// Release reports the error of an Unlock, unless it is a loss. Either the adapter has watched the
+// hold and reported that loss, or the session has.
+func Release(r Reporter, err error) {
+	if err != nil && !errors.Is(err, mutex.ErrLost) {
+		r.Report(err)
+	}
+}
+
 // Loss calls f on a new goroutine if h is lost before it is unlocked.
 func Loss(h *mutex.Hold, f func(error)) {
 	ctx, cancel := h.Context(context.Background())

@@ -32,6 +32,8 @@
 //	  a renewal     is sent, and a pure function plans the next       renew.go, plan.go
 //	  a loss        ends the hold; the release waits for Unlock       loss.go, reason.go
 //	  no Unlock     is reported, and changes nothing                  forgotten.go
+//	Hold.Run        notes code that must not lose its key to Close    running.go
+//	Hold.SetEnd     keeps the key locked until a fixed time           fixed_end.go
 //	Hold.Unlock     ends the hold, and then the lease is              unlock.go
 //	                released, if need be in several attempts,         release.go
 //	                or passed to the next hold,                       handover.go

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/hooks"
 )
 
 // Op is the kind of an Event, and the name of a call in errors. Programs see it as a mutex.Op.
@@ -15,6 +16,8 @@ const (
 	opEnded    Op = "ended"    // the moment at which a hold's end is noticed
 	opRenew    Op = "renew"    // one attempt to renew or to park
 	opUnlock   Op = "unlock"   // a release for which Unlock or Close waits
+
+	opLongHold Op = hooks.OpLongHold
 )
 
 // Event is one thing that happens to a hold, for Config.Observe.

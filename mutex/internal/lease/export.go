@@ -21,21 +21,7 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Leas
 	if err := h.checkStillHeld("export"); err != nil {
 		return backend.Lease{}, time.Time{}, err
 	}
-	err = m.withResends(ctx, func() (err error) {
-		// Stop waiting once the hold has ended, or Export could wait for its release too.
-		for m.calling && h.isStillHeld(m.now()) {
-			if err := m.awaitCurrentCall(ctx); err != nil {
-				return fail.Unanswered(ctx, "export", m.key, err)
-			}
-		}
-		if err := h.checkStillHeld("export"); err != nil {
-			return err
-		}
-		r := m.newRenewal(max(travel, m.policy.TTL))
-		r.unplanned = true
-		until, err = m.extend(ctx, ctx, r)
-		return err
-	})
+	until, err = h.park(ctx, "export", max(travel, m.policy.TTL))
 	err = cmp.Or(h.checkStillHeld("export"), m.markSilence(err, begun))
 	if err != nil {
 		return backend.Lease{}, time.Time{}, err
@@ -46,4 +32,26 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Leas
 	h.startMissingUnlockTimer()
 	m.enter(stateDone)
 	return m.term.Lease, until, nil
+}
+
+// park asks the store to keep the key of a live hold locked for d, and returns the time up to which
+// that is certain. verb names the call in errors.
+func (h *Hold) park(ctx context.Context, verb string, d time.Duration) (until time.Time, err error) {
+	m := h.manager
+	err = m.withResends(ctx, func() (err error) {
+		// Stop waiting once the hold has ended, or park could wait for its release too.
+		for m.calling && h.isStillHeld(m.now()) {
+			if err := m.awaitCurrentCall(ctx); err != nil {
+				return fail.Unanswered(ctx, verb, m.key, err)
+			}
+		}
+		if err := h.checkStillHeld(verb); err != nil {
+			return err
+		}
+		r := m.newRenewal(d)
+		r.unplanned = true
+		until, err = m.extend(ctx, ctx, r)
+		return err
+	})
+	return until, err
 }

@@ -54,6 +54,8 @@ func (m *Manager) mayHandOver(now clock.Moment) bool {
 		return false
 	case m.described: // Inspect would go on naming this holder during the next hold
 		return false
+	case m.hold.hasFixedEnd && m.latestPossibleEnd > now.At+m.policy.TTL: // the next hold would inherit that end
+		return false
 	}
 	return m.policy.WorthHolding(m.term, now)
 }

@@ -164,21 +164,25 @@ func (g *ReaderGroup) add(r Reader) {
 }
 
 // unlock ends the hold of the reader h. If h is the last reader, it also releases the shared lease.
-func (g *ReaderGroup) unlock(ctx context.Context, h *Hold, begun time.Time, notify func()) error {
+func (g *ReaderGroup) unlock(ctx context.Context, h *Hold, begun time.Time) error {
 	_, firstUnlock := g.readers[h]
 	if firstUnlock {
 		g.remove(h)
 	}
 	if g.last != h {
-		notify()
+		h.stopRunning()
 		return h.lossError() // the release is up to another reader
 	}
 
 	if firstUnlock {
 		defer g.callbacks.Gone() // runs even if the backend panics
 	}
+	if h.running { // Close has to wait until the shared lease is unlocked too
+		h.running = false
+		g.sharedLease.running = true
+	}
 	var err error
-	g.manager.withoutLock(func() { err = g.sharedLease.UnlockAndNotify(ctx, begun, notify) })
+	g.manager.withoutLock(func() { err = g.sharedLease.Unlock(ctx, begun) })
 	if errors.Is(err, backend.ErrLost) {
 		h.noteLoss(g.sharedLease.loss.why, g.sharedLease.loss.cause)
 	}

@@ -71,6 +71,12 @@ func (m *Manager) unlockAndReport(h *Hold) {
 	m.reports = nil
 	lostReaders := m.lostReaders
 	m.lostReaders = nil
+	for _, long := range m.longHolds {
+		if long.linkCtx != nil {
+			defer m.pool.observeMoment(long.linkCtx, long.event(opLongHold), nil)
+		}
+	}
+	m.longHolds = nil
 	if h != nil && h.shouldObserveEnd() {
 		h.endObserved = true
 		// Use defer, so that the arguments are read now, under mu, and the observer is called last,

@@ -29,7 +29,7 @@ var stateTransitions = [...][]state{
 		stateDone,           // the key was taken, or Export has succeeded
 	},
 	stateReleasePending: {
-		stateDone,        // the release was answered
+		stateDone,        // the release was answered, or Close leaves a lease that is in use
 		stateUnconfirmed, // the release got no answer
 		stateDiscarded,   // Unlock does not wait: a lost or provisional hold, or AsyncUnlock
 		stateMinHolding,  // Close comes before the end of MinHold

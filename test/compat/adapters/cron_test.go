@@ -44,10 +44,15 @@ func TestCronRunsAJobOnOneOfThreeHosts(t *testing.T) {
 	})
 }
 
+// jobOptions suit tests that start a job again at once, or let it hang.
+var jobOptions = mutex.LockOptions{MinHold: time.Millisecond, MaxHold: time.Hour}
+
+func jobMutex(s *mutex.Session) *mutex.Leased { return s.Mutex("report").With(jobOptions) }
+
 func TestCronLogsALostLockAndASkippedRun(t *testing.T) {
 	s := newSession(t, memory.New(nil), nil)
 	var log reportLog
-	job := cronlock.Wrapper[cron.Job](t.Context(), s.Mutex("report"), &log)(cron.FuncJob(func() {
+	job := cronlock.Wrapper[cron.Job](t.Context(), jobMutex(s), &log)(cron.FuncJob(func() {
 		_ = s.Close(t.Context()) // Close ends all holds
 	}))
 	job.Run()
@@ -60,7 +65,7 @@ func TestCronLogsAJobThatHangs(t *testing.T) {
 		s := newSession(t, memory.New(nil), nil)
 		defer s.Close(t.Context())
 		var log reportLog
-		cronlock.Wrapper[cron.Job](t.Context(), s.Mutex("report"), &log)(cron.FuncJob(func() {
+		cronlock.Wrapper[cron.Job](t.Context(), jobMutex(s), &log)(cron.FuncJob(func() {
 			time.Sleep(61 * time.Minute)
 			log.want(t, "while the job hangs", mutex.ErrLost)
 		})).Run()
@@ -74,7 +79,7 @@ func TestCronReportsNoRecoveryWhileAJobHangs(t *testing.T) {
 		s := newSession(t, memory.New(nil), r.options())
 		defer s.Close(t.Context())
 		resume := make(chan struct{})
-		job := cronlock.Wrapper[cron.Job](t.Context(), s.Mutex("report"), nil)(cron.FuncJob(func() { <-resume }))
+		job := cronlock.Wrapper[cron.Job](t.Context(), jobMutex(s), nil)(cron.FuncJob(func() { <-resume }))
 		go job.Run()
 		time.Sleep(time.Hour + time.Second)
 		job.Run()
@@ -92,10 +97,11 @@ func TestCronWithoutALoggerReportsAnOutage(t *testing.T) {
 		b := newFlakyBackend(memory.New(nil))
 		s := newSession(t, b, r.options())
 		defer s.Close(t.Context())
-		job := cronlock.Wrapper[cron.Job](t.Context(), s.Mutex("report"), nil)(cron.FuncJob(func() {}))
+		job := cronlock.Wrapper[cron.Job](t.Context(), jobMutex(s), nil)(cron.FuncJob(func() {}))
 		for _, down := range []bool{true, true, false, false} {
 			b.down.Store(down)
 			job.Run()
+			time.Sleep(time.Second)
 		}
 		r.want(t, "after four runs", backend.ErrUnavailable, mutex.ErrRecovered)
 	})

@@ -20,8 +20,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// These adapters may hold a lock for longer than the default MaxHold, but obey a MaxHold that the
-// user has set.
+// These adapters may hold a lock for hours without a report, but obey a MaxHold that the user has
+// set.
 func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 	const key = "k"
 	named := mutex.LockOptions{Label: "a second With keeps what the first has set"}
@@ -55,7 +55,8 @@ func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/session=%v,lock=%v", name, tc.session, tc.lock), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					b := memory.New(nil)
-					s, other := newSession(t, b, &mutex.Options{MaxHold: tc.session, Report: new(reportLog).add}), newSession(t, b, nil)
+					var r reportLog
+					s, other := newSession(t, b, &mutex.Options{MaxHold: tc.session, Report: r.add}), newSession(t, b, nil)
 					defer s.Close(t.Context())
 					defer other.Close(t.Context())
 					if err := lock(t.Context(), s, mutex.LockOptions{MaxHold: tc.lock}); err != nil {
@@ -64,6 +65,9 @@ func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 					time.Sleep(70 * time.Minute)
 					if err := other.Mutex(key).TryLock(t.Context()); !errors.Is(err, tc.want) {
 						t.Errorf("got %v, want %v", err, tc.want)
+					}
+					if tc.want != nil {
+						r.want(t, "after 70 minutes")
 					}
 				})
 			})

@@ -184,7 +184,7 @@ func TestMigrateCanBeRetriedAfterTheLockIsLost(t *testing.T) {
 		if err := m.Up(); err != nil && !errors.Is(err, migrate.ErrNoChange) || len(db.executed) != len(migrateFiles) {
 			t.Errorf("second Up: got %v and %+v, want each migration once", err, db)
 		}
-		r.want(t, "in the end", mutex.ErrLost, mutex.ErrRecovered)
+		r.want(t, "in the end", mutex.ErrLost)
 	}
 }
 

@@ -39,6 +39,7 @@ func (h host) wantOneRunPerTick(tick func(job func())) {
 		tick(func() {
 			h.appendToList("runs", h.number)
 			tried()
+			time.Sleep(jobOptions.MinHold) // so that Unlock frees the key at once
 		})
 		tried()
 		h.wantListLength("runs", n)
@@ -49,7 +50,7 @@ func (h host) wantOneRunPerTick(tick func(job func())) {
 func TestGocronInThreeProcesses(t *testing.T) {
 	onThreeHosts(t, func(h host) {
 		h.wantOneRunPerTick(func(job func()) {
-			s, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.NewLocker[gocron.Lock](h.locks)))
+			s, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.NewLocker[gocron.Lock](h.locks).With(jobOptions)))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -70,7 +71,7 @@ func TestGocronInThreeProcesses(t *testing.T) {
 
 func TestCronInThreeProcesses(t *testing.T) {
 	onThreeHosts(t, func(h host) {
-		single := cronlock.Wrapper[cron.Job](t.Context(), h.locks.Mutex("report"), cron.DefaultLogger)
+		single := cronlock.Wrapper[cron.Job](t.Context(), jobMutex(h.locks), cron.DefaultLogger)
 		h.wantOneRunPerTick(func(job func()) {
 			c, over := cron.New(), make(chan struct{})
 			defer c.Stop()

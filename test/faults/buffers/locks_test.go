@@ -132,7 +132,7 @@ var lockCases = []struct {
 		return func(ctx context.Context) error { return l.Unlock(ctx, key) }
 	}},
 	{"gocronlock", []string{key}, label, func(c *caller) unlockFunc {
-		l := gocronlock.NewLocker[gocronlock.Lock](c.s).With(c.options())
+		l := gocronlock.NewLocker[gocronlock.Lock](c.s).With(c.options()).With(mutex.LockOptions{MinHold: time.Millisecond})
 		c.t.Cleanup(func() { runtime.KeepAlive(l) })
 		return c.mustHold(l.Lock(c.ctx, c.lendString(key)))
 	}},

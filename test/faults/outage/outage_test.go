@@ -132,7 +132,7 @@ func newFixture(t *testing.T, open storeOpener, f fault) *fixture {
 	b, inject := open(t)
 	s.inject = inject
 
-	var options mutex.Options
+	options := mutex.Options{NoPanicOnLoss: true} // the panic has the same cause as the report
 	if f == isOverloaded {
 		options.MaxInFlight = 1 // so that a few calls overload the session
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -85,7 +86,7 @@ func TestEachWayOfLockingGivesItsTokenAsDocumented(t *testing.T) {
 		return nil
 	})
 
-	_, jobErr := gocronlock.NewLocker[gocronlock.Lock](s).Lock(ctx, "job")
+	_, jobErr := gocronlock.NewLocker[gocronlock.Lock](s).With(mutex.LockOptions{MinHold: time.Millisecond}).Lock(ctx, "job")
 	check("gocron", s.Mutex("job").Current().Token())
 	if err := errors.Join(err, holdErr, groupErr, slotErr, jobErr); err != nil {
 		t.Error(err)

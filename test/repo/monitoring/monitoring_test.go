@@ -131,6 +131,17 @@ func TestEachAlertFiresOnlyInItsSituation(t *testing.T) {
 	}
 }
 
+func TestHolderHangsFiresWhileALongHoldLasts(t *testing.T) {
+	promtool := findPromtool(t)
+	// The scrapes begin when the hold has lasted for about 50 minutes, and it ends after 80.
+	all := recordMetricsAfter(t, time.Hour, noSeriesLimit, true, func(p *program) { p.runJob(p.Mutex("job"), 80*time.Minute) })
+	const firing = `group(ALERTS{alertname="DistmutexHolderHangs", alertstate="firing"})`
+	yes := []sample{{Labels: "{}", Value: 1}}
+	checkWithPromtool(t, promtool, all, firedAlertsQuery([]string{"DistmutexHolderHangs"}),
+		query{Expr: firing, At: "9m"}, query{Expr: firing, At: "12m", Want: yes},
+		query{Expr: firing, At: "29m", Want: yes}, query{Expr: firing, At: "32m"})
+}
+
 // firedAlertsQuery returns a query that expects exactly these alerts to have fired at some time.
 func firedAlertsQuery(alerts []string) query {
 	ever := query{Expr: `group by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))`}

@@ -116,7 +116,13 @@ type series struct {
 // recordMetrics runs a program on a quorum of three, and returns what Prometheus would have scraped
 // from the program. If busy is set, the program runs a job each minute, so that its counters
 // already exist when inTrouble is called.
-func recordMetrics(t *testing.T, seriesLimit int, busy bool, inTrouble func(*program)) (all []series) {
+func recordMetrics(t *testing.T, seriesLimit int, busy bool, inTrouble func(*program)) []series {
+	return recordMetricsAfter(t, 0, seriesLimit, busy, inTrouble)
+}
+
+// recordMetricsAfter is like recordMetrics, but lets the program run for a while before the first
+// scrape.
+func recordMetricsAfter(t *testing.T, wait time.Duration, seriesLimit int, busy bool, inTrouble func(*program)) (all []series) {
 	synctest.Test(t, func(t *testing.T) {
 		tel, registry := newTelemetry(t, seriesLimit)
 		ctx, stop := context.WithCancel(t.Context())
@@ -149,6 +155,7 @@ func recordMetrics(t *testing.T, seriesLimit int, busy bool, inTrouble func(*pro
 				inTrouble(p)
 			}
 		})
+		time.Sleep(wait)
 		all = scrapeAll(t, registry)
 	})
 	return all

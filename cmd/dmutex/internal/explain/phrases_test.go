@@ -23,9 +23,10 @@ var exemptMessageParts = []string{
 	"so set one in Options.TLS", "sqldb.Schema",
 	// These messages are about a client, layer or option that dmutex does not have.
 	"clientv3.", "goredis.New", "a client without that hook", "Options.Plain", "Unguarded", "backend.NewLayer", "a lease with MinHold is never passed on",
+	"Options.NoPanicOnLoss", "longer than its MaxTTL", "a shorter expiry",
 	// Operators never see these messages: dmutex refuses the input first, or deals with the
 	// situation itself.
-	"leave out s3://", "more than the MaxTTL of", "MinHold ends at most",
+	"leave out s3://", "more than the MaxTTL of", "MinHold ends at most", "set MaxHold to Unlimited",
 }
 
 func TestOperatorMessagesContainNoGoIdentifiers(t *testing.T) {

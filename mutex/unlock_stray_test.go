@@ -1,0 +1,62 @@
+package mutex_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+func TestMutexThatHasAskedEndsNoOtherHold(t *testing.T) {
+	ctx := context.Background()
+	cancelled, cancel := context.WithCancel(ctx)
+	cancel()
+	for name, ask := range map[string]func(*mutex.RWMutex){
+		"Lock":   func(m *mutex.RWMutex) { _, _ = m.Lock(ctx), m.Unlock(ctx) },
+		"Do":     func(m *mutex.RWMutex) { _ = m.Do(ctx, doNothing) },
+		"Lead":   func(m *mutex.RWMutex) { _ = m.Lead(ctx, doNothing) },
+		"RDo":    func(m *mutex.RWMutex) { _ = m.RDo(ctx, doNothing) },
+		"With":   func(m *mutex.RWMutex) { _ = m.With(mutex.LockOptions{Label: "x"}).TryDo(ctx, doNothing) },
+		"failed": func(m *mutex.RWMutex) { _ = m.TryLock(cancelled) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				var told reportLog
+				b := memory.New(nil)
+				s := newSession(t, b, &mutex.Options{Report: told.report})
+				stray, holder := s.RWMutex("k"), s.RWMutex("k")
+				ask(stray)
+				wantErr(t, stray.Unlock(ctx), mutex.ErrNotLocked)
+				told.want(t)
+
+				wantNoErr(t, holder.Lock(ctx))
+				wantErr(t, stray.Unlock(ctx), mutex.ErrNotLocked)
+				wantErr(t, recoverError(mutex.Locker(ctx, stray).Unlock), mutex.ErrNotLocked)
+				wantNoErr(t, holder.Unlock(ctx))
+				wantNoErr(t, holder.RLock(ctx))
+				wantErr(t, stray.RUnlock(ctx), mutex.ErrNotLocked)
+				wantNoErr(t, holder.RUnlock(ctx))
+				told.want(t, "another one has the lock", "another one has the lock", "another one has the lock")
+				wantKeyFree(t, b)
+			})
+		})
+	}
+}
+
+// A fresh mutex can't know which read lock is its caller's. Whichever it ends, all readers can
+// still unlock.
+func TestReadersThatUnlockByKeyMixWithOthers(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		ctx, b := t.Context(), memory.New(nil)
+		s := newSession(t, b, nil)
+		first, last := s.RWMutex("k"), s.RWMutex("k")
+		for _, m := range []*mutex.RWMutex{first, last, s.RWMutex("k")} {
+			wantNoErr(t, m.RLock(ctx))
+		}
+		for _, m := range []*mutex.RWMutex{s.RWMutex("k"), first, last} {
+			wantNoErr(t, m.RUnlock(ctx))
+		}
+		wantKeyFree(t, b)
+	})
+}
