@@ -32,6 +32,9 @@ func TestCloseWaitsForALockerToUnlock(t *testing.T) {
 		"RWMutex": func(ctx context.Context, m *mutex.RWMutex) func() { return lock(mutex.Locker(ctx, m)) },
 		"writer":  func(ctx context.Context, m *mutex.RWMutex) func() { return lock(mutex.RWLocker(ctx, m)) },
 		"reader":  func(ctx context.Context, m *mutex.RWMutex) func() { return lock(mutex.RWLocker(ctx, m).RLocker()) },
+		"a user's Mutex": func(ctx context.Context, m *mutex.RWMutex) func() {
+			return lock(mutex.Locker(ctx, struct{ mutex.Mutex }{m}))
+		},
 		"TryLock": func(ctx context.Context, m *mutex.RWMutex) func() {
 			l := mutex.Locker(ctx, m)
 			l.TryLock()
@@ -137,9 +140,6 @@ func TestCloseDoesNotWaitWithoutTheHolderOfALocker(t *testing.T) {
 		"a failed TryLock": func(t *testing.T, m *mutex.RWMutex, l *mutex.SyncRWMutex) {
 			wantNoErr(t, m.Lock(t.Context()))
 			l.TryLock()
-		},
-		"a user's Mutex": func(t *testing.T, m *mutex.RWMutex, _ *mutex.SyncRWMutex) {
-			mutex.Locker(t.Context(), struct{ mutex.Mutex }{m}).Lock()
 		},
 		"another reader stays": func(t *testing.T, m *mutex.RWMutex, l *mutex.SyncRWMutex) {
 			wantNoErr(t, m.RLock(t.Context()))

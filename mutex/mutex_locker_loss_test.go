@@ -21,13 +21,14 @@ import (
 func TestLossUnderALockerEndsTheProgramBeforeTheKeyIsFree(t *testing.T) {
 	outage := func(store *mutextest.Store, _ *mutex.Session) { store.Down() }
 	for name, c := range map[string]struct {
-		reader bool
-		o      mutex.Options
-		event  func(*mutextest.Store, *mutex.Session)
-		cause  string
+		reader, wrapped bool
+		o               mutex.Options
+		event           func(*mutextest.Store, *mutex.Session)
+		cause           string
 	}{
 		"outage":        {event: outage, cause: "the test has stopped the store"},
 		"reader":        {event: outage, reader: true, cause: "expired"},
+		"wrapped":       {event: outage, wrapped: true, cause: "expired"},
 		"MaxHold":       {event: outage, o: mutex.Options{MaxHold: time.Hour}, cause: "expired"},
 		"Report blocks": {event: outage, o: mutex.Options{Report: func(string, error) { select {} }}, cause: "expired"},
 		"revoked":       {event: func(store *mutextest.Store, _ *mutex.Session) { store.Lose("k") }, cause: "lease lost"},
@@ -55,7 +56,11 @@ func TestLossUnderALockerEndsTheProgramBeforeTheKeyIsFree(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				store := mutextest.New(t)
 				s := store.Session(&c.o)
-				lockerOf(t, s, c.reader).Lock()
+				mu := lockerOf(t, s, c.reader)
+				if c.wrapped {
+					mu = mutex.Locker(t.Context(), struct{ mutex.Mutex }{s.Mutex("k")})
+				}
+				mu.Lock()
 				time.AfterFunc(9950*ms, func() {
 					fmt.Println("the section outlives its lease")
 					os.Exit(1)
