@@ -18,9 +18,10 @@ import (
 func TestSessionClosesPromptlyAfterItsClient(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Connect(t, clientv3.Config{Endpoints: etcdtest.Start(t, etcdtest.Options{}).Endpoints()})
-	s := newSession(t, newBackend(t, client, etcd.Options{}), &mutex.Options{TTL: longTTL, Report: func(string, error) {}})
-	err := s.Mutex("k").Do(t.Context(), func(context.Context) error { client.Close(); return nil })
-	wantError(t, "Do", err, backend.ErrClientClosed)
+	var reported error
+	s := newSession(t, newBackend(t, client, etcd.Options{}), &mutex.Options{TTL: longTTL, Report: func(_ string, err error) { reported = err }})
+	must(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { client.Close(); return nil }))
+	wantError(t, "the report of the release", reported, backend.ErrClientClosed)
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -31,9 +31,11 @@ func testClosedPgxPool(t *testing.T, d *database) {
 // session. Session.Close must not wait for the hold's term to end. The term is so long that Close's
 // context would expire during such a wait.
 func checkSessionClosesAfterClient(t *testing.T, b backend.Backend, closeClient func()) {
-	s, err := mutex.NewSession(b, &mutex.Options{TTL: 5 * time.Minute, Report: func(string, error) {}})
+	var reported error
+	s, err := mutex.NewSession(b, &mutex.Options{TTL: 5 * time.Minute, Report: func(_ string, err error) { reported = err }})
 	must(t, err)
-	wantError(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { closeClient(); return nil }), backend.ErrClientClosed)
+	must(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { closeClient(); return nil }))
+	wantError(t, reported, backend.ErrClientClosed)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	wantError(t, s.Close(ctx), backend.ErrClientClosed)
