@@ -36,7 +36,9 @@ sources() { find . ! -path './internal/filelock/*' -name '*.go' ! -name '*_test.
 
 names() {
   sources | grep -oE '"DMUTEX_[A-Z_]+' | sed 's/^"/variable /'
-  sources | grep -oE 'json:"[a-z_]+' | sed 's/^json:"/JSON field /'
+  # Several outputs may have a field of one name, so number them. Some include a backend.Holder.
+  { sources && cat ../../backend/inspect.go; } | grep -oE 'json:"[a-z_]+' |
+    awk -F'"' '{ print "JSON field " $2 " (use " ++uses[$2] ")" }'
   "$dmutex" run a -- env | sed -nE 's/^(DMUTEX_[A-Z_]+)=.*/variable \1 in the job/p'
 }
 
