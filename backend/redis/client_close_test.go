@@ -68,7 +68,8 @@ func (r *retiredNodeHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) 
 // time out.
 func wantPromptClose(t *testing.T, b backend.Backend, closeClient func()) {
 	t.Helper()
-	s, err := mutex.NewSession(b, &mutex.Options{TTL: time.Hour, Report: func(string, error) {}})
+	var reported error
+	s, err := mutex.NewSession(b, &mutex.Options{TTL: time.Hour, Report: func(_ string, err error) { reported = err }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,8 +79,8 @@ func wantPromptClose(t *testing.T, b backend.Backend, closeClient func()) {
 	waited := make(chan error, 1)
 	go func() { waited <- s.Mutex("busy").Lock(t.Context()) }()
 	err = s.Mutex("held").Do(t.Context(), func(context.Context) error { closeClient(); return nil })
-	if !errors.Is(err, backend.ErrClientClosed) {
-		t.Errorf("Do = %v; want a closed client", err)
+	if err != nil || !errors.Is(reported, backend.ErrClientClosed) {
+		t.Errorf("Do = %v, and reported %v; want only a report of a closed client", err, reported)
 	}
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -139,14 +140,14 @@ func TestRetiredNodeIsAnOutageAndAClosedClientIsNot(t *testing.T) {
 	effort.Full(t, "a cluster and sentinels")
 	for name, connect := range map[string]func(*testing.T, redistest.Flavour) goredis.UniversalClient{
 		"cluster": func(t *testing.T, f redistest.Flavour) goredis.UniversalClient {
-			return goredis.NewClusterClient(longTimeoutClusterOptions(redistest.StartCluster(t, f, 1, 0).Masters[0].Addr))
+			return goredis.NewClusterClient(longTimeoutClusterOptions(redistest.StartCluster(t, f, 1, 0).DeclareNew().Masters[0].Addr))
 		},
 		"Ring": func(t *testing.T, f redistest.Flavour) goredis.UniversalClient {
-			addrs := map[string]string{"one": redistest.Start(t, f, 1)[0].Addr}
+			addrs := map[string]string{"one": redistest.StartNew(t, f).Addr}
 			return goredis.NewRing(&goredis.RingOptions{Addrs: addrs, ReadTimeout: redistest.Patience})
 		},
 		"sentinels": func(t *testing.T, f redistest.Flavour) goredis.UniversalClient {
-			addrs := redistest.Addrs(redistest.StartSentinels(t, f, 0, 1).Sentinels)
+			addrs := redistest.Addrs(redistest.StartSentinels(t, f, 0, 1).DeclareNew().Sentinels)
 			return goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: redistest.Watched, SentinelAddrs: addrs, ReadTimeout: redistest.Patience})
 		},
 	} {

@@ -174,7 +174,7 @@ func checkPrefixOnceOnCluster(t *testing.T, c *redistest.Cluster) {
 func TestPrefixHookOnAClusterGetsAdvice(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		addrs := redistest.Addrs(redistest.StartCluster(t, f, 3, 0).Masters)
+		addrs := redistest.Addrs(redistest.StartCluster(t, f, 3, 0).DeclareNew().Masters)
 		connect := func() *goredis.ClusterClient {
 			return goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: addrs, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience})
 		}

@@ -32,6 +32,9 @@ func behindProxy(t *testing.T, test func(t *testing.T, s *redistest.Server, dire
 func warmUp(t *testing.T, b backend.Backend) {
 	t.Helper()
 	held := mustAcquireRetrying(t, b, newLease("warm", 20*time.Second))
+	if one, ok := b.(*redis.Backend); ok {
+		one.IdentifyServers(t.Context())
+	}
 	for _, call := range []func(context.Context, backend.Lease) error{b.Renew, b.Release} {
 		if err := retryWhileUnknown(t, func() error { return call(t.Context(), held) }); err != nil && !errors.Is(err, backend.ErrLost) {
 			t.Fatal(err)
@@ -309,7 +312,7 @@ func (h *unsentScriptsHook) ProcessPipelineHook(next goredis.ProcessPipelineHook
 // If a caller never releases, the backend keeps the owner's state in memory for at most MaxTTL.
 func TestOwnerStateIsDroppedInTime(t *testing.T) {
 	t.Parallel()
-	s := redistest.Start(t, redistest.Miniredis, 1)[0]
+	s := redistest.StartNew(t, redistest.Miniredis)
 	p := redistest.NewProxy(t, s.Addr)
 	b, err := redis.New(redistest.NewClient(t, p.Addr), &redis.Options{MaxTTL: 20 * time.Millisecond})
 	if err != nil {

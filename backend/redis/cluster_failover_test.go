@@ -19,7 +19,7 @@ func TestClusterFailoverKeepsOnlyReplicatedLocks(t *testing.T) {
 	onCluster(t, 3, 1, func(t *testing.T, c *redistest.Cluster) {
 		primary, replica := c.Masters[0], c.Replicas[0]
 		key := keyOn(t, c, primary)
-		checkLocksAfterFailover(t, newClusterBackend(t, c), "{"+key+"}kept", "{"+key+"}lost", primary, replica, func() {
+		checkLocksAfterFailover(t, newUnguardedClusterBackend(t, c), "{"+key+"}kept", "{"+key+"}lost", primary, replica, func() {
 			c.Hurry()
 			eventually(t, "the replica has the slots", func() bool {
 				for _, s := range []*redistest.Server{c.Masters[1], c.Masters[2], replica} {

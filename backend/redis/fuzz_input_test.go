@@ -31,9 +31,9 @@ func fuzzServers(f *testing.F) map[redistest.Flavour]fuzzServer {
 		if _, ok := all[flavour]; ok {
 			continue
 		}
-		tg := fuzzServer{redistest.Start(f, flavour, 1)[0].Client(), map[string]*redis.Backend{}}
+		tg := fuzzServer{redistest.StartNew(f, flavour).Client(), map[string]*redis.Backend{}}
 		for _, plain := range []bool{false, true} {
-			b, err := redis.New(tg.Client, &redis.Options{Plain: plain, Logger: slog.New(slog.DiscardHandler)})
+			b, err := redis.New(tg.Client, &redis.Options{Plain: plain, Unguarded: true, Logger: slog.New(slog.DiscardHandler)})
 			if err != nil {
 				f.Fatal(err)
 			}

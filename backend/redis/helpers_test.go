@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 // onEachServer runs a test on the servers of redistest.Each. Under "make long" it also runs the
 // test on miniredis.
 func onEachServer(t *testing.T, test func(t *testing.T, s *redistest.Server)) {
-	onEachFlavour(t, func(t *testing.T, f redistest.Flavour) { test(t, redistest.Start(t, f, 1)[0]) })
+	onEachFlavour(t, func(t *testing.T, f redistest.Flavour) { test(t, redistest.StartNew(t, f)) })
 }
 
 func onEachFlavour(t *testing.T, test func(t *testing.T, f redistest.Flavour)) {
@@ -59,7 +59,7 @@ func onRealServer(t *testing.T, test func(t *testing.T, s *redistest.Server), ar
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
-		test(t, redistest.Start(t, f, 1, args...)[0])
+		test(t, redistest.StartNew(t, f, args...))
 	})
 }
 
@@ -137,7 +137,19 @@ func newUnorderedBackend(t *testing.T, c goredis.UniversalClient) *redis.Backend
 	return newQuietBackend(t, c, redis.Options{Unordered: true})
 }
 
-// newQuietBackend returns a backend that logs nothing. The test's cleanup closes the backend, but
+// newUnguardedBackend returns a backend for a test that goes on at once after its server has lost
+// data, or that counts the commands of scripts.
+func newUnguardedBackend(t testing.TB, c goredis.UniversalClient) *redis.Backend {
+	t.Helper()
+	return newQuietBackend(t, c, *unguardedOptions())
+}
+
+func unguardedOptions() *redis.Options {
+	return &redis.Options{Unguarded: true, Logger: slog.New(slog.DiscardHandler)}
+}
+
+// newQuietBackend returns a backend that logs nothing, and sends no checks for the locks that it
+// holds, so that a test can count requests. The test's cleanup closes the backend, but
 // leaves the client open.
 func newQuietBackend(t testing.TB, c goredis.UniversalClient, o redis.Options) *redis.Backend {
 	t.Helper()
@@ -146,6 +158,7 @@ func newQuietBackend(t testing.TB, c goredis.UniversalClient, o redis.Options) *
 	if err != nil {
 		t.Fatal(err)
 	}
+	b.StopWatching()
 	t.Cleanup(func() { mustClose(t, b) })
 	return b
 }
@@ -231,14 +244,20 @@ func ownerOf(c goredis.Cmdable, key string) string {
 	return strings.TrimPrefix(c.Get(context.Background(), key).Val(), redis.Unawaited)
 }
 
-// lockKeys lists the keys on the server that are neither counters nor tombstones.
-func lockKeys(t *testing.T, c goredis.Cmdable) []string {
+// storedKeys lists the keys on the server, except the guard's.
+func storedKeys(t *testing.T, c goredis.Cmdable) []string {
 	t.Helper()
 	keys, err := c.Keys(context.Background(), "*").Result()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return slices.DeleteFunc(keys, func(k string) bool { return strings.HasPrefix(k, "distmutex:") })
+	return slices.DeleteFunc(keys, redistest.IsGuardKey)
+}
+
+// lockKeys lists the keys on the server that are neither counters nor tombstones.
+func lockKeys(t *testing.T, c goredis.Cmdable) []string {
+	t.Helper()
+	return slices.DeleteFunc(storedKeys(t, c), func(k string) bool { return strings.HasPrefix(k, "distmutex:") })
 }
 
 // eventually polls until ok returns true, and fails the test if that takes over a minute.

@@ -16,7 +16,7 @@ import (
 // misjoinedParam matches one of setParam's parameters that follows a wrong separator, such as &amp;
 // or a second question mark. go-redis would take the parameter for a part of another value, and the
 // locks would be unguarded.
-var misjoinedParam = regexp.MustCompile(`(?i)[^&_](quarantine|replicas|max[_-]?ttl)=`)
+var misjoinedParam = regexp.MustCompile(`(?i)[^&_](quarantine|unguarded|replicas|max[_-]?ttl)=`)
 
 // withParams moves this package's parameters from the URLs into the options. It returns an updated
 // copy of o, and the URLs without those parameters.
@@ -70,10 +70,13 @@ func invalidURL(i int, reason string) error {
 // such an option. Its error does not repeat the value, which may be a piece of a password.
 func (o *Options) setParam(name, value string) (known bool, err error) {
 	switch name {
-	case "quarantine":
+	case "quarantine", "unguarded":
 		on, err := strconv.ParseBool(value)
 		if err != nil {
 			return true, errors.New("is neither true nor false")
+		}
+		if name == "unguarded" {
+			return true, setOnce(&o.Unguarded, on)
 		}
 		return true, setOnce(&o.Quarantine, on)
 	case "replicas":

@@ -105,7 +105,7 @@ func TestHandoffQueueExpiresAfterAWaiterIsPutBack(t *testing.T) {
 // A closed Backend can be garbage collected, even if it failed to remove a waiter's queue entry.
 func TestClosedBackendIsGarbageCollected(t *testing.T) {
 	t.Parallel()
-	s := redistest.Start(t, redistest.Miniredis, 1)[0]
+	s := redistest.StartNew(t, redistest.Miniredis)
 	p := redistest.NewProxy(t, s.Addr)
 	mustAcquire(t, newBackend(t, s.Client()), newLease("k", 20*time.Second))
 	client := defaultClient(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = -1 })
@@ -194,7 +194,7 @@ func TestWaiterSubscribedAtAReplicaGetsNoGrant(t *testing.T) {
 		old, next := servers[0], servers[1]
 		var addr atomic.Value
 		addr.Store(old.Addr)
-		moved := newBackend(t, defaultClient(t, old.Addr, withDialTarget(&addr)))
+		moved := newUnguardedBackend(t, defaultClient(t, old.Addr, withDialTarget(&addr)))
 		held := mustAcquire(t, moved, newLease("k", 30*time.Second))
 		want := newLease("k", 20*time.Second)
 		got := queueWaiter(t, moved, old.Client(), want)
@@ -208,7 +208,7 @@ func TestWaiterSubscribedAtAReplicaGetsNoGrant(t *testing.T) {
 
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup
-		others := newBackend(t, next.Client())
+		others := newUnguardedBackend(t, next.Client())
 		for range 3 { // three contenders never leave the lock free
 			all.Go(func() { takeTurns(ctx, others) })
 		}

@@ -43,7 +43,7 @@ func TestStormOverTheHandoffQueue(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		t.Parallel()
-		s := redistest.Start(t, f, 1)[0]
+		s := redistest.StartNew(t, f)
 		st := handoffStorm{longestWait: 2 * time.Second}
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup

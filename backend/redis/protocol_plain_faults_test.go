@@ -70,7 +70,7 @@ func runLockCycleWithFault(t *testing.T, b backend.Backend, direct *goredis.Clie
 	if err := again("release", func() error { return b.Release(ctx, told) }); err != nil {
 		t.Errorf("release: %v", err)
 	}
-	if got := direct.Keys(ctx, "*").Val(); len(got) != 0 {
+	if got := storedKeys(t, direct); len(got) != 0 {
 		t.Errorf("there are %q", got)
 	}
 	// Late calls by the old owner must not affect the next owner's lock.
@@ -175,7 +175,7 @@ func TestPlainCallsEndWithTheirContextsAndStayInOrder(t *testing.T) {
 			}
 			s.Thaw()
 			eventually(t, "nothing is left on its way", func() bool { return b.OwnerStates() == 0 })
-			if got := c.Keys(t.Context(), "*").Val(); len(got) != 0 {
+			if got := storedKeys(t, c); len(got) != 0 {
 				t.Errorf("there are %q", got)
 			}
 		}

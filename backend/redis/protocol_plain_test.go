@@ -79,7 +79,7 @@ func TestConformanceOfPlainWithTokensFromElsewhere(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	f := redistest.Flavours()[0]
-	addr, tokens := redistest.Start(t, f, 1)[0].Addr, new(fencing.Counter)
+	addr, tokens := redistest.StartNew(t, f).Addr, new(fencing.Counter)
 	client := func(t testing.TB) backend.Backend {
 		return backend.Wrap(newPlain(t, redistest.NewClient(t, addr)), fencing.Middleware(tokens))
 	}
@@ -153,7 +153,7 @@ func TestPlainNeedsNoScriptsAndKeepsNothingButTheLock(t *testing.T) {
 		if err := <-woken; err != nil {
 			t.Errorf("wait: %v", err)
 		}
-		if keys := admin.Keys(ctx, "*").Val(); len(keys) != 0 {
+		if keys := storedKeys(t, admin); len(keys) != 0 {
 			t.Errorf("there are %q", keys)
 		}
 		for name := range commandCounts(t, admin) {

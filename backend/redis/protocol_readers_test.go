@@ -203,6 +203,7 @@ func readersOnAFullServer(l *readerRig) {
 // thousandReaders checks that a reader's lock cycle takes the same number of commands whether one
 // or a thousand other readers hold the lock.
 func thousandReaders(l *readerRig) {
+	l.b = newQuietBackend(l.t, l.connect(), redis.Options{MaxTTL: readerTestTTL, Unguarded: true}) // the guard's commands depend on its cache
 	cost := func() (commands int) {
 		before := commandCounts(l.t, l.admin)
 		held := l.mustRead()

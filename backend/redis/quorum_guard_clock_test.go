@@ -83,8 +83,8 @@ func (a *forgottenLock) rivalHitsClockQuarantine(t *testing.T, term time.Duratio
 	if !at.IsZero() && at.Before(until) {
 		t.Error("two holders")
 	}
-	if told.maxLeft > guard.Quarantine(term) {
-		t.Errorf("told %+v, want to wait for %v at most", told, guard.Quarantine(term))
+	if told.maxLeft > guard.QuarantineLength(term) {
+		t.Errorf("told %+v, want to wait for %v at most", told, guard.QuarantineLength(term))
 	}
 	return told.quarantined[quorum.ClockAhead] > 0
 }
@@ -103,7 +103,7 @@ func TestNodeIsQuarantinedWhenItsClockIsSetForwardAgain(t *testing.T) {
 			if !a.rivalHitsClockQuarantine(t, term) {
 				return false
 			}
-			got, at, _ := a.rival.retryAcquire(t, "k", term, guard.Quarantine(term)+30*time.Second)
+			got, at, _ := a.rival.retryAcquire(t, "k", term, guard.QuarantineLength(term)+30*time.Second)
 			if at.IsZero() {
 				t.Fatal("it never counted again")
 			}
@@ -153,9 +153,9 @@ func TestRestartWithEarlierClockCausesOneQuarantine(t *testing.T) {
 		set(-time.Hour)
 		s[2].Restart()
 		back := time.Now()
-		held, at, told := busy.retryAcquire(t, "k", o.MaxTTL, guard.Quarantine(o.MaxTTL)+30*time.Second)
-		if at.IsZero() || at.Sub(back) < guard.Quarantine(o.MaxTTL) {
-			t.Fatalf("counted %v after it came back, want at least %v; %+v", at.Sub(back), guard.Quarantine(o.MaxTTL), told)
+		held, at, told := busy.retryAcquire(t, "k", o.MaxTTL, guard.QuarantineLength(o.MaxTTL)+30*time.Second)
+		if at.IsZero() || at.Sub(back) < guard.QuarantineLength(o.MaxTTL) {
+			t.Fatalf("counted %v after it came back, want at least %v; %+v", at.Sub(back), guard.QuarantineLength(o.MaxTTL), told)
 		}
 		releaseShortLease(t, busy, held)
 		if _, at, _ := idle.retryAcquire(t, "k", o.MaxTTL, 100*time.Millisecond); !at.IsZero() {

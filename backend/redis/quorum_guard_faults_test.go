@@ -203,7 +203,7 @@ func (a dataLossFault) runGuarded(t *testing.T, f redistest.Flavour) {
 		}
 	})
 	defer others.Wait()
-	got, at, told := s.rival.retryAcquire(t, "k", o.MaxTTL, 2*guard.Quarantine(o.MaxTTL)+20*time.Second)
+	got, at, told := s.rival.retryAcquire(t, "k", o.MaxTTL, 2*guard.QuarantineLength(o.MaxTTL)+20*time.Second)
 	switch {
 	case at.IsZero():
 		t.Fatalf("it never counted again: %+v", told)
@@ -212,7 +212,7 @@ func (a dataLossFault) runGuarded(t *testing.T, f redistest.Flavour) {
 	case got.Token <= s.held.Token:
 		t.Errorf("token %d after %d", got.Token, s.held.Token)
 	}
-	if told.quarantined[quorum.Recovering] == 0 || told.maxLeft <= 0 || told.maxLeft > guard.Quarantine(o.MaxTTL) {
+	if told.quarantined[quorum.Recovering] == 0 || told.maxLeft <= 0 || told.maxLeft > guard.QuarantineLength(o.MaxTTL) {
 		t.Errorf("got %+v, want to be told that the node is recovering, and for how long", told)
 	}
 	t.Logf("let in %v after the end of the first hold; %+v", at.Sub(until), told)

@@ -74,18 +74,18 @@ func (a *forgottenLock) rivalGetsLock(t *testing.T, term time.Duration) bool {
 
 func (a *forgottenLock) wantNoSecondHolder(t *testing.T, o redis.Options) {
 	t.Helper()
-	got, at, told := a.rival.retryAcquire(t, "k", o.MaxTTL, guard.Quarantine(o.MaxTTL)+30*time.Second)
+	got, at, told := a.rival.retryAcquire(t, "k", o.MaxTTL, guard.QuarantineLength(o.MaxTTL)+30*time.Second)
 	switch {
 	case at.IsZero():
 		t.Fatalf("it never counted again: %+v", told)
 	case at.Before(a.held.Until()):
 		t.Errorf("two holders: the second was let in %v before the end of the first", a.held.Until().Sub(at))
-	case at.Sub(a.forgottenAt) < guard.Quarantine(o.MaxTTL):
-		t.Errorf("let in %v after they forgot, want at least %v", at.Sub(a.forgottenAt), guard.Quarantine(o.MaxTTL))
+	case at.Sub(a.forgottenAt) < guard.QuarantineLength(o.MaxTTL):
+		t.Errorf("let in %v after they forgot, want at least %v", at.Sub(a.forgottenAt), guard.QuarantineLength(o.MaxTTL))
 	case got.Token <= a.held.Token:
 		t.Errorf("token %d after %d", got.Token, a.held.Token)
 	}
-	if told.quarantined[quorum.Recovering] == 0 || told.maxLeft > guard.Quarantine(o.MaxTTL) {
+	if told.quarantined[quorum.Recovering] == 0 || told.maxLeft > guard.QuarantineLength(o.MaxTTL) {
 		t.Errorf("told %+v, want that nodes are recovering, and for how long", told)
 	}
 }
@@ -151,7 +151,7 @@ func TestSecondRestartResetsTheQuarantine(t *testing.T) {
 		s[2].Restart()
 		// Let the rival see the restart.
 		next.retryAcquire(t, "another", time.Second, time.Millisecond)
-		recovered := time.Now().Add(guard.Quarantine(o.MaxTTL))
+		recovered := time.Now().Add(guard.QuarantineLength(o.MaxTTL))
 		for lacksKey("k")(s[2]) {
 			if !renewed() {
 				return nil

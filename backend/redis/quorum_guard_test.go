@@ -86,7 +86,7 @@ func TestQuarantineUsesLargestMaxTTLOfAllClients(t *testing.T) {
 		short.routes[0].redirect("")
 		s[2].Restart()
 		_, _, told := short.retryAcquire(t, "k", time.Second, time.Second)
-		if told.maxLeft <= guard.Quarantine(time.Second) || told.maxLeft > guard.Quarantine(long.MaxTTL) {
+		if told.maxLeft <= guard.QuarantineLength(time.Second) || told.maxLeft > guard.QuarantineLength(long.MaxTTL) {
 			t.Errorf("told %+v, want to wait for the term of 20 s", told)
 		}
 	})
@@ -105,8 +105,8 @@ func TestLoweredMaxTTLShortensNoQuarantine(t *testing.T) {
 				}
 				later := newQuorumClient(t, redis.Options{MaxTTL: lowered}, s...)
 				left := later.awaitQuarantine(t)
-				if left <= (first-lowered)/2 || left > guard.Quarantine(first) {
-					t.Errorf("the quarantine lasts for %v, want about %v", left, guard.Quarantine(first))
+				if left <= (first-lowered)/2 || left > guard.QuarantineLength(first) {
+					t.Errorf("the quarantine lasts for %v, want about %v", left, guard.QuarantineLength(first))
 				}
 			}, redistest.Durable()...)
 		})
@@ -135,9 +135,9 @@ func TestClientDoesNotCopyAMistakenMaxTTLToEmptiedNodes(t *testing.T) {
 		}
 		eventually(t, "the running client marks every node, and judges by the largest MaxTTL", func() bool {
 			left := running.awaitQuarantine(t)
-			return left > guard.Quarantine(usual.MaxTTL) && !slices.ContainsFunc(s, lacksKey(guard.MarkerKey))
+			return left > guard.QuarantineLength(usual.MaxTTL) && !slices.ContainsFunc(s, lacksKey(guard.MarkerKey))
 		})
-		if got, want := newQuorumClient(t, usual, s...).awaitQuarantine(t), guard.Quarantine(usual.MaxTTL); got > want {
+		if got, want := newQuorumClient(t, usual, s...).awaitQuarantine(t), guard.QuarantineLength(usual.MaxTTL); got > want {
 			t.Errorf("a new client got a quarantine of %v, want at most %v", got, want)
 		}
 	})
@@ -169,8 +169,8 @@ func TestDeletingTheMarkersLowersMaxTTLAndKeepsLocks(t *testing.T) {
 		})
 		s[0].Restart()
 		s[1].Restart()
-		if _, at, told := restarted.retryAcquire(t, "k", time.Second, time.Minute); at.IsZero() || told.maxLeft > guard.Quarantine(usual.MaxTTL) {
-			t.Errorf("let in at %v, told %+v, want a quarantine of at most %v", at, told, guard.Quarantine(usual.MaxTTL))
+		if _, at, told := restarted.retryAcquire(t, "k", time.Second, time.Minute); at.IsZero() || told.maxLeft > guard.QuarantineLength(usual.MaxTTL) {
+			t.Errorf("let in at %v, told %+v, want a quarantine of at most %v", at, told, guard.QuarantineLength(usual.MaxTTL))
 		}
 	})
 }
@@ -188,10 +188,10 @@ func TestQuarantineMissesAMaxTTLThatOnlyTheRestartedNodeKnew(t *testing.T) {
 		s[2].Restart()
 		began := time.Now()
 		_, at, _ := unaware.retryAcquire(t, "k", time.Second, time.Until(held.Until()))
-		if at.IsZero() || at.Sub(began) < guard.Quarantine(short.MaxTTL) {
+		if at.IsZero() || at.Sub(began) < guard.QuarantineLength(short.MaxTTL) {
 			t.Errorf("let in after %v: want a whole quarantine by the client's own clock", at.Sub(began))
 		}
-		if _, at, told := raised.retryAcquire(t, "k", time.Second, 2*time.Second); !at.IsZero() || told.maxLeft <= guard.Quarantine(short.MaxTTL) {
+		if _, at, told := raised.retryAcquire(t, "k", time.Second, 2*time.Second); !at.IsZero() || told.maxLeft <= guard.QuarantineLength(short.MaxTTL) {
 			t.Errorf("with MaxTTL raised: let in at %v, told %+v", at, told)
 		}
 	})
@@ -236,7 +236,7 @@ func TestAddressThatMovesToAnotherMemberGetsNoSecondVote(t *testing.T) {
 		all.lockAndUnlockOnAll(t)
 		all.routes[0].redirect("")
 		all.routes[2].redirect(s[1].Addr)
-		got, at, told := all.retryAcquire(t, "k", time.Second, 2*guard.Quarantine(time.Second))
+		got, at, told := all.retryAcquire(t, "k", time.Second, 2*guard.QuarantineLength(time.Second))
 		if !at.IsZero() {
 			t.Errorf("one server gave two votes of three: token %d, told %+v", got.Token, told)
 		}

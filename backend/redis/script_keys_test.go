@@ -25,9 +25,9 @@ func TestEverySideKeyExpires(t *testing.T) {
 			held.Token = 0
 			_ = b.Release(ctx, held) // leaves a tombstone
 		}
-		keys, err := c.Keys(ctx, "*").Result()
-		if err != nil || len(keys) != 12 {
-			t.Errorf("got %d keys, %v; want a counter and tombstones for each of 6 locks", len(keys), err)
+		keys := storedKeys(t, c)
+		if len(keys) != 12 {
+			t.Errorf("got %d keys, want a counter and tombstones for each of 6 locks", len(keys))
 		}
 		for _, key := range keys {
 			if c.PTTL(ctx, key).Val() <= 0 {

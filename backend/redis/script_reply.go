@@ -30,9 +30,6 @@ const (
 
 	notOwned      // the lock is free or taken, and the reply does not say which
 	ownerReleased // refused, since this owner was released before
-
-	// serverChanged means that a guarded server's process or data are not the expected ones.
-	serverChanged
 )
 
 // reply is a server's answer. Its form says which fields are set.

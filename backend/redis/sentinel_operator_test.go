@@ -91,6 +91,7 @@ func TestPrimaryThatTheSentinelsHaveForgottenIsAnOutage(t *testing.T) {
 		if err := declared.DeclareNew(ctx); err != nil {
 			t.Fatal(err)
 		}
+		s.DeclareNew()
 		calls["after DeclareNew"] = func() error { _, err := declared.Acquire(ctx, newLease("k", time.Second)); return err }
 		q, _ := newOneNodeQuorum(t, newClient())
 		backends := map[string]backend.Backend{"quorum": q}
@@ -129,7 +130,7 @@ func TestPrimaryThatTheSentinelsHaveForgottenIsAnOutage(t *testing.T) {
 func TestBareNilOfASentinelIsAnOutage(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		s := redistest.StartSentinels(t, f, 0, 1)
+		s := redistest.StartSentinels(t, f, 0, 1).DeclareNew()
 		for name, setUp := range sentinelSetUps {
 			c := s.AskingClient(t, redistest.Watched)
 			answerLate := redistest.FailDials(c, goredis.Nil)
@@ -152,7 +153,7 @@ func TestBareNilOfASentinelIsAnOutage(t *testing.T) {
 func TestWrongNameOfAPrimaryIsAPermanentError(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		s := redistest.StartSentinels(t, f, 0, 1)
+		s := redistest.StartSentinels(t, f, 0, 1).DeclareNew()
 		wantAdvice := func(name string, err error) {
 			if err == nil || errors.Is(err, backend.ErrUnavailable) || backend.IsDefinite(err) || !strings.Contains(err.Error(), "MasterName") {
 				t.Errorf("%s: got %v, want a permanent error that names MasterName", name, err)
@@ -176,7 +177,7 @@ func TestWrongNameOfAPrimaryIsAPermanentError(t *testing.T) {
 func TestAnswerOfAFormerPrimaryDoesNotOutlastTheSentinels(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		s := redistest.StartSentinels(t, f, 0, 1)
+		s := redistest.StartSentinels(t, f, 0, 1).DeclareNew()
 		demote(t, s.Primary.Look())
 		c := s.AskingClient(t, redistest.Watched)
 		c.AddHook(pipelineHook(func(ctx context.Context, cmds []goredis.Cmder, next goredis.ProcessPipelineHook) error {
@@ -196,7 +197,7 @@ func TestAnswerOfAFormerPrimaryDoesNotOutlastTheSentinels(t *testing.T) {
 func TestOpenWaitsOnlyForAReadOnlyReplicaThatSentinelsName(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		s := redistest.StartSentinels(t, f, 0, 1)
+		s := redistest.StartSentinels(t, f, 0, 1).DeclareNew()
 		demote(t, s.Primary.Look())
 		for _, c := range []struct {
 			name, url, readOnly, policy string

@@ -102,6 +102,9 @@ func (d rightsCase) runWith(t *testing.T, servers []*redistest.Server, rights []
 		s.Client().ScriptFlush(t.Context())
 		s.Client().ConfigResetStat(t.Context())
 	}
+	if !slices.Contains(slices.Concat(d.rights, d.otherRights), "+dbsize") { // a quorum declares its servers itself
+		servers[0].DeclareNew()
+	}
 	return d.do(t, servers, as)
 }
 

@@ -71,13 +71,9 @@ func TestMissingOrWrongPasswordIsReported(t *testing.T) {
 			// Use a new owner for each operation. The server closes the connection, so a release
 			// may be sent twice, and the backend then sends no further request for that owner.
 			call := callsByVerb(b, newLease("k", time.Second))[op]
-			want := "NOAUTH"
-			// Except for a renewal, expect a protocol error instead of NOAUTH. These requests have
-			// more arguments than the server accepts from an unauthenticated client.
-			if op != "renew" {
-				want = "Protocol error: unauthenticated"
-			}
-			wantCause(t, op, call(t.Context()), want)
+			// Expect a protocol error instead of NOAUTH. These requests have more arguments than the
+			// server accepts from an unauthenticated client.
+			wantCause(t, op, call(t.Context()), "Protocol error: unauthenticated")
 		}
 		wrong := defaultClient(t, s.Addr, func(o *goredis.Options) { o.Password = "loud"; o.Protocol = 2 })
 		for op, call := range callsByVerb(newBackend(t, wrong), newLease("k", time.Second)) {
@@ -200,11 +196,6 @@ func TestServerThatRefusesWritesIsFullOrUnavailable(t *testing.T) {
 				t.Fatalf("config set %s %s: %v", name, value, err)
 			}
 		}
-		t.Run("READONLY", func(t *testing.T) {
-			demote(t, c)
-			acquire("READONLY")
-			c.Do(ctx, "replicaof", "no", "one")
-		})
 		t.Run("OOM", func(t *testing.T) {
 			set("maxmemory", "1")
 			acquire("OOM")
@@ -235,6 +226,10 @@ func TestServerThatRefusesWritesIsFullOrUnavailable(t *testing.T) {
 			set("save", "")
 		})
 		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
+		t.Run("READONLY", func(t *testing.T) {
+			demote(t, c)
+			acquire("READONLY")
+		})
 	})
 }
 

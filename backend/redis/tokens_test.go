@@ -42,9 +42,9 @@ func mustDrawToken(t testing.TB, s *redis.Tokens, key string, floor backend.Toke
 // key.
 func onlyCounterKey(t *testing.T, c *goredis.Client) string {
 	t.Helper()
-	keys, err := c.Keys(t.Context(), "*").Result()
-	if err != nil || len(keys) != 1 {
-		t.Fatalf("keys on the server: %q, %v; want one", keys, err)
+	keys := storedKeys(t, c)
+	if len(keys) != 1 {
+		t.Fatalf("keys on the server: %q; want one", keys)
 	}
 	return keys[0]
 }
@@ -161,7 +161,7 @@ func TestTokensWorkWithoutScripts(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
-		s := redistest.Start(t, f, 1)[0]
+		s := redistest.StartNew(t, f)
 		with, without := newTokens(t, s.Client()), newTokens(t, noScriptsClient(t, s))
 		var last backend.Token
 		for range 5 {
@@ -205,7 +205,7 @@ func TestTokensWithoutScriptsAreUnique(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
-		s := redistest.Start(t, f, 1)[0]
+		s := redistest.StartNew(t, f)
 		wantUniqueTokens(t, func() goredis.UniversalClient { return noScriptsClient(t, s) })
 	})
 }

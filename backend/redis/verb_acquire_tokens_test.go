@@ -113,7 +113,7 @@ func TestTokensIncreaseOverExpiryStealWipeAndRestart(t *testing.T) {
 			}
 			last = l.Token
 		}
-		b := newBackend(t, c)
+		b := newUnguardedBackend(t, c)
 		hold := mustAcquire(t, b, newLease("k", 20*time.Millisecond))
 		check("the start", hold)
 		eventually(t, "the key expires", func() bool { return c.Exists(ctx, "k").Val() == 0 })
@@ -125,7 +125,7 @@ func TestTokensIncreaseOverExpiryStealWipeAndRestart(t *testing.T) {
 		check("a steal", hold)
 		mustRelease(t, b, hold)
 		c.Del(ctx, redis.CounterKey("k"))
-		hold = mustAcquire(t, newBackend(t, c), newLease("k", time.Second))
+		hold = mustAcquire(t, newUnguardedBackend(t, c), newLease("k", time.Second))
 		check("the loss of the counter, on another client", hold)
 		s.Wipe()
 		hold = mustAcquire(t, b, newLease("k", time.Second))

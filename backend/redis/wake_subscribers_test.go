@@ -183,7 +183,8 @@ func subscriberCount(t *testing.T, c *goredis.Client) (n int) {
 // resubscribe. Meanwhile waiters poll at a shorter interval.
 func TestBrokenSubscriptionIsMadeAgain(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		holder, c := newUnorderedBackend(t, s.Client()), s.Client()
+		o := redis.Options{Unordered: true, Unguarded: true}
+		holder, c := newQuietBackend(t, s.Client(), o), s.Client()
 		client, sent := defaultClient(t, s.Addr), new(anyScriptHook)
 		client.AddHook(sent)
 		b := newUnorderedBackend(t, client)

@@ -135,7 +135,7 @@ func TestDeadConnectionBeginsNoQuarantine(t *testing.T) {
 		b := mustOpen(t, urlOf(s[0])+shortQuarantine+"&replicas=2")
 		s[2].Freeze()
 		wantError(t, tryAcquire(t, b, "k"), "of 2 replicas")
-		if record := s[0].Look().Get(t.Context(), tenuresKey).Val(); record != "" {
+		if record := s[0].Look().Get(t.Context(), recordKey).Val(); record != "" {
 			t.Errorf("a quarantine has begun with one replica: %s", record)
 		}
 		s[2].Thaw()

@@ -22,7 +22,7 @@ const (
 	longQuarantine  = "?quarantine=true&max_ttl=10m" // this quarantine outlasts a test
 	shortQuarantine = "?quarantine=true&max_ttl=1s"
 
-	tenuresKey = "distmutex:1:tenures\x00"
+	recordKey = "distmutex:1:tenures\x00{0}2:record"
 )
 
 // onServers runs a test in parallel with the others, on servers that it may restart.
@@ -92,8 +92,25 @@ func newLease(b *redis.Backend, key string) backend.Lease {
 
 func tryAcquire(t *testing.T, b *redis.Backend, key string) error {
 	_, err := b.Acquire(t.Context(), newLease(b, key))
+	if u, ok := errors.AsType[*quorum.UncountedError](err); ok && u.Left == 0 {
+		// The wait for earlier holders has used up a short term.
+		_, err = b.Acquire(t.Context(), newLease(b, key))
+	}
 	return err
 }
+
+// mustBeGranted makes one attempt, which has to succeed without waiting for holders.
+func mustBeGranted(t *testing.T, b *redis.Backend, key string) backend.Lease {
+	t.Helper()
+	held, err := b.Acquire(withShortDeadline{t.Context()}, newLease(b, key))
+	must(t, err)
+	return held
+}
+
+// withShortDeadline claims a deadline that is too near for any wait, but never ends by it.
+type withShortDeadline struct{ context.Context }
+
+func (withShortDeadline) Deadline() (time.Time, bool) { return time.Now().Add(time.Millisecond), true }
 
 // mustAcquire repeats an attempt while the server is unavailable.
 func mustAcquire(t *testing.T, b *redis.Backend, want backend.Lease) (held backend.Lease) {
@@ -151,4 +168,7 @@ func attachReplicas(t *testing.T, primary *redistest.Server, replicas ...*redist
 	eventually(t, "the replicas are online", func() bool {
 		return strings.Count(primary.Look().Info(t.Context(), "replication").Val(), "state=online") == len(replicas)
 	})
+	for _, r := range replicas {
+		eventually(t, "the replica has loaded its copy", func() bool { return infoField(t, r, "Replication", "master_link_status") == "up" })
+	}
 }

@@ -3,6 +3,9 @@ package failover_test
 import (
 	"context"
 	"errors"
+	"regexp"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -86,9 +89,9 @@ func TestCredentialOutlastsAQuarantine(t *testing.T) {
 	})
 }
 
-// endQuarantine ends a server's quarantine by backdating the record of when it became primary. It
-// affects only clients without the Replicas option.
+// endQuarantine ends a server's quarantine by dating its record back. It affects only clients without
+// the Replicas option.
 func endQuarantine(t *testing.T, s *redistest.Server) {
-	id := s.Client().InfoMap(t.Context(), "replication").Item("Replication", "master_replid")
-	mustDo(t, s, "set", tenuresKey, id+"/0 0\n")
+	record := s.Look().Get(t.Context(), recordKey).Val()
+	mustDo(t, s, "set", recordKey, regexp.MustCompile(` (primary|lost)=\d+`).ReplaceAllString(strings.Join(slices.Replace(strings.Fields(record), 3, 5, "0", "0"), " "), ""))
 }

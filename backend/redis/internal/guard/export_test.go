@@ -4,16 +4,15 @@ import (
 	"log/slog"
 	"slices"
 	"time"
-)
 
-// KeepsScripts returns an error if info describes a server that may keep scripts over a restart.
-func KeepsScripts(info string) error { return Info(info).checkVersion() }
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
+)
 
 // Group is the guards of one quorum, without servers.
 type Group struct{ all []*Guard }
 
 func NewGroup(servers int, maxTTL time.Duration) Group {
-	return Group{New(slices.Repeat([]Config{{MaxTTL: maxTTL, Log: slog.Default()}}, servers))}
+	return Group{NewNodes(slices.Repeat([]Config{{Client: new(client.Client), MaxTTL: maxTTL, Log: slog.Default()}}, servers))}
 }
 
 // See records a reply from a server whose clock is ahead of ours by the given time.
@@ -25,7 +24,7 @@ func (f Group) See(server int, ahead time.Duration) {
 // Ahead lists the servers that are quarantined because their clocks ran ahead.
 func (f Group) Ahead() (servers []int) {
 	for i, g := range f.all {
-		if time.Now().Before(g.skewedUntil) {
+		if time.Now().Before(g.node.skewedUntil) {
 			servers = append(servers, i)
 		}
 	}
@@ -46,20 +45,22 @@ type Snapshot struct {
 // localTime say when the client last saw the given generation, by the server's clock and by its
 // own.
 func Judge(s Snapshot, generation string, serverTime, localTime time.Time, maxTTL time.Duration) (m string, left time.Duration) {
-	got, intact := snapshot{
-		runID: s.RunID, replID: s.ReplID, promoted: s.Promoted, durable: s.Durable, uptime: s.Uptime,
-		serverTime: s.Server, localTime: s.Local, markerText: s.Marker, marker: parseMarker(s.Marker),
-	}.judge(lastSeen{generation, serverTime, localTime}, maxTTL)
-	return got.String(), max(0, Quarantine(got.maxTTL)-intact)
+	state := snapshot{
+		runID: s.RunID, replID: s.ReplID, promoted: s.Promoted, writesAOF: s.Durable, uptime: s.Uptime,
+		serverTime: s.Server, localTime: s.Local, text: s.Marker, record: parseRecord(s.Marker),
+	}
+	known := lastSeen{generation: generation, serverTime: serverTime, localTime: localTime}
+	got := state.judge(viewpoint{mode: Node, maxTTL: maxTTL, ttl: maxTTL, durable: true, known: known})
+	return got.String(), max(0, QuarantineLength(got.maxTTL)-state.intactFor(got, known))
 }
 
 // MarkerText returns a marker as it is stored on a server.
-func MarkerText(runID, replID, generation string, server, client time.Time, maxTTL time.Duration) string {
-	return marker{runID, replID, generation, server, client, maxTTL}.String()
+func MarkerText(runID, replID, generation string, server, local time.Time, maxTTL time.Duration) string {
+	return record{runID: runID, replID: replID, generation: generation, serverTime: server, clientTime: local, maxTTL: maxTTL}.String()
 }
 
 // GenerationOf returns a marker's generation, which is new whenever locks may have been lost.
-func GenerationOf(m string) string { return parseMarker(m).generation }
+func GenerationOf(m string) string { return parseRecord(m).generation }
 
 // ClockWatch follows a server's clock.
 type ClockWatch struct{ w clockWatch }
@@ -72,20 +73,20 @@ func (w *ClockWatch) Observe(low, high time.Duration, now time.Time, length time
 
 // ReadInfo returns what the guard reads from a reply to INFO.
 func ReadInfo(info string) (runID string, uptime time.Duration, promoted bool, unfitness error) {
-	s := snapshotOf(Info(info), false)
+	s := snapshotOf(Info(info), 0)
 	return s.runID, s.uptime, s.promoted, Info(info).Unfit()
 }
 
 // ReadMarker parses a marker and formats it again.
 func ReadMarker(text string) (again string, maxTTL time.Duration) {
-	m := parseMarker(text)
+	m := parseRecord(text)
 	return m.String(), m.maxTTL
 }
 
-// NewCheckedGuard returns a Guard that has just finished a check of its server.
-func NewCheckedGuard() *Guard {
-	g := NewGroup(1, time.Second).all[0]
-	g.storeCheckResult(snapshot{}, marker{}, 0, &Process{})
+// NewCheckedGuard returns a Guard that has just identified its server as "run", and can't reach it.
+func NewCheckedGuard(c *client.Client) *Guard {
+	g := NewNodes([]Config{{Client: c, MaxTTL: time.Second}})[0]
+	_, _ = g.accept(&g.sole, MarkerKey, snapshotOf("run_id:run", 0), viewpoint{})
 	return g
 }
 
@@ -93,6 +94,6 @@ func NewCheckedGuard() *Guard {
 // reported the given MaxTTL.
 func (f Group) PeekAtUnmarked(uptime, reported time.Duration) error {
 	g, now := f.all[0], time.Now()
-	g.clocks.raiseMaxTTL(reported)
+	g.node.clocks.raiseMaxTTL(reported)
 	return g.quarantineOf(snapshot{runID: "run", uptime: uptime, serverTime: now, localTime: now}, now)
 }

@@ -1,6 +1,7 @@
 package guard_test
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
 	"testing"
@@ -35,14 +36,14 @@ func FuzzMarker(f *testing.F) {
 		s := guard.Snapshot{RunID: "r", ReplID: "p", Server: server, Local: server, Marker: text}
 		m, left := guard.Judge(s, known, old, old, 30*time.Second)
 		fields := strings.Fields(text)
-		own := len(fields) == 6 && fields[0] == "r"
+		own := len(fields) >= 6 && fields[0] == "r"
 		if own {
-			for _, n := range fields[3:] {
+			for _, n := range fields[3:6] {
 				v, err := strconv.ParseInt(n, 10, 64)
 				own = own && err == nil && v >= 0
 			}
 		}
-		if full := guard.Quarantine(30 * time.Second); left < full && !own || left > guard.Quarantine(backend.MaxTTL) || strings.Count(m, " ") != 5 {
+		if full := guard.QuarantineLength(30 * time.Second); left < full && !own || left > guard.QuarantineLength(backend.MaxTTL) || len(fields) <= 6 && strings.Count(m, " ") != 5 {
 			t.Errorf("%q: the node counts in %v, not %v, and gets the marker %q", text, left, full, m)
 		}
 	})
@@ -69,7 +70,7 @@ func FuzzInfo(f *testing.F) {
 			return ""
 		}
 		runID, uptime, promoted, unfit := guard.ReadInfo(info)
-		if runID != has("run_id:") || promoted != (strings.Trim(has("master_replid2:"), "0") != "") {
+		if runID != cmp.Or(has("run_id:"), "-") || promoted != (strings.Trim(has("master_replid2:"), "0") != "") {
 			t.Errorf("%q: run_id %q, promoted %v", info, runID, promoted)
 		}
 		seconds, err := strconv.ParseInt(has("uptime_in_seconds:"), 10, 64)
@@ -79,9 +80,6 @@ func FuzzInfo(f *testing.F) {
 		evicts := has("maxmemory:") != "" && has("maxmemory:") != "0" && has("maxmemory_policy:") != "noeviction"
 		if (unfit != nil) != (evicts || has("role:") == "slave") {
 			t.Errorf("%q: %v", info, unfit)
-		}
-		if v := has("redis_version:"); len(v) > 1 && v[1] == '.' && v[0] >= '0' && v[0] < '7' && guard.KeepsScripts(info) == nil {
-			t.Errorf("version %q may keep scripts over a restart, and is taken", v)
 		}
 	})
 }

@@ -1,10 +1,14 @@
 package guard_test
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
@@ -12,18 +16,18 @@ import (
 // result must still be cached, and expire a second after its first use.
 func TestCachedIdentityExpiresOnlyAfterFirstUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := guard.NewCheckedGuard()
+		closed := goredis.NewClient(&goredis.Options{})
+		closed.Close()
+		g := guard.NewCheckedGuard(client.New(closed))
 		time.Sleep(10 * time.Second)
 		for range 2 {
-			p := g.Fresh()
-			if p == nil {
-				t.Fatal("the look has to be repeated")
+			if id, err := g.Identity(t.Context()); id != "run" {
+				t.Fatalf("got %q and %v, want the cached identity", id, err)
 			}
-			g.Name(p)
 			time.Sleep(600 * time.Millisecond)
 		}
-		if g.Fresh() != nil {
-			t.Error("the look counts for more than a second after its first use")
+		if _, err := g.Identity(t.Context()); !errors.Is(err, goredis.ErrClosed) {
+			t.Errorf("got %v, want a new survey a second after the first use", err)
 		}
 	})
 }

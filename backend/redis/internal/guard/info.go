@@ -14,8 +14,7 @@ var (
 	// ErrReadOnlyReplica is the ErrReplica of a server that refuses writes, and so can grant no lock.
 	ErrReadOnlyReplica = fmt.Errorf("%w", ErrReplica)
 
-	errClusterNode  = errors.New("the server is a node of a cluster: begin its URL with redis+cluster://, or use a goredis.ClusterClient")
-	errServerTooOld = errors.New("the server is too old: a quorum needs Redis 7 or newer, or Valkey")
+	errClusterNode = errors.New("the server is a node of a cluster: begin its URL with redis+cluster://, or use a goredis.ClusterClient")
 )
 
 // Info is a server's reply to INFO.
@@ -29,13 +28,6 @@ func (i Info) Field(name string) string {
 		}
 	}
 	return ""
-}
-
-// Calls returns how often the server has run a command, according to INFO's commandstats section.
-func (i Info) Calls(command string) (n int) {
-	// A command that never ran has no line, which leaves n zero.
-	_, _ = fmt.Sscanf(i.Field("cmdstat_"+command), "calls=%d", &n)
-	return n
 }
 
 // InCluster reports whether the server is a node of a cluster.
@@ -59,17 +51,6 @@ func (i Info) CheckEviction() error {
 	policy := i.Field("maxmemory_policy")
 	if limit != "" && limit != "0" && policy != "noeviction" {
 		return fmt.Errorf("%w: maxmemory is set, and maxmemory-policy is %s instead of noeviction", ErrEviction, policy)
-	}
-	return nil
-}
-
-// checkVersion returns errServerTooOld if the server is so old that it keeps scripts with its data.
-// Such a server would still know the script of a process that has ended, and the guard relies on a
-// restart to remove that script.
-func (i Info) checkVersion() error {
-	version := i.Field("redis_version") // Valkey has this field too
-	if major, _, ok := strings.Cut(version, "."); ok && len(major) == 1 && major < "7" {
-		return errServerTooOld
 	}
 	return nil
 }

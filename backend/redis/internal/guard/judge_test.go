@@ -15,7 +15,7 @@ func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const term = 30 * time.Second
 		now := time.Now()
-		full := guard.Quarantine(term)
+		full := guard.QuarantineLength(term)
 		ago := func(d time.Duration) time.Time { return now.Add(-d) }
 		mark := func(runID, replID, generation string, since time.Time) string {
 			return guard.MarkerText(runID, replID, generation, since, since, term)
@@ -70,9 +70,9 @@ func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 			"forgot 5 s ago, its clock was set back":    {snapshot: setBack(guard.MarkerText("run", "repl", "new", ago(time.Hour+5*time.Second), ago(5*time.Second), term)), generation: "b", seen: ago(time.Minute), left: full, keepsGeneration: true},
 			"nonsense":                                  {snapshot: marked("nonsense"), left: full},
 			"nonsense of six words":                     {snapshot: marked("run repl b 0 0 x"), left: full},
-			"a marker of a MaxTTL of 60 s":              {snapshot: marked(guard.MarkerText("run", "repl", "b", ago(term), ago(term), 2*term)), left: guard.Quarantine(2*term) - term, keepsGeneration: true},
+			"a marker of a MaxTTL of 60 s":              {snapshot: marked(guard.MarkerText("run", "repl", "b", ago(term), ago(term), 2*term)), left: guard.QuarantineLength(2*term) - term, keepsGeneration: true},
 			"a marker of a smaller MaxTTL":              {snapshot: marked(guard.MarkerText("run", "repl", "b", ago(10*time.Second), ago(10*time.Second), time.Second)), left: full - 10*time.Second, keepsGeneration: true},
-			"another's marker of a larger MaxTTL stays": {snapshot: marked(guard.MarkerText("old", "repl", "b", never, never, 2*term)), left: guard.Quarantine(2 * term)},
+			"another's marker of a larger MaxTTL stays": {snapshot: marked(guard.MarkerText("old", "repl", "b", never, never, 2*term)), left: guard.QuarantineLength(2 * term)},
 		} {
 			m, left := guard.Judge(tc.snapshot, tc.generation, tc.seen, tc.seen, term)
 			if left != tc.left {
@@ -251,7 +251,7 @@ func TestStoppedLocalClockQuarantinesNoServer(t *testing.T) {
 		if got := fmt.Sprint(f.Ahead()); got != "[1 3]" {
 			t.Errorf("two ran ahead: %s are set aside, want 1 and 3", got)
 		}
-		time.Sleep(guard.Quarantine(term))
+		time.Sleep(guard.QuarantineLength(term))
 		if got := f.Ahead(); got != nil {
 			t.Errorf("after a while %v are set aside", got)
 		}
@@ -269,13 +269,4 @@ func TestStoppedLocalClockQuarantinesNoServer(t *testing.T) {
 			t.Errorf("one ran ahead: %s are set aside", got)
 		}
 	})
-}
-
-func TestServersThatKeepScriptsAreRefused(t *testing.T) {
-	t.Parallel()
-	for version, fits := range map[string]bool{"6.2.14": false, "5.0.7": false, "7.0.15": true, "8.6.3": true, "10.0.0": true, "255.255.255": true, "": true} {
-		if err := guard.KeepsScripts("redis_version:" + version + "\r\n"); (err == nil) != fits {
-			t.Errorf("%q: got %v", version, err)
-		}
-	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// nodeLog logs when a server of a quorum is set aside and when it is in use again. A server that
+// nodeLog logs when a server is set aside, by its quorum or its guard, and when it is in use again. A server that
 // keeps switching between the two, for example under load, gets one warning a minute. Such a server
 // is logged as in use again only after a minute without a switch, since an operator who reads that
 // line may restart the next server.
@@ -18,7 +18,7 @@ type nodeLog struct {
 	log    *slog.Logger
 	onNode func(backend.NodeState) // called for each change; may be nil
 
-	wasUsed func() bool // reports whether the servers are known not to be new
+	advice func(error) string // says what to do about a quarantine
 
 	mu     sync.Mutex
 	nodes  map[string]*nodeLogState
@@ -38,8 +38,8 @@ type nodeLogState struct {
 // minute applies. A restart needs three: set aside, quarantined, and in use again.
 const logBurstLines = 3
 
-func newNodeLog(log *slog.Logger, next func(backend.NodeState), wasUsed func() bool) *nodeLog {
-	return &nodeLog{log: log, onNode: next, wasUsed: wasUsed, nodes: make(map[string]*nodeLogState)}
+func newNodeLog(log *slog.Logger, next func(backend.NodeState), advice func(error) string) *nodeLog {
+	return &nodeLog{log: log, onNode: next, advice: advice, nodes: make(map[string]*nodeLogState)}
 }
 
 // note logs a node's change of state, and passes it to onNode. It serves as quorum.Options.OnNode.
@@ -83,8 +83,8 @@ func (l *nodeLog) write(n *nodeLogState, settled bool) {
 		} else {
 			args = append(args, "error", n.last.Err)
 		}
-		if isRecovering(n.last.Err) {
-			args = append(args, "advice", quarantineAdvice(l.wasUsed()))
+		if advice := l.advice(n.last.Err); advice != "" {
+			args = append(args, "advice", advice)
 		}
 	} else if !settled {
 		text = "distmutex: a lock server is set aside now and then"

@@ -1,0 +1,196 @@
+package guard
+
+import (
+	"testing"
+	"time"
+)
+
+// situation is a client that meets a server outside a quorum. By default the server has been running
+// for an hour, and has an old record of its own that the client has not seen before.
+type situation struct {
+	snapshot
+	viewpoint viewpoint
+}
+
+var testNow = time.Unix(1_800_000_000, 0)
+
+func ago(d time.Duration) time.Time { return testNow.Add(-d) }
+
+func usualSituation() *situation {
+	return &situation{
+		snapshot: snapshot{
+			runID: "run", replID: "repl", uptime: time.Hour, serverTime: testNow, localTime: testNow, answeredAt: testNow,
+			record: record{
+				runID: "run", replID: "repl", generation: "g", maxTTL: usualTTL,
+				serverTime: ago(time.Hour), clientTime: ago(time.Hour), primarySince: ago(time.Hour),
+			},
+		},
+		viewpoint: viewpoint{maxTTL: 30 * time.Second, ttl: usualTTL},
+	}
+}
+
+// change is one way in which a situation differs from the usual one.
+type change func(*situation)
+
+func noRecord(s *situation)     { s.record = record{} }
+func justStarted(s *situation)  { s.uptime = 0 }
+func otherProcess(s *situation) { s.record.runID, s.record.replID = "earlier", "earlier" }
+func newReplID(s *situation)    { s.replID = "new" }
+func promoted(s *situation)     { s.replID, s.promoted, s.mayBePromoted = "new", true, true }
+func elected(s *situation)      { s.elections, s.mayBePromoted = 1, true }
+func flushed(s *situation)      { s.record, s.flushed = record{}, true }
+func blind(s *situation)        { s.runID, s.replID, s.uptime = unknownID, unknownID, 0 }
+func remote(s *situation)       { s.viewpoint.remote = true }
+func durable(s *situation)      { s.viewpoint.durable, s.writesAOF = true, true }
+func sentinels(s *situation)    { s.viewpoint.countsElections = true }
+func sharded(s *situation)      { s.viewpoint.sharded = true }
+func strict(s *situation)       { s.viewpoint.mode, s.viewpoint.countsElections = Quarantine, true }
+func oneReplica(s *situation)   { s.viewpoint.replicas = 1 }
+func evicts(s *situation)       { s.memory = memoryEvicted }
+func tight(s *situation)        { s.memory = memoryTight }
+func declared(s *situation)     { s.record.serverTime, s.record.primarySince = time.Time{}, time.Time{} }
+
+func up(d time.Duration) change        { return func(s *situation) { s.uptime = d } }
+func holding(d time.Duration) change   { return func(s *situation) { s.viewpoint.heldSince = ago(d) } }
+func ownTTL(d time.Duration) change    { return func(s *situation) { s.viewpoint.ttl = d } }
+func storedTTL(d time.Duration) change { return func(s *situation) { s.record.maxTTL = d } }
+func tenure(d time.Duration) change {
+	return func(s *situation) { s.viewpoint.tenureSince = new(ago(d)) }
+}
+
+func began(d time.Duration) change {
+	return func(s *situation) { s.record.serverTime, s.record.clientTime = ago(d), ago(d) }
+}
+
+func ledger(d time.Duration, exists bool) change {
+	return func(s *situation) { s.record.ledgerSince, s.hasLedger = ago(d), exists }
+}
+
+// used says that the client has used another generation of the given process until d ago.
+func used(runID string, d time.Duration) change {
+	return func(s *situation) { s.viewpoint.known = lastSeen{"former", runID, usualTTL, ago(d), ago(d)} }
+}
+
+func TestPauseFollowsTheEvidence(t *testing.T) {
+	const s = time.Second
+	whole, quarantine := outlasting(usualTTL), QuarantineLength(30*s)
+	for name, c := range map[string]struct {
+		changes []change
+		left    time.Duration
+		cause   lossCause
+	}{
+		"nothing has happened":              {},
+		"the first replica connects":        {changes: []change{newReplID}},
+		"a routine REPLICAOF":               {changes: []change{elected}},
+		"a longer TTL":                      {changes: []change{ownTTL(20 * s)}},
+		"a holder of this generation":       {changes: []change{began(3 * s), holding(s)}},
+		"declared new on another host":      {changes: []change{declared, justStarted, remote}},
+		"a durable restart":                 {changes: []change{otherProcess, justStarted, durable, remote}},
+		"a blind client":                    {changes: []change{blind}},
+		"a blind client has written":        {changes: []change{func(s *situation) { s.record.runID, s.record.replID = unknownID, unknownID }}},
+		"another shard":                     {changes: []change{used("other", s), sharded}},
+		"memory gets tight":                 {changes: []change{tight}},
+		"eviction long after the ledger":    {changes: []change{ledger(time.Minute, true), evicts}},
+		"a new server":                      {[]change{noRecord, justStarted}, reportTime, noLoss},
+		"an upgrade on another host":        {[]change{noRecord, remote}, reportTime, noLoss},
+		"an upgrade long after a promotion": {[]change{noRecord, remote, promoted}, reportTime, noLoss},
+		"an upgrade on a full cache":        {[]change{noRecord, evicts}, reportTime, noLoss},
+		"a restart an hour ago":             {[]change{otherProcess}, reportTime, noLoss},
+		"the ledger is gone":                {[]change{ledger(time.Minute, false), evicts}, reportTime, noLoss},
+		"the clock was set back":            {[]change{began(-time.Hour)}, reportTime, noLoss},
+		"a flush":                           {[]change{flushed, used("run", s)}, reportTimeAfterFlush, noLoss},
+		"a low MaxTTL":                      {[]change{noRecord, func(c *situation) { c.viewpoint.maxTTL = s }}, 750 * time.Millisecond, noLoss},
+		"a new server on another host":      {[]change{noRecord, justStarted, remote}, whole, noLoss},
+		"the same, with a longer TTL":       {[]change{noRecord, up(6 * s), remote, ownTTL(20 * s)}, outlasting(20*s) - 5*s, noLoss},
+		"a restart from a snapshot":         {[]change{otherProcess, justStarted}, whole, restarted},
+		"the same, with a longer TTL in use": {
+			[]change{otherProcess, up(4 * s), storedTTL(25 * s)}, outlasting(25*s) - 3*s, restarted,
+		},
+		"an empty restart after a use":       {[]change{noRecord, justStarted, used("earlier", time.Minute)}, whole, restarted},
+		"a newcomer has met that first":      {[]change{began(s), up(2 * s), used("earlier", time.Minute)}, whole - s, restarted},
+		"a durable server restarts empty":    {[]change{noRecord, justStarted, durable, used("earlier", s)}, whole, restarted},
+		"a failover":                         {[]change{otherProcess, promoted}, whole, failedOver},
+		"a failover of a durable server":     {[]change{otherProcess, promoted, durable}, whole, failedOver},
+		"a former primary is promoted":       {[]change{promoted}, whole, failedOver},
+		"sentinels elect a primary again":    {[]change{elected, sentinels}, whole, failedOver},
+		"a switch to an old, empty server":   {[]change{noRecord, used("other", s)}, whole, failedOver},
+		"a switch to a server in use":        {[]change{used("other", s)}, whole, failedOver},
+		"a blind client misses its record":   {[]change{noRecord, blind, used(unknownID, s)}, whole, restarted},
+		"a flush under a holder":             {[]change{flushed, holding(time.Millisecond)}, whole, emptied},
+		"the holder reports late":            {[]change{began(3 * s), holding(3 * s), ownTTL(20 * s)}, outlasting(20*s) - 3*s, emptied},
+		"a sudden eviction":                  {[]change{evicts}, whole, evicting},
+		"an eviction soon after the ledger":  {[]change{ledger(4*s, true), evicts}, whole - 4*s, evicting},
+		"Quarantine: an old server":          {[]change{strict, noRecord}, reportTime, noLoss},
+		"Quarantine: a new server":           {[]change{strict, noRecord, justStarted}, quarantine, noLoss},
+		"Quarantine: promoted, no record":    {[]change{strict, noRecord, promoted}, quarantine, noLoss},
+		"Quarantine: an old tenure":          {[]change{strict, noRecord, promoted, tenure(time.Hour)}, reportTime, noLoss},
+		"Quarantine: an election":            {[]change{strict, elected}, quarantine, failedOver},
+		"Quarantine: a flush under a holder": {[]change{strict, flushed, holding(s)}, quarantine, emptied},
+		"Replicas: first seen":               {[]change{strict, oneReplica}, quarantine, noLoss},
+		"Replicas: an old tenure":            {[]change{strict, oneReplica, noRecord, tenure(10 * s)}, quarantine - 10*s, noLoss},
+	} {
+		met := usualSituation()
+		for _, change := range c.changes {
+			change(met)
+		}
+		stored := met.judge(met.viewpoint).String()
+		met.record = parseRecord(stored)
+		met.hasLedger = !met.record.ledgerSince.IsZero()
+		if again := met.judge(met.viewpoint).String(); again != stored {
+			t.Errorf("%s: the record %q is judged again as %q", name, stored, again)
+		}
+		got := met.pause(met.viewpoint)
+		if max(got.left, 0) != c.left || got.cause != c.cause || c.left > 0 && got.isShort != (c.left <= reportTime) {
+			t.Errorf("%s: got %+v, want %v for the cause %d", name, got, c.left, c.cause)
+		}
+	}
+}
+
+func TestSecondLossNeverShortensAPause(t *testing.T) {
+	var r record
+	r.noteLoss(ago(5*time.Second), time.Minute, restarted)
+	r.noteLoss(testNow, usualTTL, failedOver)
+	r.noteLoss(ago(time.Hour), usualTTL, evicting)
+	if end := r.lostAt.Add(r.lostTTL); !end.Equal(testNow.Add(55*time.Second)) || r.cause != failedOver {
+		t.Errorf("got %+v, want the first loss's end and the second's cause", r)
+	}
+}
+
+func TestPrimaryStaysCutOffUntilAReplicaOrAnOperatorSpeaks(t *testing.T) {
+	s := usualSituation()
+	for _, step := range []struct {
+		replicas  replicaState
+		elections int
+		cutOff    bool
+	}{
+		{"unknown", 0, false}, {replicasSilent, 0, true}, {"unknown", 0, true}, {replicaHeard, 0, false},
+		{replicasSilent, 1, true}, {replicasSilent, 2, true}, {"unknown", 2, true}, {"unknown", 3, false},
+	} {
+		s.replicas, s.elections = step.replicas, step.elections
+		if s.record = s.judge(s.viewpoint); (s.record.cutOff > 0) != step.cutOff {
+			t.Fatalf("%+v: got the record %v", step, s.record)
+		}
+	}
+}
+
+func TestTenuresAreRead(t *testing.T) {
+	const never = -1
+	s := snapshot{replID: "repl", elections: 2}
+	for list, want := range map[string]int64{
+		"":                                         never,
+		"repl/0 0\n":                               0,
+		"other/0 7\nrepl/0 5\nrepl/0 3\n":          5000,
+		"repl/0/elections 2\nrepl/0 5\n":           5000,
+		"repl/0/elections 1\nrepl/0 5\n":           never,
+		"repl/1/elections 2\nrepl/1 5\n":           never,
+		"other/0/elections 1\nother/0 7\nrepl/0 5": never, // the list was cut within this line
+	} {
+		got := int64(never)
+		if since := s.tenureIn(list, 0); since != nil {
+			got = micros(*since)
+		}
+		if got != want {
+			t.Errorf("%q: got %d, want %d", list, got, want)
+		}
+	}
+}

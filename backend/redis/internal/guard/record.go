@@ -1,0 +1,165 @@
+package guard
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// The names of the guard's keys are part of the stored format, so all clients must agree on them.
+// Like all side keys they contain a NUL, but they belong to no lock.
+const (
+	// MarkerKey is the key of the record on a node of a quorum.
+	MarkerKey = "distmutex:1:node\x00"
+
+	// tenuresKey begins the keys on any other server, since users have a key pattern for it.
+	tenuresKey = "distmutex:1:tenures\x00"
+)
+
+// keyNames are the guard's keys on one server. A node of a quorum has only a record.
+type keyNames struct{ record, checked, ledger string }
+
+// defaultKeys returns the keys that a server has unless lua/observe.lua has to choose other names.
+func (g *Guard) defaultKeys() keyNames {
+	if g.Mode == Node {
+		return keyNames{record: MarkerKey}
+	}
+	const prefix = tenuresKey + "{0}2:"
+	return keyNames{prefix + "record", prefix + "checked", prefix + "ledger"}
+}
+
+// unknownID stands for an ID that a client was not allowed to read.
+const unknownID = "-"
+
+// record is a value that guarded clients store in a database. It lets them notice when the data
+// were lost, were replaced by older data, or belong to another server. Its times are by the
+// server's clock, and a zero time means that the event was long ago or has never happened.
+type record struct {
+	runID      string        // the run_id of the server process into which the record was written
+	replID     string        // the server's replication ID, which changes at a promotion
+	generation string        // random, and new whenever locks may have been lost
+	serverTime time.Time     // when the generation began
+	clientTime time.Time     // the same moment by the clock of the client that began the generation
+	maxTTL     time.Duration // the longest TTL in use; on a quorum, the largest MaxTTL of any client
+
+	// The record of a quorum's node has none of the fields below: older clients would overwrite it.
+
+	primarySince time.Time // the server has been the primary since this time at the latest
+	replicas     int       // it had this many replicas at primarySince, as far as a client has checked
+	elections    int       // how often it has run REPLICAOF
+	cutOff       int       // if all its replicas have fallen silent, one more than its count of REPLICAOF then
+
+	lostAt  time.Time     // when locks may last have been lost
+	lostTTL time.Duration // their leases end this long after lostAt
+	cause   lossCause
+
+	ledgerSince time.Time // when clients began the ledger; zero if there is none
+	evicted     bool      // the server has evicted keys
+}
+
+// lossCause says why a server may have lost locks. Its values are stored.
+type lossCause int
+
+const (
+	noLoss lossCause = iota
+	restarted
+	failedOver
+	emptied
+	evicting
+)
+
+// noteLoss records that leases of up to ttl may have been lost at the given time. It never shortens
+// a pause.
+func (r *record) noteLoss(at time.Time, ttl time.Duration, cause lossCause) {
+	end := later(r.lostAt.Add(r.lostTTL), at.Add(ttl))
+	if at.After(r.lostAt) {
+		r.lostAt = at
+		r.cause = cause
+	}
+	r.lostTTL = (end.Sub(r.lostAt) + time.Millisecond - 1).Truncate(time.Millisecond)
+}
+
+// String returns the stored form: six fields, and then name=number for each other field that is set.
+func (r record) String() string {
+	words := []string{r.runID, r.replID, r.generation}
+	for _, n := range []int64{micros(r.serverTime), micros(r.clientTime), r.maxTTL.Milliseconds()} {
+		words = append(words, strconv.FormatInt(n, 10))
+	}
+	add := func(name string, n int64) {
+		if n != 0 {
+			words = append(words, name+"="+strconv.FormatInt(n, 10))
+		}
+	}
+	add("primary", micros(r.primarySince))
+	add("replicas", int64(r.replicas))
+	add("elections", int64(r.elections))
+	add("cutoff", int64(r.cutOff))
+	add("lost", micros(r.lostAt))
+	add("lostTTL", r.lostTTL.Milliseconds())
+	add("cause", int64(r.cause))
+	add("ledger", micros(r.ledgerSince))
+	if r.evicted {
+		add("evicted", 1)
+	}
+	return strings.Join(words, " ")
+}
+
+// parseRecord parses a record. It returns the zero record, which matches no server, if the text is
+// malformed or has a TTL that no client can have.
+func parseRecord(text string) record {
+	words := strings.Fields(text)
+	if len(words) < 6 {
+		return record{}
+	}
+	n := make(map[string]int64)
+	for i, word := range words[3:] {
+		name, digits, _ := strings.Cut(word, "=")
+		if i < 3 {
+			name, digits = [...]string{"server", "client", "ttl"}[i], word
+		}
+		var err error
+		if n[name], err = strconv.ParseInt(digits, 10, 64); err != nil || n[name] < 0 {
+			return record{}
+		}
+	}
+	if max(n["ttl"], n["lostTTL"]) > backend.MaxTTL.Milliseconds() {
+		return record{}
+	}
+	return record{
+		runID: words[0], replID: words[1], generation: words[2],
+		serverTime: timeFromMicros(n["server"]), clientTime: timeFromMicros(n["client"]), maxTTL: time.Duration(n["ttl"]) * time.Millisecond,
+		primarySince: timeFromMicros(n["primary"]), replicas: int(n["replicas"]), elections: int(n["elections"]), cutOff: int(n["cutoff"]),
+		lostAt: timeFromMicros(n["lost"]), lostTTL: time.Duration(n["lostTTL"]) * time.Millisecond, cause: lossCause(n["cause"]),
+		ledgerSince: timeFromMicros(n["ledger"]), evicted: n["evicted"] > 0,
+	}
+}
+
+func micros(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixMicro()
+}
+
+func timeFromMicros(us int64) time.Time {
+	if us == 0 {
+		return time.Time{}
+	}
+	return time.UnixMicro(us)
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+func earlier(a, b time.Time) time.Time {
+	if a.Before(b) {
+		return a
+	}
+	return b
+}
