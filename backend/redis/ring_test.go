@@ -59,56 +59,40 @@ func TestRingWithAWrongPasswordIsNoOutage(t *testing.T) {
 	})
 }
 
-// One server of three dies. Its keys, including held locks, then belong to another server: that is
-// the weakness of a Ring. The holder gets ErrLost, tokens still rise, and the locks on the other
-// servers are unaffected. When the server comes back empty, it gets its keys again.
-func TestRingLosesOnlyTheLocksOfADeadServer(t *testing.T) {
+// One server of three dies. Its keys are unavailable, although the Ring would send them to another
+// server, which knows nothing of their locks. The locks on the other servers are unaffected.
+func TestRingMovesNoKeyOfADeadServer(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		servers, ctx := redistest.Start(t, f, 3), t.Context()
 		ring := ringOf(servers, 20*time.Millisecond)
-		b, other := newBackendOwningClient(t, ring), newBackendOwningClient(t, ringOf(servers, 20*time.Millisecond))
+		b := newBackendWithOptions(t, ring, unguardedOptions()) // needs no pause after the restart
 		key, elsewhere := keyOnShard(t, ring, servers[0]), keyOnShard(t, ring, servers[1])
 		loses := mustAcquire(t, b, newLease(key, 30*time.Second))
 		keeps := mustAcquire(t, b, newLease(elsewhere, 30*time.Second))
-		forgotten := mustAcquire(t, b, newReaderLease("{"+key+"}read", 30*time.Second))
 
 		servers[0].Kill()
-		next := mustAcquireRetrying(t, other, newLease(key, 30*time.Second))
-		if !time.Now().Before(loses.Until()) {
-			t.Fatal("it took so long that the test shows nothing")
+		eventually(t, "the Ring has set the server aside", func() bool { return ring.Len() == 2 })
+		for _, key := range []string{key, "{" + key + "}tagged"} {
+			for op := range callsByVerb(b, backend.Lease{}) {
+				call := callsByVerb(b, newLease(key, time.Second))[op]
+				if err := call(ctx); !errors.Is(err, backend.ErrUnavailable) {
+					t.Errorf("%s of %q: got %v, want ErrUnavailable", op, key, err)
+				}
+			}
 		}
-		if next.Token <= loses.Token {
-			t.Errorf("token %d came after %d, which was forgotten", next.Token, loses.Token)
-		}
-		if err := retryWhileUnknown(t, func() error { return b.Renew(ctx, loses) }); !errors.Is(err, backend.ErrLost) {
-			t.Errorf("renew what was lost: got %v, want ErrLost", err)
+		if got := slices.Concat(lockKeys(t, servers[1].Look()), lockKeys(t, servers[2].Look())); !slices.Equal(got, []string{elsewhere}) {
+			t.Errorf("the other servers have %q", got)
 		}
 		if err := b.Renew(ctx, keeps); err != nil {
 			t.Errorf("renew what another server has: %v", err)
 		}
-		mustRelease(t, other, next)
-		wantReleaseWakes(t, b, other, key)
-		if err := b.Renew(ctx, forgotten); !errors.Is(err, backend.ErrLost) {
-			t.Errorf("renew a reader that was lost: got %v, want ErrLost", err)
-		}
-		checkReaderWriterTurns(t, b, other, mustAcquire(t, b, newReaderLease(forgotten.Key, 30*time.Second)))
 
 		servers[0].Restart()
-		eventually(t, "the ring is whole", func() bool { return ring.Len() == 3 })
-		eventually(t, "the server has its keys again", func() bool {
-			got := mustAcquireRetrying(t, b, newLease(key, 30*time.Second))
-			defer mustRelease(t, b, got)
-			if got.Token <= next.Token {
-				t.Errorf("token %d came after %d", got.Token, next.Token)
-			}
-			return slices.Contains(lockKeys(t, servers[0].Look()), key)
-		})
-		if _, err := other.Acquire(ctx, newLease(elsewhere, time.Second)); !errors.Is(err, backend.ErrHeld) {
-			t.Errorf("what is still held: got %v, want ErrHeld", err)
+		if next := mustAcquireRetrying(t, b, newLease(key, 30*time.Second)); next.Token <= loses.Token {
+			t.Errorf("token %d came after %d", next.Token, loses.Token)
 		}
-		mustRelease(t, b, keeps)
 	})
 }
 

@@ -2,20 +2,13 @@ package redis
 
 import (
 	"strconv"
-	"strings"
 	"sync"
+
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
 // clusterSlots is the number of slots of a cluster.
 const clusterSlots = 16384
-
-// hashTag returns the part of a key that a cluster hashes instead of the whole key, and whether the
-// key has such a tag.
-func hashTag(key string) (string, bool) {
-	_, after, _ := strings.Cut(key, "{")
-	tag, _, ok := strings.Cut(after, "}")
-	return tag, ok && tag != ""
-}
 
 // slotTag returns the smallest decimal number that hashes to the same slot as key.
 func slotTag(key string) string { return strconv.Itoa(slotTags()[keySlot(key)]) }
@@ -34,7 +27,7 @@ var slotTags = sync.OnceValue(func() []int {
 
 // keySlot returns the slot of a key, which may have a hash tag.
 func keySlot(key string) int {
-	if tag, ok := hashTag(key); ok {
+	if tag, ok := client.HashTag(key); ok {
 		return hashSlot(tag)
 	}
 	return hashSlot(key)
