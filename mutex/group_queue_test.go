@@ -1,116 +1,127 @@
 package mutex_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// queueGroups starts n groups that each hold an account and the key "treasury" for a second.
-func queueGroups(t *testing.T, s *mutex.Session, n int) (wait func()) {
+func useNoKeys(context.Context, *mutex.Holds) error { return nil }
+
+// startTransfers starts n groups, each of an account and the key "treasury". The returned function
+// waits for them, and returns their errors.
+func startTransfers(ctx context.Context, s *mutex.Session, n int, f func(context.Context, *mutex.Holds) error) (wait func() []error) {
 	var all sync.WaitGroup
+	errs := make([]error, n)
 	for i := range n {
-		account := fmt.Sprint("account/", i)
-		all.Go(func() {
-			wantNoErr(t, s.All(account, "treasury").Do(t.Context(), func(ctx context.Context, hs *mutex.Holds) error {
-				time.Sleep(time.Second)
-				if hs.Token(account) == 0 || hs.Token("treasury") == 0 {
-					t.Errorf("the group of %s lacks a key", account)
-				}
-				return ctx.Err()
-			}))
-		})
+		all.Go(func() { errs[i] = s.All(fmt.Sprint("account/", i), "treasury").Do(ctx, f) })
+		time.Sleep(time.Microsecond)
 	}
-	return all.Wait
+	return func() []error { all.Wait(); return errs }
 }
 
-func TestRequestsOfGroupsWithASharedKeyGrowWithTheirNumber(t *testing.T) {
-	const groups = 200
+func TestLargeBatchOfGroupsKeepsFewKeys(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		n := newDouble()
-		queueGroups(t, newSession(t, n, nil), groups)()
-		if got := len(n.Calls()); got > 8*groups {
-			t.Errorf("got %d requests, of which %d were renewals; want at most 8 for each group", got, len(n.Calls(backendtest.Renew)))
+		r := newEventRecorder(memory.New(nil))
+		s := newSession(t, r, nil)
+		wantNoErr(t, s.Mutex("treasury").Lock(t.Context()))
+		wait := startTransfers(t.Context(), s, 1000, func(ctx context.Context, _ *mutex.Holds) error {
+			time.Sleep(20 * ms)
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			if r.held < 2 || r.held > 100 {
+				return fmt.Errorf("the observer knows of %d holds; want 2 to 100", r.held)
+			}
+			return ctx.Err()
+		})
+		time.Sleep(10 * time.Second)
+		if got := len(r.Calls(backendtest.Renew)); got > 400 {
+			t.Errorf("got %d renewals in ten seconds; want those of at most 100 keys", got)
 		}
+		wantNoErr(t, s.Mutex("treasury").Unlock(t.Context()))
+		wantNoErr(t, cmp.Or(wait()...))
 	})
 }
 
-func TestGroupInAShortQueueKeepsItsKeys(t *testing.T) {
+func TestSingleGroupInALongQueueKeepsItsKeysAndItsPlace(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		s := newSession(t, b, nil)
-		treasury := mustHold(t, s.Mutex("treasury"))
-		defer queueGroups(t, s, 3)()
-		time.Sleep(time.Minute)
-		wantErr(t, newMutexForKey(t, b, "account/0").TryLock(t.Context()), mutex.ErrHeld)
-		wantNoErr(t, treasury.Unlock(t.Context()))
-	})
-}
-
-// makeLongQueue holds "z" until the returned function is called, and queues many callers for it.
-func makeLongQueue(t *testing.T, s *mutex.Session) (open func()) {
-	z := mustHold(t, s.Mutex("z"))
-	var all sync.WaitGroup
-	for range 20 {
-		all.Go(func() { wantNoErr(t, s.Mutex("z").Do(t.Context(), func(context.Context) error { return nil })) })
-	}
-	return func() {
-		wantNoErr(t, z.Unlock(t.Context()))
-		all.Wait()
-	}
-}
-
-// Another process takes the key that the group has given back, and then wants the later key.
-func TestGroupThatGaveAKeyBackDoesNotWaitForItOutOfOrder(t *testing.T) {
-	runInBubble(t, func(t *testing.T) {
-		b := memory.New(nil)
-		r := newEventRecorder(b)
-		s := newSession(t, r, nil)
-		open, done := makeLongQueue(t, s), make(chan error)
-		go func() {
-			done <- s.All("a", "b", "z").Do(t.Context(), func(context.Context, *mutex.Holds) error {
-				r.mu.Lock()
-				defer r.mu.Unlock()
-				if r.held != 3 {
-					t.Errorf("the observer knows of %d holds; want 3", r.held)
-				}
-				return nil
-			})
-		}()
-		time.Sleep(time.Minute)
-		rival := newSession(t, b, nil)
-		wantNoErr(t, rival.Mutex("b").TryLock(t.Context()))
-		open()
-		time.Sleep(time.Second)
-		wantKeysFree(t, b, "z")
-		wantNoErr(t, rival.Mutex("b").Unlock(t.Context()))
-		wantNoErr(t, <-done)
-	})
-}
-
-func TestGroupGetsTwoKeysThatAlwaysHaveLongQueues(t *testing.T) {
-	runInBubble(t, func(t *testing.T) {
-		s := newSession(t, memory.New(nil), nil)
-		ctx, stop := context.WithTimeout(t.Context(), 10*time.Minute)
 		var all sync.WaitGroup
 		defer all.Wait()
-		defer stop()
-		for i := range 40 {
-			m := s.Mutex([]string{"a", "z"}[i%2])
+		for i := range 100 {
 			all.Go(func() {
-				for m.Do(ctx, func(context.Context) error { time.Sleep(time.Second); return nil }) == nil {
+				keys := []string{"z"}
+				if i == 50 {
+					keys = []string{"a", "z"}
 				}
+				wantNoErr(t, s.All(keys...).Do(t.Context(), func(context.Context, *mutex.Holds) error {
+					time.Sleep(time.Second)
+					return nil
+				}))
 			})
+			time.Sleep(time.Microsecond)
 		}
-		time.Sleep(ms)
-		wantNoErr(t, s.All("a", "z").Do(ctx, useNoKeys))
+		time.Sleep(50 * time.Second)
+		wantErr(t, newMutexForKey(t, b, "a").TryLock(t.Context()), mutex.ErrHeld)
+		time.Sleep(2 * time.Second)
+		wantKeysFree(t, b, "a")
 	})
 }
 
-func useNoKeys(context.Context, *mutex.Holds) error { return nil }
+// Another process takes the accounts that the groups have given back.
+func TestGroupWhoseEarlierKeyIsTakenDoesNotBlockItsLane(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		s, rival := newSession(t, b, nil), newSession(t, b, nil)
+		treasury := mustHold(t, s.Mutex("treasury"))
+		wait, done := startTransfers(t.Context(), s, 400, useNoKeys), make(chan error)
+		go func() { done <- s.All("free", "treasury").Do(timeoutContext(t, time.Minute), useNoKeys) }()
+		for i := range 400 {
+			_ = rival.Mutex(fmt.Sprint("account/", i)).TryLock(t.Context()) // the groups at the front keep theirs
+		}
+		wantNoErr(t, treasury.Unlock(t.Context()))
+		wantNoErr(t, <-done)
+		wantNoErr(t, rival.Close(t.Context()))
+		wantNoErr(t, cmp.Or(wait()...))
+	})
+}
+
+func TestGroupsThatWaitForALaneEndAsOtherWaitersDo(t *testing.T) {
+	for name, c := range map[string]struct {
+		deadline time.Duration
+		end      func(*mutex.Session, *backendtest.Double)
+		want     []error
+	}{
+		"deadline": {time.Minute, func(*mutex.Session, *backendtest.Double) {}, []error{context.DeadlineExceeded, mutex.ErrHeld}},
+		"Close":    {0, func(s *mutex.Session, _ *backendtest.Double) { _ = s.Close(context.Background()) }, []error{mutex.ErrClosed}},
+		"outage":   {0, func(_ *mutex.Session, n *backendtest.Double) { n.OnAcquire(silentAcquire) }, []error{backend.ErrUnavailable}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				n, ctx, began := newDouble(), t.Context(), time.Now()
+				if c.deadline > 0 {
+					ctx = timeoutContext(t, c.deadline)
+				}
+				mustHold(t, newMutexForKey(t, n.Inner, "treasury"))
+				s := newSession(t, n, nil)
+				wait := startTransfers(ctx, s, 1000, useNoKeys)
+				c.end(s, n)
+				for _, err := range wait() {
+					wantErr(t, err, c.want...)
+				}
+				if took := time.Since(began); took > time.Minute {
+					t.Errorf("the calls took %v; want at most a minute", took)
+				}
+			})
+		})
+	}
+}
