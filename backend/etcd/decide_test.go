@@ -87,12 +87,13 @@ func TestTokensFollowRevisionsOffsetsAndFloors(t *testing.T) {
 func TestTokensAreRaisedToTheClockOnlyWhenNeeded(t *testing.T) {
 	const offset = 1 << 50
 	const token = offset + 7
-	v := &view{first: &entry{createRevision: 7}, offset: offset}
-	wantEqual(t, "the first grant", v.clockFloor(moment{clock: token + 1}), token+1)
-	wantEqual(t, "a small lag", v.clockFloor(moment{clock: token + maxTokenLag, lastGranted: 6}), 0)
-	wantEqual(t, "a large lag", v.clockFloor(moment{clock: token + maxTokenLag + 1, lastGranted: 6}), token+maxTokenLag+1)
-	wantEqual(t, "a revision that has come twice", v.clockFloor(moment{clock: token + 1, lastGranted: 7}), token+1)
-	wantEqual(t, "NoClockTokens", v.clockFloor(moment{}), 0)
+	v := &view{first: &entry{createRevision: 7}, revision: 9, offset: offset}
+	const late = offset + 9 + maxTokenLag
+	wantEqual(t, "the first grant", v.clockFloor(moment{clock: token + 1}, late), token+1)
+	wantEqual(t, "a small lag", v.clockFloor(moment{clock: token + 1, lastGranted: 6}, late), 0)
+	wantEqual(t, "a lag that has grown during a wait", v.clockFloor(moment{clock: token + 1, lastGranted: 6}, late+1), late+1-2)
+	wantEqual(t, "a revision that has come twice", v.clockFloor(moment{clock: token + 1, lastGranted: 7}, late), token+1)
+	wantEqual(t, "NoClockTokens", v.clockFloor(moment{}, late+1), 0)
 }
 
 func TestStoringALargerTokenRaisesTheOffset(t *testing.T) {

@@ -151,7 +151,7 @@ func TestSlotsAreReusedAndNeverShared(t *testing.T) {
 }
 
 func TestEndpointWithAMisplacedPasswordIsRefused(t *testing.T) {
-	for _, before := range []string{"app:secret@", "http://app:secret/x@"} {
+	for _, before := range []string{"app:secret@", "http://app:secret/x@", "etcd://app:secret@"} {
 		client := clientOfUntrustedServer(t)
 		client.SetEndpoints(before + client.Endpoints()[0])
 		_, err := New(client, nil)
