@@ -68,3 +68,16 @@ func TestUsersOfPostgreSQLGetNoSecondTable(t *testing.T) {
 	mustExec(t, admin, "ALTER ROLE bob SET search_path = bob")
 	must(t, tryAs("pgx", "bob", "", table)())
 }
+
+func TestFirstUserOfAHardenedPostgreSQLCreatesTheTable(t *testing.T) {
+	t.Parallel()
+	pg := sqltest.PostgreSQL(t)
+	d, admin := newServerDatabase(sqldb.PostgreSQL, pg, pg), pg.Open(t)
+	mustExec(t, admin, "CREATE USER app; GRANT ALL ON SCHEMA public TO app; CREATE SCHEMA monitoring")
+	for _, revoked := range []string{"USAGE ON LANGUAGE plpgsql", "EXECUTE ON FUNCTION pg_advisory_xact_lock(bigint)"} {
+		table := uniqueName()
+		mustExec(t, admin, "REVOKE "+revoked+" FROM PUBLIC", "CREATE VIEW monitoring."+table+" AS SELECT 1")
+		db := sqltest.Open(t, "pgx", "postgres://app@"+pg.Addr+"/postgres?sslmode=disable")
+		mustAcquire(t, d.newBackend(t, db, sqldb.Options{Table: table}), "k", "a")
+	}
+}
