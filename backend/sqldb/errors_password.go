@@ -3,45 +3,32 @@ package sqldb
 import (
 	"errors"
 	"net"
-	"net/url"
 	"regexp"
-	"strings"
+
+	"github.com/distmutex/distmutex/internal/errmask"
 )
 
-var errBadDSN = errors.New("the database's URL or DSN can't be parsed: check it for stray spaces and quotes, and write special characters of a URL's password as %XX")
+var errBadDSN = errors.New("the database's URL or DSN can't be parsed: check its beginning, look for stray spaces and quotes, and write special characters of a URL's password as %XX")
 
 var (
 	// pgxParseError matches pgx's error for a DSN, and captures the reason if that quotes nothing.
 	pgxParseError = regexp.MustCompile("(?s)cannot parse `(?:.*`: ([^\"`]*)$)?")
 
-	// misreadPassword matches the end of a password that pgx has taken for the name of a host or a
-	// database, since an @ or a / in it was not escaped.
-	misreadPassword = regexp.MustCompile(`(lookup |database=)\S*@`)
+	// misreadURL matches the errors for a URL that a driver has read as name=value pairs. If the URL
+	// has an =, the driver sends all text before it to the default server, as a setting's name.
+	misreadURL = regexp.MustCompile(`in connection info string|(configuration parameter (name )?"|startup parameter: )\S*:`)
 )
 
 // withoutPassword returns the error of a failed connection, without the parts of the DSN that may
 // be a password. Drivers parse a DSN only when they connect. lib/pq then quotes a bad one, and pgx
 // can't always find the password in it.
 func withoutPassword(err error) error {
-	text := err.Error()
-	badURL, isURLError := errors.AsType[*url.Error](err)
 	_, isBadNetwork := errors.AsType[net.UnknownNetworkError](err) // MySQL's DSN lacks its @
-	switch pgx := pgxParseError.FindStringSubmatch(text); {
+	switch pgx := pgxParseError.FindStringSubmatch(err.Error()); {
 	case pgx != nil && pgx[1] != "":
 		return errors.New(errBadDSN.Error() + " (" + pgx[1] + ")")
-	case pgx != nil, isURLError && badURL.Op == "parse", isBadNetwork, strings.Contains(text, "in connection info string"):
+	case pgx != nil, isBadNetwork, misreadURL.MatchString(err.Error()):
 		return errBadDSN
-	case misreadPassword.MatchString(text):
-		return rewordedError{err, misreadPassword.ReplaceAllString(text, "${1}xxxxx@")}
 	}
-	return err
+	return errmask.Password(err)
 }
-
-// rewordedError is an error with another message.
-type rewordedError struct {
-	cause error
-	text  string
-}
-
-func (e rewordedError) Error() string { return e.text }
-func (e rewordedError) Unwrap() error { return e.cause }

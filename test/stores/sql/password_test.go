@@ -2,17 +2,20 @@ package sql_test
 
 import (
 	"context"
+	"net"
 	"strings"
 	"testing"
 
 	"github.com/distmutex/distmutex/backend/sqldb"
-	"github.com/distmutex/distmutex/test/internal/ports"
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
 func TestMistypedDSNDoesNotShowItsPassword(t *testing.T) {
-	t.Parallel()
-	addr := ports.Reserve(t)
+	addr := sqltest.PostgreSQL(t).Addr
+	host, port, _ := net.SplitHostPort(addr)
+	for name, value := range map[string]string{"PGHOST": host, "PGPORT": port, "PGUSER": "postgres", "PGSSLMODE": "disable"} {
+		t.Setenv(name, value) // a driver that misreads a URL connects to the default server
+	}
 	check := func(dialect sqldb.Dialect, driver, dsn, want string) {
 		t.Helper()
 		b, err := sqldb.New(sqltest.Open(t, driver, dsn), dialect, nil)
@@ -26,6 +29,7 @@ func TestMistypedDSNDoesNotShowItsPassword(t *testing.T) {
 		for _, dsn := range []string{
 			"postgres://app:secret%zz@" + addr, "postgres://app:secret secret@" + addr, "postgres://app:secret/secret@" + addr,
 			" postgres://app:secret@" + addr, `"postgres://app:secret@` + addr + `"`, "postgresql+psycopg://app:secret@" + addr,
+			" postgres://app:secret@" + addr + "?sslmode=disable", "postgres:/app:secret=secret@" + addr,
 			"password=secret secret", "password=secret secret user=app",
 		} {
 			check(sqldb.PostgreSQL, driver, dsn, "can't be parsed")
