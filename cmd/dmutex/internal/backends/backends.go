@@ -25,7 +25,7 @@ type storeKind struct {
 	parse    func(Config) (target, error)
 
 	takesPassword, takesCertificates bool
-	passwordVariable                 string // the variable of the store's own clients, if any
+	passwordVariables                []string // those of the store's own clients, the strongest first
 }
 
 func (s *storeKind) prefix() string { return s.prefixes[0] }
@@ -37,11 +37,11 @@ var storeKinds = []storeKind{
 		},
 		parse: parseRedis, takesPassword: true, takesCertificates: true,
 	},
-	{prefixes: []string{"postgres://", "postgresql://"}, parse: parsePostgres, takesPassword: true, takesCertificates: true, passwordVariable: "PGPASSWORD"},
-	{prefixes: []string{"mysql://", "mariadb://"}, parse: parseMySQL, takesPassword: true, takesCertificates: true, passwordVariable: "MYSQL_PWD"},
+	{prefixes: []string{"postgres://", "postgresql://"}, parse: parsePostgres, takesPassword: true, takesCertificates: true, passwordVariables: []string{"PGPASSWORD"}},
+	{prefixes: []string{"mysql://", "mariadb://"}, parse: parseMySQL, takesPassword: true, takesCertificates: true, passwordVariables: []string{"MYSQL_PWD"}},
 	{prefixes: []string{"sqlite:"}, parse: parseSQLite},
 	{prefixes: []string{"kubernetes://"}, parse: parseKubernetes},
-	{prefixes: []string{"etcd://", "etcds://"}, parse: parseEtcd, takesPassword: true, takesCertificates: true, passwordVariable: "ETCDCTL_PASSWORD"},
+	{prefixes: []string{"etcd://", "etcds://"}, parse: parseEtcd, takesPassword: true, takesCertificates: true, passwordVariables: []string{"ETCDCTL_PASSWORD", "ETCDCTL_USER"}},
 	{prefixes: []string{"s3://"}, parse: parseS3, takesCertificates: true},
 	{prefixes: []string{"file://"}, parse: parseFolder},
 }

@@ -14,6 +14,7 @@ func TestHintIsAboutTheRefusedPasswordInUse(t *testing.T) {
 		{"redis://:secret@h", "DMUTEX_PASSWORD='secret'", refusal, ""},
 		{"redis://:secret%20@h", "DMUTEX_PASSWORD=secret", refusal, "DMUTEX_BACKEND begins or ends with white space"},
 		{"postgres://h/x?password='secret'", "PGPASSWORD=secret", refusal, "DMUTEX_BACKEND begins or ends with a quote"},
+		{"etcd://h", "ETCDCTL_USER=root:secret ", refusal, "ETCDCTL_USER begins or ends with white space"},
 		{"postgres://h/x", "PGPASSWORD=secret\r", refusal, "PGPASSWORD begins or ends with white space"},
 	} {
 		isolateEnv(t, BackendVariable+"="+c.url, c.variable)

@@ -131,12 +131,12 @@ func (l *parsedURL) parseTail(tail string) error {
 // quotes has the characters with which shells and editors quote a text.
 const quotes = "\"'`“”„‘’‚«»"
 
-// checkStrayQuote refuses a path, still escaped, that begins or ends with a quote. It would name
-// another file or prefix, and so other locks.
+// checkStrayQuote refuses a path, still escaped, in which a name begins or ends with a quote. It would
+// name another file or prefix, and so other locks.
 func checkStrayQuote(path string) error {
 	for _, quote := range strings.Split(quotes, "") {
-		if strings.HasPrefix(path, quote) || strings.HasSuffix(path, quote) {
-			return fmt.Errorf("the URL's path begins or ends with the quote %s: delete that, or write it as %s", quote, url.QueryEscape(quote))
+		if strings.Contains("/"+path, "/"+quote) || strings.Contains(path+"/", quote+"/") {
+			return fmt.Errorf("a name in the URL's path begins or ends with the quote %s: delete that, or write it as %s", quote, url.QueryEscape(quote))
 		}
 	}
 	return nil

@@ -104,6 +104,8 @@ func TestBadURLsAreRefusedWithoutRevealingPasswords(t *testing.T) {
 		"s3://bucket?endpoint=http://:9000":           "not like https://host:port",
 		`sqlite:/var/locks.db"`:                       `the quote ": delete that, or write it as %22`,
 		`sqlite:'locks.db?table=t`:                    "the quote '",
+		`sqlite:/var/"locks.db`:                       `the quote "`,
+		`file:///var/locks"/`:                         `the quote "`,
 		`etcd://h/locks"`:                             `the quote "`,
 		"s3://bucket/locks”?region=r":                 "the quote ”",
 		"file:///var/locks”":                          "the quote ”",
