@@ -69,6 +69,24 @@ func TestObjectNamesAndMetadataFollowFormat1(t *testing.T) {
 	}
 }
 
+// The object has the format of commit dd2b8bc, and the owner "a" holds its lock.
+func TestObjectOfFormat1IsRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBucket()
+		f.objects["distmutex-v1/report.845e91831319e89c4d656bdb80c278ac09a7230d61e5dfd2e1b1fbb436ac8917"] = fakeObject{
+			key:  "cmVwb3J0",
+			data: `{"format":1,"nonce":"N","token":5,"owner":"ypeBEsobvcr6wjGzmiPcTQ","first":5,"term":{"stamp":"S","length_ms":10000,"ends_us":946684810000000}}`,
+		}
+		b := f.mustOpen(t, nil)
+		_, err := b.Acquire(t.Context(), newLease("report", "b"))
+		wantErrorIs(t, err, backend.ErrHeld)
+		if all, err := b.List(t.Context(), ""); err != nil || len(all) != 1 || all[0].Key != "report" || all[0].Token != 5 {
+			t.Errorf("got %+v and %v, want the stored lock", all, err)
+		}
+		wantErrorIs(t, b.Renew(t.Context(), newLease("report", "a")), nil)
+	})
+}
+
 func TestListFindsKeysByPrefixWithFewReads(t *testing.T) {
 	long := strings.Repeat("x", 70)
 	for _, bucket := range []string{"locks", "locks--use1-az4--x-s3"} {
