@@ -99,6 +99,34 @@ func TestCloseLeavesTheLeaseOfARunningFunctionToExpire(t *testing.T) {
 	})
 }
 
+// closingObserver closes a session as soon as a hold has begun.
+type closingObserver struct {
+	backend.Backend
+	close func()
+}
+
+func (o *closingObserver) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
+	if e.Op == mutex.OpAcquired {
+		go o.close()
+		time.Sleep(ms)
+	}
+	return ctx, nil
+}
+
+// Other hosts have been refused, and MinHold keeps refusing them.
+func TestJobRunsIfCloseBeginsJustAfterItsGrant(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := &closingObserver{Backend: memory.New(nil)}
+		s := newSession(t, b, &mutex.Options{MinHold: time.Second})
+		b.close = func() { wantNoErr(t, s.Close(context.Background())) }
+		wantErr(t, s.Mutex("k").TryDo(t.Context(), func(ctx context.Context) error {
+			wantErr(t, ctx.Err(), context.Canceled)
+			return errDeclined
+		}), errDeclined)
+		time.Sleep(time.Minute)
+	})
+}
+
 func TestLeadReturnsItsFunctionsErrorIfTheSessionClosesDuringItsQuestion(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		s := newSession(t, memoryWithSlowOp(backend.OpRenew, 100*ms), nil)

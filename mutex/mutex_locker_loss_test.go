@@ -140,6 +140,24 @@ func TestShortSectionNeverPanicsInAnOutage(t *testing.T) {
 	}
 }
 
+// The reader joins a lease whose renewal is due, and that renewal finds the key gone.
+func TestShortReaderDoesNotPanicIfTheStoreHasLostItsKey(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		var told reportLog
+		store := mutextest.New(t)
+		mu := lockerOf(t, store.Session(&mutex.Options{Report: told.report}), true)
+		mu.Lock()
+		time.Sleep(2 * time.Second)
+		mu.Lock()
+		mu.Unlock()
+		store.Lose("k")
+		time.Sleep(2500 * ms)
+		mu.Unlock()
+		time.Sleep(time.Minute)
+		told.want(t, "lost")
+	})
+}
+
 func TestLockerThatATestLeavesLockedCausesNoPanicLater(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // runs after the store's clean-up
@@ -147,22 +165,27 @@ func TestLockerThatATestLeavesLockedCausesNoPanicLater(t *testing.T) {
 	})
 }
 
-func TestLockersTryLockReportsAFaultOnceAndItsEnd(t *testing.T) {
+func TestLockersOfASessionReportEachFaultOfTryLockOnce(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		var told reportLog
 		n := newDouble()
-		mu := mutex.Locker(t.Context(), newMutex(t, n, &mutex.Options{Report: told.report}))
-		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLinkDown })
-		for range 10 {
-			mu.TryLock()
+		wantNoErr(t, newMutex(t, n.Inner, nil).Lock(t.Context()))
+		s := newSession(t, n, &mutex.Options{Report: told.report})
+		tryOften := func() {
+			for range 10 {
+				if mutex.Locker(t.Context(), s.Mutex("k")).TryLock() {
+					t.Error("locked a held key")
+				}
+			}
 		}
-		told.want(t, "link down")
-		n.OnAcquire(nil)
-		if !mu.TryLock() || mu.TryLock() {
-			t.Error("want one success after the fault")
+		for range 2 {
+			n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLinkDown })
+			tryOften()
+			told.want(t, "link down")
+			n.OnAcquire(nil)
+			tryOften()
+			told.want(t, "recovered")
 		}
-		mu.Unlock()
-		told.want(t, "recovered")
 	})
 }
 

@@ -58,5 +58,11 @@ func TestReadersThatUnlockByKeyMixWithOthers(t *testing.T) {
 			wantNoErr(t, m.RUnlock(ctx))
 		}
 		wantKeyFree(t, b)
+
+		// A mutex keeps no right to unlock by key once the readers of that time have left.
+		wantNoErr(t, first.RLock(ctx))
+		wantNoErr(t, s.RWMutex("k").RUnlock(ctx))
+		wantNoErr(t, last.RLock(ctx))
+		wantErr(t, first.RUnlock(ctx), mutex.ErrNotLocked)
 	})
 }

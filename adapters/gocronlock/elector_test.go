@@ -22,16 +22,17 @@ func leadAndResign(t *testing.T, store *mutextest.Store, own mutex.LockOptions, 
 
 func TestElectorKeepsItsKeyAtCloseOnlyAfterARunOrForItsOwnMinHold(t *testing.T) {
 	for name, c := range map[string]struct {
-		minHold, closeAfter, nextAfter time.Duration
-		want                           error
+		ttl, minHold, closeAfter, nextAfter time.Duration
+		want                                error
 	}{
 		"long after a run":   {closeAfter: 10 * time.Second},
 		"just after a run":   {closeAfter: time.Second, nextAfter: 5 * time.Second, want: mutex.ErrHeld},
+		"with a short TTL":   {ttl: time.Second, nextAfter: 9 * time.Second, want: mutex.ErrHeld},
 		"after the lease":    {closeAfter: time.Second, nextAfter: 10 * time.Second},
 		"within its MinHold": {minHold: time.Hour, closeAfter: time.Second, nextAfter: time.Minute, want: mutex.ErrHeld},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			store, own := mutextest.New(t), mutex.LockOptions{MinHold: c.minHold}
+			store, own := mutextest.New(t), mutex.LockOptions{TTL: c.ttl, MinHold: c.minHold}
 			if err := leadAndResign(t, store, own, c.closeAfter); err != nil {
 				t.Fatal(err)
 			}

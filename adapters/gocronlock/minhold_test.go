@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/distmutex/distmutex/adapters/cronlock"
 	"github.com/distmutex/distmutex/adapters/gocronlock"
@@ -34,4 +36,22 @@ func TestJobWithoutMinHoldIsRefused(t *testing.T) {
 		}
 	}()
 	cronlock.Wrapper[cronlock.Job](t.Context(), s.Mutex("job"), nil)
+}
+
+func TestCloseLeavesTheKeyOfARunningJobLockedAfterItsMinHold(t *testing.T) {
+	for _, name := range []string{"Locker", "cronlock"} {
+		synctest.Test(t, func(t *testing.T) {
+			store := mutextest.New(t)
+			s := newHostSession(t, store.Backend(), mutex.Options{})
+			err := errors.New("the job has not run")
+			schedulers[name](t.Context(), s, func() {
+				time.Sleep(time.Minute)
+				_ = s.Close(t.Context())
+				err = store.Session(nil).Mutex("job").TryLock(t.Context())
+			})
+			if !errors.Is(err, mutex.ErrHeld) {
+				t.Errorf("%s: another host got %v, want %v", name, err, mutex.ErrHeld)
+			}
+		})
+	}
 }

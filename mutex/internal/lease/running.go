@@ -6,22 +6,24 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/internal/clock"
-	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// Code says what is known to run under a hold. Close does not free a key under such code, and the
-// kind of code decides what a loss causes.
+// Close frees no key under code that is known to run. Without that knowledge, the program may have
+// finished, and use Close as its Unlock.
+
+// Code is the kind of code that runs under a hold. It decides what a loss causes.
 type Code uint8
 
 const (
-	unknownCode Code = iota // the program may have finished, and use Close as its Unlock
-	Function                // it has a context that ends with the hold, and its caller gets a loss
-	Section                 // it runs under a sync.Locker, and can't be told to stop
+	OtherCode Code = iota // the holder may or may not watch for a loss
+	Function              // it has a context that ends with the hold, and its caller gets a loss
+	Section               // it runs under a sync.Locker, and can't be told to stop
 )
 
-// Run notes that code runs under h from now until Unlock. If the pool is closing or h has ended, it
-// returns an error, and the code must not begin. interrupt tells a Function to stop, with the
-// manager's mutex locked. It is nil for a Section.
+// Run notes that code runs under h from now until Unlock. interrupt tells that code to stop when
+// Close begins, with the manager's mutex locked. It may be nil.
+//
+// Run returns an error if h has ended, or if a Section would begin after Close has.
 func (h *Hold) Run(code Code, interrupt func()) error {
 	m := h.manager
 	m.mu.Lock()
@@ -29,19 +31,30 @@ func (h *Hold) Run(code Code, interrupt func()) error {
 	if h.over {
 		return h.checkStillHeld("lock")
 	}
-	// Count the code first, so that a Close that begins after the check can't miss it.
-	m.pool.running.Begin()
-	if m.pool.cfg.Work.Closed() {
-		m.pool.running.End()
+	h.startRunning() // first, so that a Close that begins after the check can't miss the code
+	closing := m.pool.cfg.Work.Closed()
+	switch {
+	case closing && code == Section:
+		h.stopRunning()
 		return m.pool.cfg.Errors.Closed
+	case closing && interrupt != nil:
+		interrupt()
+	case code == Section:
+		h.shortUntil = m.elapsed() + m.policy.TTL/4 + LossMargin
 	}
 	h.code = code
-	h.running = true
 	h.interrupt = interrupt
 	return nil
 }
 
-// stopRunning undoes Run. The caller ends the hold before it unlocks the manager's mutex, so that
+func (h *Hold) startRunning() {
+	if !h.running {
+		h.running = true
+		h.manager.pool.running.Begin()
+	}
+}
+
+// stopRunning undoes startRunning. The caller ends the hold before it unlocks the manager's mutex, so that
 // Close does not take the hold for lost.
 func (h *Hold) stopRunning() {
 	if h.running {
@@ -70,7 +83,8 @@ func (m *Manager) interruptFunctions() {
 	}
 }
 
-// KeepAtClose makes a Close before the given time leave the lease to expire, unless h is unlocked.
+// KeepAtClose makes a Close before the given time leave the key locked until then at least, unless
+// h is unlocked.
 func (h *Hold) KeepAtClose(until time.Time) {
 	m := h.manager
 	m.mu.Lock()
@@ -101,44 +115,54 @@ func (m *Manager) holds(yield func(*Hold) bool) {
 }
 
 // guardSection is called when h is lost before its Unlock. Unless the holder watches for a loss, or
-// has asked for it by MaxHold, a Section must not go on once the store may free the key.
+// has asked for it by MaxHold, a Section must not go on.
 func (h *Hold) guardSection() {
-	if h.code != Section || h.isWatched() || h.loss.why == reasonMaxHold {
-		return
-	}
 	m := h.manager
-	if h.loss.why != reasonClosed {
-		h.endProgram(h.loss.err)
-		return
-	}
-	// Close leaves the lease to expire, so the section is safe until then.
 	now := m.now()
-	if h.maxHoldEnd <= m.term.validUntil(now) {
+	switch why := h.loss.why; {
+	case h.code != Section, h.isWatched(), why == reasonMaxHold:
 		return
+	case why == reasonClosed && h.maxHoldEnd <= m.term.validUntil(now):
+		return
+	case why == reasonClosed: // Close leaves the lease to expire, so the section is safe until then
+		h.sectionEnd = Unbounded
+	case why == reasonTaken:
+		// Let a short section finish. It would never have met a renewal on a lease of its own, and must
+		// not end the program because the store has restarted.
+		h.sectionEnd = h.shortUntil
+	default:
+		h.sectionEnd = now.At
 	}
-	h.outlivesLease = true
-	h.watch.overdueTimer = time.AfterFunc(sleep.Later(m.term.validFor(now)-LossMargin), func() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		h.checkLeftLease()
-	})
+	h.mustEnd = true
+	if left := h.checkSection(); left > 0 {
+		time.AfterFunc(left, func() {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			h.checkSection()
+		})
+	}
 }
 
-// checkLeftLease ends the program if a Section still runs at the end of the lease that Close has
-// left.
-func (h *Hold) checkLeftLease() {
+// checkSection ends the program if a Section whose hold is lost has run out of time. Otherwise it
+// returns the time that such a section has left.
+func (h *Hold) checkSection() (left time.Duration) {
+	if !h.mustEnd || !h.running {
+		return 0
+	}
 	m := h.manager
-	if h.outlivesLease && h.running && m.term.validFor(m.now()) <= LossMargin {
-		h.outlivesLease = false
-		h.endProgram(fmt.Errorf("%w, and the lease has expired since", h.loss.err))
+	now := m.now()
+	if left = min(h.sectionEnd, m.term.validUntil(now)-LossMargin) - now.At; left > 0 {
+		return left
 	}
-}
-
-// endProgram panics in a goroutine of its own, where nothing can recover the panic or delay it.
-func (h *Hold) endProgram(loss error) {
-	if h.fatal = h.manager.pool.cfg.Fatal(loss); h.fatal != nil {
-		go func(err error) { panic(err) }(h.fatal)
+	h.mustEnd = false
+	loss := h.loss.err
+	if h.loss.why == reasonClosed {
+		loss = fmt.Errorf("%w, and the lease has expired since", loss)
 	}
+	if h.fatal = m.pool.cfg.Fatal(loss); h.fatal != nil {
+		go func(err error) { panic(err) }(h.fatal) // there, nothing can recover the panic or delay it
+	}
+	return 0
 }
 
 // Fatal returns the error with which a loss of h is ending the program, or nil.

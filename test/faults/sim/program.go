@@ -111,7 +111,7 @@ func (u *stepRun) do(ctx context.Context, key int, run func(context.Context, fun
 			time.Sleep(u.step.Work)
 			u.c.w.resources[key].write(rec)
 		}
-		rec.end(rec.reliableUntil(), !errors.Is(context.Cause(hctx), mutex.ErrLost))
+		rec.end(rec.reliableUntil(), mutex.FromContext(hctx).Err() == nil) // Close ends hctx before the hold
 		return nil
 	})
 	if rec != nil {

@@ -15,7 +15,7 @@ func underLock(ctx context.Context, b backend.Backend, report *report) error {
 	if err != nil {
 		return err
 	}
-	defer s.Close(ctx) // releases what is still held
+	defer s.Close(ctx) // ends the remaining holds
 
 	err = s.Mutex("report").Do(ctx, func(ctx context.Context) error { // this ctx ends when the lock is lost
 		token, _ := fencing.FromContext(ctx)

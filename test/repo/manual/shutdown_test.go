@@ -21,7 +21,7 @@ func serve(ctx context.Context, l net.Listener, handler http.Handler, s *mutex.S
 	left, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	err := server.Shutdown(left)           // requests end, and unlock
-	return errors.Join(err, s.Close(left)) // releases what is still held, so that nobody waits for a lease to expire
+	return errors.Join(err, s.Close(left)) // releases the remaining locks, unless code is known to run under them
 }
 
 func TestAWaitingLockerPanicsAtClose(t *testing.T) {
