@@ -12,7 +12,7 @@ import (
 )
 
 func TestPasswordHidesOnlyPasswords(t *testing.T) {
-	_, badURL := url.Parse("redis://app:secret#@host")
+	badURL := &url.Error{Op: "parse", URL: "redis://app:secret", Err: errors.New(`invalid port ":secret" after host`)}
 	_, _, badAddress := net.SplitHostPort("redis://app:secret@host:1")
 	_, _, noScheme := net.SplitHostPort("app:secret@host:1")
 	for _, err := range []error{badURL, badAddress, noScheme} {
