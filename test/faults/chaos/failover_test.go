@@ -2,11 +2,13 @@ package main
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
 // incident is something that happens to a primary under load.
@@ -23,16 +25,27 @@ type incident struct {
 	safe []string
 }
 
+// Groups of implementations.
+var (
+	unguarded       = []string{implUnguarded}
+	guarded         = []string{implOurs, implQuarantine, implReplicas}
+	withReplicas    = []string{implReplicas}
+	withoutReplicas = []string{implOurs, implQuarantine}
+)
+
+// The default options are safe in each incident, unless its replicas leave a primary that still takes
+// writes. The manual states that limit.
 var incidents = []incident{
-	{"server restarts empty", "1", restartEmpty, []string{implOurs}, []string{implQuarantine}},
-	{"server restarts from an older log", "1", restartFromOlderLog, []string{implOurs}, []string{implQuarantine}},
-	{"address moves to a lagging replica", "1", moveAddress, []string{implOurs}, []string{implQuarantine}},
-	{"primary restarts from an older snapshot", "sentinels", restartFromOlderSnapshot, []string{implOurs}, []string{implQuarantine, implReplicas}},
-	{"primary crashes", "sentinels", crashPrimary, []string{implOurs}, []string{implQuarantine, implReplicas}},
-	{"primary is cut off", "sentinels", cutOffPrimary, []string{implOurs, implQuarantine}, []string{implReplicas}},
-	{"failover without a pause", "sentinels", failOverUnpaused, []string{implOurs}, []string{implReplicas}},
+	{"server restarts empty", "1", restartEmpty, unguarded, withoutReplicas},
+	{"server restarts from an older log", "1", restartFromOlderLog, unguarded, withoutReplicas},
+	{"address moves to a lagging replica", "1", moveAddress, unguarded, withoutReplicas},
+	{"primary restarts from an older snapshot", "sentinels", restartFromOlderSnapshot, unguarded, guarded},
+	{"primary crashes", "sentinels", crashPrimary, unguarded, guarded},
+	{"primary is cut off", "sentinels", cutOffPrimary, unguarded, guarded},
+	{"replicas leave the primary", "sentinels", abandonPrimary, withoutReplicas, withReplicas},
+	{"failover without a pause", "sentinels", failOverUnpaused, unguarded, withReplicas},
 	{"failover after a pause", "sentinels", pauseThenFailOver, nil, []string{implOurs}},
-	{"shards crash", "cluster", crashShards, []string{implOurs}, []string{implQuarantine}},
+	{"shards crash", "cluster", crashShards, unguarded, withoutReplicas},
 }
 
 const incidentTTL = 4 * time.Second
@@ -220,14 +233,40 @@ func crashShards(w *world) {
 	})
 }
 
-// cutOffPrimary simulates a partition that lasts longer than a quarantine. During it, half of the
-// clients reach only the old primary. The links between the servers have no proxies that could be
-// cut, so an ACL isolates the old primary: it rejects the commands for replication and demotion.
+// cutOffPrimary makes the links between the primary and its replicas go silent, and then replaces
+// the primary.
 func cutOffPrimary(w *world) {
+	// The manual's limit is a successor that begins within 4 s of the silence.
+	const silence = 5 * time.Second
 	old := w.hostsWithRole(primary)[0]
+	link, err := network.NewOpaque(old.Addr, w.Seed)
+	w.must(err)
+	defer link.Close()
+	ip, port, _ := strings.Cut(link.Addr, ":")
+	for _, h := range w.hostsWithRole(replica) {
+		w.must(h.do("replicaof", ip, port))
+	}
+	w.awaitEach(replica, "a replica is linked", (*host).linked)
+	w.replaceRunningPrimary(old, func() {
+		link.BlackHole(true)
+		time.Sleep(silence)
+	})
+}
+
+// abandonPrimary closes the connections of the replicas, and then replaces the primary. That primary
+// looks like one whose replicas an operator has removed.
+func abandonPrimary(w *world) {
+	old := w.hostsWithRole(primary)[0]
+	w.replaceRunningPrimary(old, func() { w.must(old.do("client", "kill", "type", "replica")) })
+}
+
+// replaceRunningPrimary simulates a partition that lasts longer than a quarantine. During it, half of
+// the clients reach only the old primary. The sentinels' links have no proxies that could be cut, so
+// an ACL makes the old primary reject the commands for replication and demotion.
+func (w *world) replaceRunningPrimary(old *host, cutOffReplicas func()) {
 	heal := w.cutOffHalfOfClients(slices.Concat(w.nodesWithRole(replica), w.nodesWithRole(sentinel)))
 	w.must(old.do("acl", "setuser", "default", "-psync", "-sync", "-replicaof", "-slaveof"))
-	w.must(old.do("client", "kill", "type", "replica"))
+	cutOffReplicas()
 	next := w.promoteReplica()
 	time.Sleep(w.quarantineTime() + 2*w.TTL)
 	w.must(old.do("acl", "setuser", "default", "+@all"))

@@ -13,7 +13,7 @@ func commonFaults(nodes int) []fault {
 		{name: "rolling restart", weight: 1, minNodes: 3, nodes: nodes, unhealthy: true, mayLoseLocks: true, needsOthersHealthy: true, inject: rollingRestart},
 		{name: "flushed", weight: 3, nodes: 1, unhealthy: true, mayLoseLocks: true, needsUndisturbedClients: true, inject: flushNodes},
 		{name: "lagging replica promoted", weight: 3, nodes: 1, unhealthy: true, mayLoseLocks: true, restartsOrPromotes: true, inject: promoteLaggingReplica},
-		{name: "resync from another", weight: 3, nodes: 1, unhealthy: true, mayLoseLocks: true, restartsOrPromotes: true, inject: resyncFromOther},
+		{name: "resync from another", weight: 3, nodes: 1, unhealthy: true, mayLoseLocks: true, restartsOrPromotes: true, keepsProcess: true, inject: resyncFromOther},
 		{name: "freeze", weight: 6, nodes: 1, unhealthy: true, inject: freezeNodes},
 		{name: "majority frozen", weight: 1, minNodes: 3, nodes: majority, unhealthy: true, needsOthersHealthy: true, inject: freezeNodes},
 		{name: "client paused", weight: 8, hitsClients: true, inject: pauseClient},

@@ -42,7 +42,7 @@ const (
 	implOurs       = "ours"
 	implQuarantine = "quarantine" // distmutex with Options.Quarantine
 	implReplicas   = "replicas"   // distmutex with Options.Replicas of 1
-	implUnguarded  = "unguarded"  // a quorum of distmutex without its quarantine
+	implUnguarded  = "unguarded"  // distmutex with Options.Unguarded
 	implLateStart  = "eager"      // distmutex with the bug that lateStartBackend plants
 	implRedlock    = "redlock"
 	implRedsync    = "redsync"

@@ -31,7 +31,8 @@ type fault struct {
 	// keepsData means that the nodes lose no data in this fault, although a quorum can't know that.
 	keepsData bool
 
-	restartsOrPromotes bool // the nodes restart or are promoted, which Options.Quarantine notices
+	restartsOrPromotes bool // the nodes restart or are promoted, which the guard notices
+	keepsProcess       bool // the nodes lose all data without a restart, which looks like a flush by default
 	needsOthersHealthy bool // all other nodes must be healthy
 	hitsClients        bool
 
@@ -120,7 +121,7 @@ func (w *world) supports(f fault) bool {
 }
 
 // fitsMode reports whether a fault may be injected in the run's mode. With a single node, losing
-// data or setting the clock exceeds the guarantees, unless Options.Quarantine covers the fault.
+// data or setting the clock exceeds the guarantees, unless the guard covers the fault.
 //
 // Even in modeBeyondGuarantees, tokens must rise. They could fall if a clock that is far ahead
 // raised the token counters, and the counters were then lost. So a run in that mode either sets
@@ -129,7 +130,7 @@ func (n *nemesis) fitsMode(f fault) bool {
 	one := n.Nodes == 1
 	forgets := f.mayLoseLocks && !(one && f.keepsData)
 	switch {
-	case n.Mode == modeMinority && n.Make == implQuarantine && f.restartsOrPromotes:
+	case n.Mode == modeMinority && n.guardCovers(f):
 		return true
 	case n.Mode == modeMinority:
 		return !f.beyondGuarantees && !(one && forgets)
@@ -137,6 +138,11 @@ func (n *nemesis) fitsMode(f fault) bool {
 		return !forgets || f.setsClock
 	}
 	return !f.setsClock
+}
+
+// guardCovers reports whether a single server stays safe in a fault that may lose locks.
+func (n *nemesis) guardCovers(f fault) bool {
+	return f.restartsOrPromotes && (n.Make == implQuarantine || n.Make == implOurs && !f.keepsProcess)
 }
 
 // maxUnhealthy returns how many nodes may be unhealthy at once. In a run with a single node, that
@@ -245,7 +251,7 @@ func (n *nemesis) inject(s *injection) {
 	n.lock.Lock()
 	s.To = n.world.clock.Now()
 	n.lock.Unlock()
-	if f.mayLoseLocks && (n.Nodes > 1 || n.Make == implQuarantine) {
+	if f.mayLoseLocks && (n.Nodes > 1 || n.guardCovers(f)) {
 		select {
 		case <-s.ctx.Done():
 		case <-time.After(n.quarantineTime()):
