@@ -19,6 +19,7 @@ import (
 type luaInterpreter struct {
 	vm      *lua.LState
 	scripts sync.Map          // maps a script's hash to its *lua.LFunction
+	texts   sync.Map          // maps a script's hash to its text
 	hashes  map[string]string // maps a script's text to its hash
 	server  *resp.Server      // the server on which the current script runs
 
@@ -61,6 +62,7 @@ func (in *luaInterpreter) knows(hash string) bool {
 func (in *luaInterpreter) loadScript(text string) (hash string) {
 	if in.hashes[text] == "" {
 		in.hashes[text] = hashOf(text)
+		in.texts.Store(in.hashes[text], text)
 		in.scripts.Store(in.hashes[text], must(in.vm.LoadString(text)))
 	}
 	return in.hashes[text]

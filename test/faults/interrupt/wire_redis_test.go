@@ -47,9 +47,23 @@ func (w *wire) redisServer(i int) redisServer {
 	})
 }
 
+// guardPrefix begins the keys of the guard.
+const guardPrefix = "distmutex:1:tenures\x00{0}2:"
+
+// declareNew gives server i the record of a server that has never lost a lock, so that the first lock
+// does not wait.
+func (s redisServer) declareNew(i int) {
+	if key := guardPrefix + "record"; !s.Exists(key) {
+		must(0, s.Set(key, fmt.Sprintf("%040d %040[1]d new 0 0 %d", i+1, maxTTL.Milliseconds())))
+	}
+}
+
 func (s redisServer) snapshot() string {
 	var b strings.Builder
 	for _, key := range s.Keys() {
+		if key == guardPrefix+"checked" { // a cache, which any request may fill
+			continue
+		}
 		var ends time.Duration
 		if left := s.TTL(key); left > 0 {
 			ends = time.Since(s.startedAt) + left
@@ -229,7 +243,7 @@ var keylessCommands = []string{"hello", "client", "ping", "info", "time", "scrip
 
 // concernsLocks reports whether a request touches keys, and so is eligible for faults. An EVALSHA
 // of a script that is not loaded yet does not count, since it occurs only in the first run of a
-// process.
+// process. Neither does the check that a holder sends twice a second, which changes no lock.
 func (p pipeline) concernsLocks() bool {
 	concerns := false
 	for _, command := range p {
@@ -237,10 +251,19 @@ func (p pipeline) concernsLocks() bool {
 		if name == "evalsha" && !interpreter().knows(command[1]) {
 			return false
 		}
-		keyless := strings.HasPrefix(name, "eval") && command[2] == "0"
+		keyless := strings.HasPrefix(name, "eval") && (command[2] == "0" || isGuardsProbe(command[1]))
 		concerns = concerns || !keyless && !slices.Contains(keylessCommands, name)
 	}
 	return concerns
+}
+
+// isGuardsProbe reports whether a script, given by its text or its hash, is the guard's check followed
+// by a reading of the clock.
+func isGuardsProbe(script string) bool {
+	if text, isHash := interpreter().texts.Load(script); isHash {
+		script = text.(string)
+	}
+	return strings.Contains(script, "local function script()\n-- Reads the clock")
 }
 
 // endsWatch reports whether p contains an EXEC. Such a pipeline can't be repeated: EXEC ends the
