@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -81,6 +82,29 @@ const (
 	countedTenures = "REPL_ID/0/elections 0\nREPL_ID/0 NOW_MS\n" +
 		"a44e655a1aee6da9df2ebe87545f757c4aa78693/0/elections 1\na44e655a1aee6da9df2ebe87545f757c4aa78693/0 0\n"
 )
+
+// These records of the guard have version 2, the format of commit a34526d2.
+const (
+	recordKey = "distmutex:1:tenures\x00{0}2:record"
+	ledgerKey = "distmutex:1:tenures\x00{0}2:ledger"
+
+	// settledRecord is of a server whose last loss was long ago.
+	settledRecord = "RUN_ID REPL_ID 2TV746IE3WEXDLGLPC2SQUHFJE 1700000000000000 1700000000000000 600000 " +
+		"primary=1700000000000000 replicas=1 lost=1700000000000000 lostTTL=600000 cause=2"
+
+	// pausedRecord is of a server that has just restarted.
+	pausedRecord = "RUN_ID REPL_ID 2TV746IE3WEXDLGLPC2SQUHFJE NOW_US NOW_US 600000 primary=NOW_US lost=NOW_US lostTTL=600000 cause=1"
+
+	// cutOffRecord is of a primary that was elected once, and whose replicas have fallen silent.
+	cutOffRecord = "RUN_ID REPL_ID 2TV746IE3WEXDLGLPC2SQUHFJE 0 0 600000 elections=1 cutoff=2"
+)
+
+// redisLedger has the format of commit a34526d2. The server has evicted the lock "evicted".
+var redisLedger = []redisKey{
+	{name: recordKey, value: "RUN_ID REPL_ID 2TV746IE3WEXDLGLPC2SQUHFJE 0 0 600000 ledger=1 evicted=1"},
+	{name: ledgerKey, value: "\x002TV746IE3WEXDLGLPC2SQUHFJE", score: "inf"},
+	{name: ledgerKey, value: "evicted", score: "END_MS"},
+}
 
 func put(t *testing.T, s *redistest.Server, keys ...redisKey) {
 	t.Helper()
@@ -243,6 +267,44 @@ func TestRedisTenuresOpen(t *testing.T) {
 			check(t, c.Masters[0], c.URL(),
 				redisKey{name: "distmutex:1:tenures\x00", value: countedTenures},
 				redisKey{name: "distmutex:1:tenures\x00{0}", value: countedTenures})
+		})
+	})
+}
+
+func TestRedisGuardsRecordOpens(t *testing.T) {
+	onRealServers(t, func(t *testing.T, f redistest.Flavour) {
+		open := func(t *testing.T, s *redistest.Server, o redis.Options, keys ...redisKey) backend.Backend {
+			put(t, s, slices.Concat(keys, redisLocks)...)
+			return openRedis(t, o, "redis://"+s.Addr+longTimeouts)
+		}
+		t.Run("settled", func(t *testing.T) {
+			// With Quarantine, a server whose record was not understood would grant nothing.
+			b := open(t, redistest.Start(t, f, 1)[0], redis.Options{Quarantine: true}, redisKey{name: recordKey, value: settledRecord})
+			wantFree(t, b, "free")
+			wantHeld(t, b, "held")
+		})
+		t.Run("paused", func(t *testing.T) {
+			b := open(t, redistest.Start(t, f, 1)[0], redis.Options{}, redisKey{name: recordKey, value: pausedRecord})
+			_, err := b.Acquire(t.Context(), newLease("free", "next"))
+			if backend.UnavailableFor(err) < storedTerm/2 || !strings.Contains(err.Error(), "has restarted") {
+				t.Errorf("got %v, want a pause of about %v after a restart", err, storedTerm)
+			}
+			wantOwnedBy(t, b, newLease("held", "ann"))
+		})
+		t.Run("cut off", func(t *testing.T) {
+			s := redistest.Start(t, f, 1)[0]
+			must(t, s.Look().Do(t.Context(), "replicaof", "no", "one").Err())
+			b := open(t, s, redis.Options{}, redisKey{name: recordKey, value: cutOffRecord})
+			if _, err := b.Acquire(t.Context(), newLease("free", "next")); err == nil || !strings.Contains(err.Error(), "are silent") {
+				t.Errorf("got %v, want an error about silent replicas", err)
+			}
+		})
+		t.Run("with a ledger", func(t *testing.T) {
+			b := open(t, redistest.Start(t, f, 1)[0], redis.Options{}, redisLedger...)
+			if _, err := b.Acquire(t.Context(), newLease("evicted", "next")); !errors.Is(err, backend.ErrHeld) {
+				t.Errorf("Acquire of an evicted lock: got %v, want ErrHeld", err)
+			}
+			wantFree(t, b, "free")
 		})
 	})
 }
