@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,22 +26,26 @@ import (
 func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 	const key = "k"
 	named := mutex.LockOptions{Label: "a second With keeps what the first has set"}
-	adapters := map[string]func(context.Context, *mutex.Session, mutex.LockOptions) error{
-		"certmagic": func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) error {
-			return certmagiclock.New(s).With(o).With(named).Lock(ctx, key)
+	adapters := map[string]func(context.Context, *mutex.Session, mutex.LockOptions) (any, error){
+		"certmagic": func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) (any, error) {
+			l := certmagiclock.New(s).With(o).With(named)
+			return l, l.Lock(ctx, key)
 		},
-		"elector": func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) error {
-			return gocronlock.NewElector(s.Mutex(key).With(o)).IsLeader(ctx)
+		"elector": func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) (any, error) {
+			l := gocronlock.NewElector(s.Mutex(key).With(o))
+			return l, l.IsLeader(ctx)
 		},
-		"goose": func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) error {
-			return gooselock.New(s.Mutex(key).With(o)).Lock(ctx, nil)
+		"goose": func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) (any, error) {
+			l := gooselock.New(s.Mutex(key).With(o))
+			return l, l.Lock(ctx, nil)
 		},
-		"migrate": func(_ context.Context, s *mutex.Session, o mutex.LockOptions) error {
-			return migratelock.New[database.Driver](&migrateDB{}, s.Mutex(key).With(o), 0).Lock()
+		"migrate": func(_ context.Context, s *mutex.Session, o mutex.LockOptions) (any, error) {
+			l := migratelock.New[database.Driver](&migrateDB{}, s.Mutex(key).With(o), 0)
+			return l, l.Lock()
 		},
-		"tusd": func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) error {
+		"tusd": func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) (any, error) {
 			l, _ := tusdlock.NewWithPrefix[handler.Lock](s, key, handler.ErrLockTimeout).With(o).With(named).NewLock("")
-			return l.Lock(ctx, func() {})
+			return l, l.Lock(ctx, func() {})
 		},
 	}
 	for name, lock := range adapters {
@@ -59,9 +64,11 @@ func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 					s, other := newSession(t, b, &mutex.Options{MaxHold: tc.session, Report: r.add}), newSession(t, b, nil)
 					defer s.Close(t.Context())
 					defer other.Close(t.Context())
-					if err := lock(t.Context(), s, mutex.LockOptions{MaxHold: tc.lock}); err != nil {
+					handle, err := lock(t.Context(), s, mutex.LockOptions{MaxHold: tc.lock})
+					if err != nil {
 						t.Fatal(err)
 					}
+					defer runtime.KeepAlive(handle) // a dropped handle is reported
 					time.Sleep(70 * time.Minute)
 					if err := other.Mutex(key).TryLock(t.Context()); !errors.Is(err, tc.want) {
 						t.Errorf("got %v, want %v", err, tc.want)
