@@ -45,7 +45,7 @@ func TestExamplesOutliveAKill(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			wantProgressAfterKill(t, filepath.Join(programs, name), redistest.Start(t, f, 1)[0].Addr, hasProgressed)
+			wantProgressAfterKill(t, filepath.Join(programs, name), redistest.StartNew(t, f).Addr, hasProgressed)
 		})
 	}
 }

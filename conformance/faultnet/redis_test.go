@@ -15,5 +15,5 @@ func TestConformanceOfRedis(t *testing.T) {
 	if flavour == redistest.Miniredis {
 		t.Skip("not checked: there is no real Redis server")
 	}
-	conformance.Run(t, harness(redistest.Start(t, flavour, 1)[0].Addr))
+	conformance.Run(t, harness(redistest.StartNew(t, flavour).Addr))
 }

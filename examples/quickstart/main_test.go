@@ -50,7 +50,7 @@ func TestLateWriteIsRefusedOnServers(t *testing.T) {
 		for _, n := range []int{1, 5} {
 			t.Run(fmt.Sprint(n), func(t *testing.T) {
 				t.Parallel()
-				addrs := redistest.Addrs(redistest.Start(t, f, n))
+				addrs := redistest.Addrs(redistest.StartStore(t, f, n))
 				var out bytes.Buffer
 				if err := run(t.Context(), &out, strings.Join(addrs, ","), true); err != nil {
 					t.Errorf("%v, after\n%s", err, out.String())

@@ -13,6 +13,16 @@ func StartNew(tb testing.TB, f Flavour, args ...string) *Server {
 	return Start(tb, f, 1, args...)[0].DeclareNew()
 }
 
+// StartStore starts the n servers of one store. A single server is known to be new. The nodes of a
+// quorum stay empty, for the quorum's own DeclareNew.
+func StartStore(tb testing.TB, f Flavour, n int, args ...string) []*Server {
+	tb.Helper()
+	if n == 1 {
+		return []*Server{StartNew(tb, f, args...)}
+	}
+	return Start(tb, f, n, args...)
+}
+
 // DeclareNew stores the guard's record of a primary that has never lost a lock, and returns s. A
 // backend then grants locks at once, with its guard on. Don't use it for the nodes of a quorum, which
 // have to be empty for their own DeclareNew.

@@ -47,7 +47,7 @@ func onThreeHosts(t *testing.T, f func(h host)) {
 		return
 	}
 	t.Parallel()
-	server, dir := redistest.Start(t, redistest.Flavours()[0], 1)[0], t.TempDir()
+	server, dir := redistest.StartNew(t, redistest.Flavours()[0]), t.TempDir()
 	var all sync.WaitGroup
 	for i := range hostCount {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.timeout=2m", "-test.run=^"+t.Name()+"$")

@@ -54,7 +54,10 @@ func newClients(t testing.TB, servers []*redistest.Server) []redisv9.UniversalCl
 // startServers starts servers that distmutex does not quarantine.
 func startServers(t testing.TB, f redistest.Flavour, n int) []*redistest.Server {
 	t.Helper()
-	servers := redistest.Start(t, f, n)
+	servers := redistest.StartStore(t, f, n)
+	if n == 1 {
+		return servers
+	}
 	b, err := driver.NewQuorum(newClients(t, servers), longTimeoutOptions())
 	if err != nil {
 		t.Fatal(err)

@@ -251,14 +251,14 @@ func openRedis(t *testing.T, servers []*redistest.Server) backend.Backend {
 
 func TestRedisKeepsNoBuffer(t *testing.T) {
 	for name, n := range map[string]int{"one server": 1, "quorum": 3} {
-		t.Run(name, func(t *testing.T) { callAll(t, openRedis(t, redistest.Start(t, redistest.Redis8, n))) })
+		t.Run(name, func(t *testing.T) { callAll(t, openRedis(t, redistest.StartStore(t, redistest.Redis8, n))) })
 	}
 }
 
 // A Redis request stays in flight after its caller has timed out, so it must not refer to the
 // caller's buffers.
 func TestAbandonedRequestKeepsNoBuffer(t *testing.T) {
-	servers := redistest.Start(t, redistest.Redis8, 1)
+	servers := redistest.StartStore(t, redistest.Redis8, 1)
 	for _, v := range backendCalls {
 		t.Run(v.name, func(t *testing.T) {
 			d := newDirectCaller(openRedis(t, servers))

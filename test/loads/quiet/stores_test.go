@@ -71,7 +71,7 @@ func (s storeKind) start(t *testing.T) deployment {
 	case quorumOf3:
 		return startQuorum(t, f)
 	}
-	return deployment{client: redisClient, servers: redistest.Addrs(redistest.Start(t, f, 1)), addrs: urlsOf, pickVictim: firstProxy}
+	return deployment{client: redisClient, servers: redistest.Addrs(redistest.StartStore(t, f, 1)), addrs: urlsOf, pickVictim: firstProxy}
 }
 
 func urlsOf(addrs []string) (urls []string) {
@@ -85,7 +85,7 @@ func firstProxy(proxies []*network.Proxy) *network.Proxy { return proxies[0] }
 
 func startSentinels(t *testing.T, f redistest.Flavour) deployment {
 	const n = 3
-	s := redistest.StartSentinels(t, f, 1, n)
+	s := redistest.StartSentinels(t, f, 1, n).DeclareNew()
 	return deployment{
 		client:  redisClient,
 		servers: redistest.Addrs(slices.Concat(s.Sentinels, s.Replicas, []*redistest.Server{s.Primary})),
@@ -100,7 +100,7 @@ func startSentinels(t *testing.T, f redistest.Flavour) deployment {
 }
 
 func startCluster(t *testing.T, f redistest.Flavour) deployment {
-	c := redistest.StartCluster(t, f, 3, 0)
+	c := redistest.StartCluster(t, f, 3, 0).DeclareNew()
 	owner := slices.Index(c.Masters, c.Owner(singleShardTag))
 	return deployment{
 		client:     redisClient,

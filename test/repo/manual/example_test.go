@@ -66,7 +66,7 @@ func lockOnOneServer(ctx context.Context, url string) error {
 }
 
 func TestSnippetLocksOnOneServer(t *testing.T) {
-	addrs := redistest.Addrs(redistest.Start(t, redistest.Flavours()[0], 1))
+	addrs := redistest.Addrs(redistest.StartStore(t, redistest.Flavours()[0], 1))
 	if err := lockOnOneServer(t.Context(), "redis://"+addrs[0]); err != nil {
 		t.Error(err)
 	}

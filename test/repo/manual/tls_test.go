@@ -18,7 +18,8 @@ func openWithRootCAs(ctx context.Context, url string, pool *x509.CertPool) (redi
 
 func TestTLSSnippetTrustsItsOwnAuthority(t *testing.T) {
 	ca := redistest.NewCA(t)
-	_, port := redistest.StartTLS(t, redistest.Flavours()[0], ca)
+	s, port := redistest.StartTLS(t, redistest.Flavours()[0], ca)
+	s.DeclareNew()
 	b, err := openWithRootCAs(t.Context(), "rediss://localhost:"+port, ca.Pool)
 	if err != nil {
 		t.Fatal(err)

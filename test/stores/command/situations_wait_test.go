@@ -25,9 +25,9 @@ func testHoldAfterAWaitOnOtherKindsOfRedis(t *testing.T, _ *deployment) {
 	flavour := redistest.Flavours()[0]
 	redistest.NeedsControl(t, flavour)
 	servers := redistest.Start(t, flavour, 2)
-	addr := servers[0].Addr
-	sentinels := redistest.StartSentinels(t, flavour, 0, 1)
-	cluster := redistest.StartCluster(t, flavour, 1, 0)
+	addr := servers[0].DeclareNew().Addr
+	sentinels := redistest.StartSentinels(t, flavour, 0, 1).DeclareNew()
+	cluster := redistest.StartCluster(t, flavour, 1, 0).DeclareNew()
 	oneServer := func() goredis.UniversalClient {
 		return goredis.NewClient(&goredis.Options{Addr: addr, ReadTimeout: waitLimit})
 	}

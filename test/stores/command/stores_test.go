@@ -57,7 +57,7 @@ func startRedis(t testing.TB, n int, args ...string) (urls []string) {
 		}
 	}
 	redistest.NeedsReal(t, flavour)
-	for _, s := range redistest.Start(t, flavour, n, args...) {
+	for _, s := range redistest.StartStore(t, flavour, n, args...) {
 		urls = append(urls, "redis://"+s.Addr)
 	}
 	return urls

@@ -214,7 +214,7 @@ func TestCounterLosesNoUpdate(t *testing.T) {
 		t.Parallel()
 		for _, nodes := range []int{1, 5} {
 			t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-				servers := redistest.Start(t, f, nodes)
+				servers := redistest.StartStore(t, f, nodes)
 				const clients, each = 6, 25
 				counter := 0
 				var all sync.WaitGroup

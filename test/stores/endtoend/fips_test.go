@@ -29,7 +29,7 @@ func TestLocksWorkInStrictFIPSMode(t *testing.T) {
 	t.Parallel()
 	f := redistest.Flavours()[0]
 	redistest.NeedsReal(t, f)
-	addrs := redistest.Addrs(redistest.Start(t, f, 4))
+	addrs := append([]string{redistest.StartNew(t, f).Addr}, redistest.Addrs(redistest.Start(t, f, 3))...)
 	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	child.Env = append(os.Environ(), "GODEBUG=fips140=only", addrsEnv+"="+strings.Join(addrs, " "))
 	if out, err := child.CombinedOutput(); err != nil {

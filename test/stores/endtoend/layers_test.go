@@ -73,7 +73,7 @@ func TestConformanceThroughLayersOnServers(t *testing.T) {
 		redistest.NeedsReal(t, f)
 		t.Parallel()
 		for nodes, names := range stacks[f] {
-			servers := redistest.Start(t, f, nodes)
+			servers := redistest.StartStore(t, f, nodes)
 			for _, name := range names {
 				t.Run(fmt.Sprint(name, " ", nodes), func(t *testing.T) {
 					h := layeredHarness(layerStacks(t)[name], func(t testing.TB) backend.Backend { return openBackend(t, servers) })

@@ -33,7 +33,7 @@ func TestNightlyJobRunsOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.NeedsControl(t, redistest.Redis8)
 			t.Parallel()
-			servers := redistest.Start(t, redistest.Redis8, nodes)
+			servers := redistest.StartStore(t, redistest.Redis8, nodes)
 			var urls []string
 			for _, s := range servers {
 				urls = append(urls, "redis://"+s.Addr)

@@ -15,11 +15,11 @@ import (
 func TestWaitersOutliveARestart(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
-		s := redistest.Start(t, f, 1, redistest.Durable()...)[0]
+		s := redistest.StartNew(t, f, redistest.Durable()...)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*serverTimeout)
 		defer cancel()
 		open := func() *mutex.Leased {
-			b, err := redis.Open(ctx, &redis.Options{MaxTTL: longTTL}, "redis://"+s.Addr)
+			b, err := redis.Open(ctx, &redis.Options{MaxTTL: longTTL, Durable: true}, "redis://"+s.Addr)
 			if err != nil {
 				t.Fatal(err)
 			}

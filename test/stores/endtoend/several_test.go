@@ -20,7 +20,7 @@ func TestGroupsAndSemaphoresLimitConcurrencyOnServers(t *testing.T) {
 		redistest.NeedsReal(t, f)
 		t.Parallel()
 		for _, nodes := range []int{1, 3} {
-			servers := redistest.Start(t, f, nodes)
+			servers := redistest.StartStore(t, f, nodes)
 			t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 				var accounts, slots concurrencyChecker
 				accounts.limit, slots.limit = 1, 3

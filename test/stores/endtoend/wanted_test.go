@@ -15,7 +15,7 @@ func TestHolderLearnsWhetherAnotherWaits(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for _, nodes := range []int{1, 3} {
 			t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-				servers := redistest.Start(t, f, nodes)
+				servers := redistest.StartStore(t, f, nodes)
 				h, err := newSession(t, openBackend(t, servers), nil).Mutex("uplink").Hold(t.Context())
 				if err != nil {
 					t.Fatal(err)

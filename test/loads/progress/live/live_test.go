@@ -79,7 +79,7 @@ func TestRedis(t *testing.T) {
 	logging.Disable() // go-redis logs each dial of a killed process
 	flavour := redistest.Flavours()[0]
 	redistest.NeedsReal(t, flavour)
-	addr := redistest.Start(t, flavour, 1, redistest.Durable()...)[0].Addr
+	addr := redistest.StartNew(t, flavour, redistest.Durable()...).Addr
 	server{addr: addr, connect: func(t *testing.T, way route) (backend.Backend, error) {
 		client := goredis.NewClient(&goredis.Options{Addr: addr, Dialer: way.dialContext, PoolSize: way.maxConnections})
 		t.Cleanup(func() { client.Close() })

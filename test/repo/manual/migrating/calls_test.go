@@ -54,7 +54,7 @@ func inBubble(t *testing.T, test func(t *testing.T, ctx context.Context, locks *
 func TestConnecting(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		ctx, servers := t.Context(), redistest.Start(t, f, 4)
-		client, url := servers[0].Client(), "redis://"+servers[0].Addr
+		client, url := servers[0].DeclareNew().Client(), "redis://"+servers[0].Addr
 		clients := []goredis.UniversalClient{servers[1].Client(), servers[2].Client(), servers[3].Client()}
 		quorum := must(redis.NewQuorum(clients, nil))
 		wantError(t, nil, quorum.DeclareNew(ctx))

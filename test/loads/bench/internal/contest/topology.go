@@ -24,16 +24,17 @@ const (
 )
 
 // start starts the servers, and returns the primaries and the addresses for clients. The count n
-// applies only to independent servers.
+// applies only to independent servers. The servers are declared new, so that no round includes the
+// guard's first wait.
 func (t topology) start(h *fakeTB, f redistest.Flavour, n int) (primaries []*redistest.Server, addrs []string) {
 	switch t {
 	case sentinelTopology:
-		s := redistest.StartSentinels(h, f, 1, 3)
+		s := redistest.StartSentinels(h, f, 1, 3).DeclareNew()
 		return []*redistest.Server{s.Primary}, redistest.Addrs(s.Sentinels)
 	case clusterTopology:
-		primaries = redistest.StartCluster(h, f, 3, 0).Masters
+		primaries = redistest.StartCluster(h, f, 3, 0).DeclareNew().Masters
 	default:
-		primaries = redistest.Start(h, f, n)
+		primaries = redistest.StartStore(h, f, n)
 	}
 	return primaries, redistest.Addrs(primaries)
 }
