@@ -33,8 +33,8 @@ const (
 	// promoteToPrimary triggers a quarantine, during which the server grants no locks. The tests
 	// use a promotion because its quarantine begins only with the first attempt to lock. A new
 	// server's quarantine begins when the server starts, and might be over before a slow machine
-	// has started dmutex.
-	promoteToPrimary = "REPLICAOF NO ONE"
+	// has started dmutex. The flush removes the record of startRedis, whose TTL is an hour.
+	promoteToPrimary = "FLUSHALL\nREPLICAOF NO ONE"
 )
 
 var singleServerAdviceCases = map[string]adviceCase{
@@ -70,6 +70,8 @@ var singleServerAdviceCases = map[string]adviceCase{
 		pattern: "wait for that", fixedScript: `dmutex run --backend "$$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`},
 	"a quarantine beyond --patience": {serverSetup: promoteToPrimary, wrongScript: `dmutex run -n --patience 0 --backend "$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`,
 		pattern: `has restarted .* use (--patience \S+) or more`, fixedScript: `dmutex run -n $1 --backend "$$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`},
+	"a new server": {serverSetup: "FLUSHALL", wrongScript: "dmutex run -w 0.5 a -- job", pattern: `add (\S+) to the URL`,
+		fixedScript: `dmutex run -w 5 --backend "$$DMUTEX_BACKEND?$1" a -- job`},
 
 	"doctor on eviction": {serverSetup: enableEviction, wrongScript: "dmutex doctor", pattern: `CONFIG SET maxmemory.*`, serverFix: "$0"},
 	"doctor on fsync":    {serverSetup: "CONFIG SET appendonly yes appendfsync everysec", wrongScript: "dmutex doctor", pattern: `CONFIG SET .*`, serverFix: "$0"},
@@ -124,7 +126,8 @@ func TestAdviceOnDeploymentsWorks(t *testing.T) {
 	}
 	group := redistest.StartSentinels(t, f, 3, 1)
 	ca := redistest.NewCA(t)
-	_, port := redistest.StartTLS(t, f, ca)
+	secure, port := redistest.StartTLS(t, f, ca)
+	secure.DeclareNew()
 	runAdviceCases(t, deploymentAdviceCases,
 		"NODE="+node.Addr, "SENTINEL="+group.Sentinels[0].Addr, "PRIMARY="+group.Primary.Addr, "SECURE=127.0.0.1:"+port, "CA="+ca.File)
 }
@@ -163,7 +166,7 @@ func (a adviceCase) follow(o operatorShell, s *redistest.Server) {
 	_, said := o.run(a.wrongScript)
 	says := regexp.MustCompile(a.pattern)
 	match := says.FindStringSubmatchIndex(said)
-	if match == nil || regexp.MustCompile(`Options\.|goredis|DeclareNew`).MatchString(said) {
+	if match == nil || regexp.MustCompile(`Options\.|goredis|DeclareNew|Unguarded`).MatchString(said) {
 		t.Fatalf("%s printed\n%s\nwant the advice %s, and no name from Go", a.wrongScript, said, a.pattern)
 	}
 	withRecipe := func(template string) string { return string(says.ExpandString(nil, template, said, match)) }

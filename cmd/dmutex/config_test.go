@@ -81,7 +81,7 @@ func TestBackendFlagAcceptsAURLWithSeveralHosts(t *testing.T) {
 	t.Parallel()
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
-	addr := redistest.StartCluster(t, f, 2, 0).Owner("a").Addr
+	addr := redistest.StartCluster(t, f, 2, 0).DeclareNew().Owner("a").Addr
 	startDmutex(t, "run", "--backend", "redis+cluster://"+addr+","+strings.Replace(addr, "127.0.0.1", "localhost", 1), "a", "--", "true").wantExit(0, "")
 }
 
@@ -117,6 +117,7 @@ func TestTLSWorksWithAPrivateCAAndClientCertificate(t *testing.T) {
 	}
 	ca := redistest.NewCA(t)
 	s, port := redistest.StartTLS(t, redistest.Flavours()[0], ca, "--tls-auth-clients", "yes")
+	s.DeclareNew()
 	// The server's certificate is good for clients too.
 	files := s.Client().ConfigGet(t.Context(), "tls-*-file").Val()
 	cert, key, url := files["tls-cert-file"], files["tls-key-file"], "rediss://127.0.0.1:"+port

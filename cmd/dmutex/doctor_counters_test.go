@@ -15,7 +15,7 @@ func TestDoctorSaysWhenCountersFillAServer(t *testing.T) {
 	}
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
-	s := redistest.Start(t, f, 1)[0]
+	s := redistest.StartNew(t, f)
 	do := func(args ...any) {
 		t.Helper()
 		if err := s.Client().Do(t.Context(), args...).Err(); err != nil {

@@ -78,7 +78,7 @@ func TestDoctorDiagnosesASingleRedisServer(t *testing.T) {
 	}
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
-	s := redistest.Start(t, f, 1)[0]
+	s := redistest.StartNew(t, f)
 	set := func(name, value string) {
 		t.Helper()
 		if err := s.Client().ConfigSet(t.Context(), name, value).Err(); err != nil {
@@ -86,7 +86,7 @@ func TestDoctorDiagnosesASingleRedisServer(t *testing.T) {
 		}
 	}
 	wantLines(t, runDoctor(t, 0, backendFlags(s)...),
-		s.Addr+" +(healthy|AT RISK) +(answers in|takes)", s.Addr+" +AT RISK +forgets all locks when it restarts: set appendonly yes",
+		s.Addr+" +(healthy|AT RISK) +(answers in|takes)", s.Addr+" +AT RISK +forgets all locks when it restarts, .*: set appendonly yes.*quarantine=true",
 		`locks +healthy +a lock was taken in \S+, and passed on`)
 	set("appendonly", "yes")
 	set("appendfsync", "everysec")
@@ -95,7 +95,9 @@ func TestDoctorDiagnosesASingleRedisServer(t *testing.T) {
 	wantLines(t, runDoctor(t, 0, backendFlags(s)...), s.Addr+" +healthy +keeps its locks over a restart")
 	set("maxmemory-policy", "allkeys-lru")
 	set("maxmemory", "100mb")
-	wantLines(t, runDoctor(t, 69, backendFlags(s)...), s.Addr+` +BROKEN +deletes locks when its memory is full \(allkeys-lru\): CONFIG SET`)
+	wantLines(t, runDoctor(t, 0, backendFlags(s)...), s.Addr+` +AT RISK +deletes locks when its memory is full \(allkeys-lru\), .*: CONFIG SET`)
+	wantLines(t, runDoctor(t, 69, "--backend", "redis://"+s.Addr+"?unguarded=true"),
+		s.Addr+` +BROKEN +deletes locks when its memory is full \(allkeys-lru\): CONFIG SET`, "locks +AT RISK +can be granted twice.*remove unguarded=true")
 
 	report := runDoctor(t, 69, "--config", writeConfig(t, "backend = redis://app:secret@"+s.Addr, 0o600))
 	wantOnlyProblem(t, report, s.Addr+" +BROKEN .*WRONGPASS.*: check the user and the password")

@@ -72,5 +72,5 @@ func TestListShowsLocksOnServers(t *testing.T) {
 	redistest.NeedsControl(t, f)
 	checkList(t, backendFlags(startRedis(t)))
 	checkList(t, backendFlags(newQuorum(t)...))
-	checkList(t, []string{"--backend", "redis+cluster://" + redistest.StartCluster(t, f, 2, 0).Owner("a").Addr})
+	checkList(t, []string{"--backend", "redis+cluster://" + redistest.StartCluster(t, f, 2, 0).DeclareNew().Owner("a").Addr})
 }

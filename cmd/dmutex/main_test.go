@@ -154,7 +154,7 @@ func skipIfShort(t *testing.T) {
 
 // startRedis starts a server for a test that needs no particular version.
 func startRedis(t *testing.T) *redistest.Server {
-	return redistest.Start(t, redistest.Flavours()[0], 1)[0]
+	return redistest.StartNew(t, redistest.Flavours()[0])
 }
 
 func backendFlags(servers ...*redistest.Server) (flags []string) {

@@ -36,6 +36,34 @@ func TestDeclareNewRefusesAMisspeltParameter(t *testing.T) {
 	startDmutex(t, "declare-new", "--backend", url+"?Quarantine=true").wantExit(64, "quarantine, replicas and max_ttl, in lower case")
 }
 
+func TestLookingAtAServerLeavesItNew(t *testing.T) {
+	if ranInSubprocess(t) {
+		return
+	}
+	f := redistest.Flavours()[0]
+	redistest.NeedsReal(t, f)
+	url := "redis://" + redistest.Start(t, f, 1)[0].Addr
+	for _, params := range []string{"", "?unguarded=false"} {
+		flags := []string{"--backend", url + params}
+		startCommand(t, "list", flags).wantExit(0, "")
+		startCommand(t, "declare-new", flags).wantExit(0, "") // it has nothing to do
+	}
+	// Doctor checks the first node, but can't try a lock, since it refuses the other URL.
+	startDmutex(t, "doctor", "--backend", url, "--backend", "redis://"+redistest.Unused(t)+"?unguarded=perhaps").wantExit(64, "neither true nor false")
+	declareNew(t, []string{url + "?quarantine=true"})
+}
+
+func TestDoctorWarnsOfAnUnguardedQuorum(t *testing.T) {
+	if ranInSubprocess(t) {
+		return
+	}
+	f := redistest.Flavours()[0]
+	redistest.NeedsReal(t, f)
+	addrs := redistest.Addrs(redistest.Start(t, f, 3))
+	report := runDoctor(t, 0, "--backend", "redis://"+strings.Join(addrs, ",redis://")+"?unguarded=true")
+	wantLines(t, report, addrs[2]+" +(healthy|AT RISK) +(answers in|takes)", "locks +AT RISK +can be granted twice", "locks +healthy +a lock was taken")
+}
+
 func TestDefaultTTLIsCappedByTheBackendsMaxTTL(t *testing.T) {
 	t.Parallel()
 	flags := []string{"--backend", "redis://" + startRedis(t).Addr + "?max_ttl=9s"}
@@ -51,7 +79,9 @@ func TestDoctorSaysWhatAFailoverDoes(t *testing.T) {
 	}
 	url := redistest.StartSentinels(t, redistest.Flavours()[0], 2, 1).URL()
 	declareNew(t, []string{url + "?quarantine=true"})
-	wantLines(t, runDoctor(t, 0, "--backend", url), `\S+ +AT RISK +can grant a lock twice after a failover.*quarantine=true`)
+	wantLines(t, runDoctor(t, 0, "--backend", url),
+		`\S+ +healthy +pauses new locks for a TTL`, `\S+ +AT RISK +can grant a lock twice while a replaced primary.*replicas=1`)
+	wantOnlyProblem(t, runDoctor(t, 0, "--backend", url+"?unguarded=true"), "locks +AT RISK +can be granted twice.*remove unguarded=true")
 	wantLines(t, runDoctor(t, 0, "--backend", url+"?quarantine=true"), `\S+ +AT RISK +can grant a lock twice while a replaced primary.*replicas=1`)
 	wantLines(t, runDoctor(t, 69, "--backend", url+"?replicas=1"), `\S+ +healthy +has each lock confirmed by 1 of 2`, "locks +BROKEN .*quarantined")
 }

@@ -76,13 +76,15 @@ var recipeKinds = []struct {
 	// make pattern miss recipes while the test still passes.
 	atLeast int
 	script  func(o operatorShell, recipe string) string
+
+	needsEmptyServer bool // the script runs dmutex declare-new
 }{
 	{name: "example", pattern: `\n\n( {6}(?:[\d*/, -]+ \S*/|\w+=\$\()?dmutex .*(?:\n {6}.*)*)`, atLeast: 7, script: scriptOfExample},
 	{name: "usage", pattern: `USAGE:\n +(dmutex [a-z].*)`, atLeast: 11, script: scriptOfUsage},
 	{name: "reference", pattern: `see\s+(dmutex\s+[a-z\s-]+)\.`, atLeast: 2, script: func(_ operatorShell, command string) string {
 		return strings.Join(strings.Fields(command), " ")
 	}},
-	{name: "query", pattern: `\s(\?\w+=\S*\w)`, atLeast: 1, script: func(_ operatorShell, query string) string {
+	{name: "query", pattern: `\s(\?\w+=\S*\w)`, atLeast: 1, needsEmptyServer: true, script: func(_ operatorShell, query string) string {
 		return fmt.Sprintf("DMUTEX_BACKEND=$DMUTEX_BACKEND'%s'\n"+
 			"dmutex declare-new; dmutex run a -- job; dmutex acquire --for 1h b; dmutex doctor", query)
 	}},
@@ -122,7 +124,11 @@ func TestExamplesInTheHelpTextWork(t *testing.T) {
 		for _, recipe := range recipes {
 			t.Run(kind.name, func(t *testing.T) {
 				t.Parallel()
-				o := newOperatorShell(t, "DMUTEX_BACKEND=redis://"+startRedis(t).Addr)
+				s := redistest.Start(t, redistest.Flavours()[0], 1)[0]
+				if !kind.needsEmptyServer {
+					s.DeclareNew()
+				}
+				o := newOperatorShell(t, "DMUTEX_BACKEND=redis://"+s.Addr)
 				o.mustRun(kind.script(o, recipe))
 			})
 		}
@@ -173,6 +179,7 @@ func scriptOfUsage(_ operatorShell, usage string) string {
 func scriptOfSettings(o operatorShell, names string) (script string) {
 	ca := redistest.NewCA(o.t)
 	s, port := redistest.StartTLS(o.t, redistest.Flavours()[0], ca, "--tls-auth-clients", "yes")
+	s.DeclareNew()
 	mustSendCommands(o.t, s, "ACL SETUSER app on >secret ~* &* +@all")
 	files := s.Client().ConfigGet(o.t.Context(), "tls-*-file").Val()
 	certificates := fmt.Sprintf("backend = rediss://app@127.0.0.1:%s\ncacert = %s\ncert = %s\nkey = %s\n",

@@ -14,9 +14,10 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// autoCreatingTarget is a target that creates a table, a file or a folder on first use. Read-only
-// commands call openExisting, which creates nothing. Otherwise the user who ran such a command
-// would own what was created. The other targets write nothing for Inspect and List.
+// autoCreatingTarget is a target that creates a table, a file, a folder or the record of Redis's guard
+// on first use. Read-only commands call openExisting, which creates nothing. Otherwise the user who
+// ran such a command would own what was created, or a Redis server could not be declared new. The
+// other targets write nothing for Inspect and List.
 type autoCreatingTarget interface {
 	// openExisting returns a backend that serves Inspect and List without creating anything.
 	openExisting(ctx context.Context, log *slog.Logger) (*readOnlyBackend, error)

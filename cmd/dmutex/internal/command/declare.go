@@ -17,7 +17,7 @@ func declareNewCommand() *cli.Command {
 		Name:      "declare-new",
 		Usage:     "let brand-new Redis servers grant locks at once",
 		UsageText: usage,
-		Description: "An empty server may have forgotten locks, so a new quorum, or a URL with quarantine=true, grants none for about half a minute. " +
+		Description: "An empty server may have forgotten locks, so a new quorum, or a URL with quarantine=true or replicas, grants none for about half a minute. " +
 			"With this command you promise that its servers have never held a lock. Run it once, by hand, before anything else uses them. " +
 			"Never put it into a start script: after a restart of the servers, two processes could get the same lock. " +
 			"With --move-to it declares the new store.",

@@ -2,8 +2,6 @@ package doctor
 
 import (
 	"context"
-	"net/url"
-	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend/redis"
@@ -12,7 +10,7 @@ import (
 // checkClusterOrSentinels says what a failover does to the locks of a cluster, or of a primary
 // behind sentinels.
 func checkClusterOrSentinels(ctx context.Context, o *redis.Options, address string) []Finding {
-	b, err := redis.Open(ctx, o, address)
+	b, err := OpenRedisToLook(ctx, *o, address)
 	if err != nil {
 		return nil // the caller reports this error when it opens the backend
 	}
@@ -26,16 +24,15 @@ func checkClusterOrSentinels(ctx context.Context, o *redis.Options, address stri
 	return n.findings
 }
 
-// checkFailover adds findings about failovers: which settings the deployment needs, what they cost,
-// and which risks remain.
+// checkFailover adds findings about the failovers of a guarded deployment: what the guard does, which
+// risks remain, and which settings remove them.
 func (n *serverFindings) checkFailover(d redis.Deployment) {
 	if d.Quarantine == 0 {
-		n.add(AtRisk, "can grant a lock twice after a failover, even a planned one: add quarantine=true to the URL of every client, "+
-			"which stops new locks for max_ttl + 2s after each")
-		return
+		n.add(Healthy, "pauses new locks for a TTL after a restart or a failover, until forgotten locks have expired; parked locks can still be lost")
+	} else {
+		n.add(Healthy, "grants no lock for %v after a restart or a failover, if every client has quarantine=true; parked locks can still be lost",
+			d.Quarantine.Round(time.Second))
 	}
-	n.add(Healthy, "grants no lock for %v after a restart or a failover, if every client has quarantine=true; parked locks can still be lost",
-		d.Quarantine.Round(time.Second))
 	const cutOff = "can grant a lock twice while a replaced primary still takes writes"
 	switch {
 	case d.Cluster:
@@ -51,17 +48,4 @@ func (n *serverFindings) checkFailover(d redis.Deployment) {
 	case d.Online > 0:
 		n.add(AtRisk, "%s: add a second replica and replicas=1, or check fencing tokens", cutOff)
 	}
-}
-
-// withoutLockParams removes the parameters of redis.Open that go-redis refuses.
-func withoutLockParams(address string) string {
-	base, query, _ := strings.Cut(address, "?")
-	params, err := url.ParseQuery(query)
-	if err != nil {
-		return address
-	}
-	params.Del("quarantine")
-	params.Del("replicas")
-	params.Del("max_ttl")
-	return base + "?" + params.Encode()
 }

@@ -22,7 +22,7 @@ var exemptMessageParts = []string{
 	// The function reword replaces these messages.
 	"so set one in Options.TLS", "sqldb.Schema",
 	// These messages are about a client, layer or option that dmutex does not have.
-	"clientv3.", "goredis.New", "a client without that hook", "Options.Plain", "Unguarded", "backend.NewLayer", "a lease with MinHold is never passed on",
+	"clientv3.", "goredis.New", "goredis.ParseURL", "a client without that hook", "Options.Plain", "Unguarded", "backend.NewLayer", "a lease with MinHold is never passed on",
 	"Options.NoPanicOnLoss", "longer than its MaxTTL", "a shorter expiry",
 	// Operators never see these messages: dmutex refuses the input first, or deals with the
 	// situation itself.
