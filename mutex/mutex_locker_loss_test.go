@@ -149,8 +149,8 @@ func TestShortReaderDoesNotPanicIfTheStoreHasLostItsKey(t *testing.T) {
 		mu.Lock()
 		time.Sleep(2 * time.Second)
 		mu.Lock()
-		mu.Unlock()
 		store.Lose("k")
+		mu.Unlock() // the first reader leaves
 		time.Sleep(2500 * ms)
 		mu.Unlock()
 		time.Sleep(time.Minute)
