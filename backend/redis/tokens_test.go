@@ -69,8 +69,8 @@ func TestTokensRiseByTheServersClock(t *testing.T) {
 			last = got
 		}
 		life, err := c.PTTL(t.Context(), onlyCounterKey(t, c)).Result()
-		if err != nil || life > 24*time.Hour || life < 23*time.Hour {
-			t.Errorf("the counter lives for %v, %v; want a day", life, err)
+		if err != nil || life > shortCounterLife || life < shortCounterLife/2 {
+			t.Errorf("the counter lives for %v, %v; want five minutes", life, err)
 		}
 		if err := c.FlushAll(t.Context()).Err(); err != nil {
 			t.Fatal(err)

@@ -33,7 +33,7 @@ func wantParked(t *testing.T, b *redis.Backend, c goredis.Cmdable, held backend.
 	if !seen.Held || !seen.Parked || seen.Token != held.Token || seen.Holder == nil || *seen.Holder != nightlyHolder || seen.Left > d || seen.Left < d-5*time.Minute {
 		t.Fatalf("after %s: got %+v, want token %d parked for %v", after, seen, held.Token, d)
 	}
-	if got := c.PTTL(t.Context(), redis.CounterKey(held.Key)).Val(); got < d+23*time.Hour {
+	if got := c.PTTL(t.Context(), redis.CounterKey(held.Key)).Val(); got < d+shortCounterLife/2 {
 		t.Errorf("after %s: the counter expires in %v", after, got)
 	}
 	description := c.PTTL(t.Context(), redis.HolderKey(held.Key)).Val()

@@ -12,6 +12,8 @@ local last = string.find(text, '^%d+$') and tonumber(text)
 if not last or last > 2 ^ 53 then
   return redis.error_reply('ERR the token counter of this lock is not an integer up to 2^53')
 end
+--#include lib/counter
+counterTerm = counterTermOf(math.max(last, token + 0), redis.call('TIME')[1] * 1e6, counterTerm, counterTerm)
 local life = string.format('%.0f', math.max(redis.call('PTTL', counterKey), counterTerm + 0))
 redis.call('PEXPIRE', counterKey, life) -- first, as in renew.lua
 if last < tonumber(token) then

@@ -10,11 +10,13 @@ local counterTerm = ARGV[2]
 local n = (#ARGV - 2) / 2
 
 -- It changes only expiries, so it never creates a key. It leaves to renew.lua: a lock that is not
--- the owner's, and a counter that is missing, below the token, or of a wrong type or value.
+-- the owner's, and a counter that is missing, below the token, ahead of the clock, or of a wrong type or
+-- value.
 
 --#include lib/many
 
 local values = optional('MGET', 2 * n) or getEach(2 * n)
+local latestToken = (call('TIME')[1] + 20) * 1e6
 local answers = {{1}}
 for i = 1, n do
   local lockKey, counterKey = KEYS[i], KEYS[n + i]
@@ -23,7 +25,7 @@ for i = 1, n do
   local own = holder == owner or type(holder) == 'string' and '\0unawaited\0' .. holder == owner
   local last = type(text) == 'string' and string.find(text, '^%d+$') and text + 0
   local answer = 0
-  if own and last and last <= 2 ^ 53 and last >= token + 0 then
+  if own and last and last <= latestToken and last >= token + 0 then
     local longer = call('PTTL', lockKey) >= term + 0
     if longer and holder ~= owner then
       answer = {2} -- it may be parked

@@ -11,6 +11,7 @@ local counterLife = ARGV[4] -- how long the counter outlives the lock, in millis
 -- Returns  {1} renewed, {0} the lock is gone, {-1} it is held without this reader
 
 --#include lib/holder
+--#include lib/counter
 --#include lib/readers
 --#include lib/reading
 

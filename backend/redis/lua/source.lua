@@ -1,8 +1,9 @@
--- Draws a token from a counter, for Tokens.
+-- Draws a token from a counter, for Tokens. It expects hasFloor, of guard.WithFloor.
 
-local counterKey = KEYS[1]  -- the last token drawn, in decimal
-local floor = ARGV[1]       -- the least token; 0: none
-local keepCounter = ARGV[2] -- how long the counter is kept after this server's clock has reached it, in milliseconds
+local counterKey = KEYS[1] -- the last token drawn, in decimal
+local floor = ARGV[1]      -- the least token; 0: none
+local shortLife = ARGV[2]  -- how long the counter is kept if the server has a floor, in milliseconds
+local longLife = ARGV[3]   -- otherwise, how long it is kept after this server's clock has reached it
 
 -- Returns  the token: more than the last one, and at least the floor and this
 --          server's clock in microseconds
@@ -11,7 +12,9 @@ local keepCounter = ARGV[2] -- how long the counter is kept after this server's 
 -- one that floors have pushed ahead of the clock is kept until the clock has
 -- caught up. '%.0f' is exact to 2^53; Lua's own conversion rounds at 14 digits.
 
-local text = redis.call('GET', counterKey) or '0'
+--#include lib/counter
+
+local text = redis.call('GET', counterKey) or ARGV.floor or '0'
 local last = string.find(text, '^%d+$') and tonumber(text)
 if not last or last > 2 ^ 53 then
   return redis.error_reply('ERR the token counter is not an integer up to 2^53')
@@ -22,7 +25,10 @@ end
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
 local token = math.max(last + 1, now, tonumber(floor))
-local life = math.floor((token - now) / 1000) + tonumber(keepCounter)
+local life = shortLife
+if not hasFloor or counterTermOf(token, now, 0, shortLife) ~= shortLife then
+  life = math.floor((token - now) / 1000) + longLife
+end
 text = string.format('%.0f', token)
-redis.call('SET', counterKey, text, 'PX', string.format('%.0f', life))
+redis.call('SET', counterKey, text, 'PX', string.format('%.0f', life + 0))
 return text

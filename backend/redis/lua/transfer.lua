@@ -18,9 +18,10 @@ local tombstoneLife = ARGV[6] -- how long the old owner's tombstone is kept, in 
 --#include lib/withdrawn
 --#include lib/holder
 --#include lib/tombstone
+--#include lib/counter
 
 local value = redis.call('GET', lockKey)
-local text = redis.call('GET', counterKey) or '0'
+local text = redis.call('GET', counterKey) or ARGV.floor or '0'
 local last = string.find(text, '^%d+$') and tonumber(text)
 if not last or last >= 2 ^ 53 then
   return redis.error_reply('ERR the token counter of this lock is not an integer below 2^53')
@@ -34,7 +35,7 @@ if whose(owner) == owner then
 elseif value and mark .. bare(value) == oldOwner and not redis.call('ZSCORE', tombstonesKey, owner) then
   local time = redis.call('TIME')
   text = string.format('%.0f', math.max(last + 1, time[1] * 1000000 + time[2], tonumber(floor)))
-  redis.call('SET', counterKey, text, 'PX', counterTerm)
+  redis.call('SET', counterKey, text, 'PX', counterTermOf(text, time[1] * 1e6, term, counterTerm))
   redis.call('SET', lockKey, value == oldOwner and owner or bare(owner), 'PX', term) -- others may wait
   reply = {1, text}
 end

@@ -16,18 +16,19 @@ const (
 
 	// tenuresKey begins the keys on any other server, since users have a key pattern for it.
 	tenuresKey = "distmutex:1:tenures\x00"
+
+	keyPrefix = tenuresKey + "{0}2:"
 )
 
-// keyNames are the guard's keys on one server. A node of a quorum has only a record.
-type keyNames struct{ record, checked, ledger string }
+// keyNames are the guard's keys on one server. A node of a quorum has only a record and a floor.
+type keyNames struct{ record, floor, checked, ledger string }
 
 // defaultKeys returns the keys that a server has unless lua/observe.lua has to choose other names.
 func (g *Guard) defaultKeys() keyNames {
 	if g.Mode == Node {
-		return keyNames{record: MarkerKey}
+		return keyNames{record: MarkerKey, floor: MarkerKey + "floor"}
 	}
-	const prefix = tenuresKey + "{0}2:"
-	return keyNames{prefix + "record", prefix + "checked", prefix + "ledger"}
+	return keyNames{keyPrefix + "record", keyPrefix + "floor", keyPrefix + "checked", keyPrefix + "ledger"}
 }
 
 // unknownID stands for an ID that a client was not allowed to read.

@@ -2,6 +2,8 @@
 --
 -- Expects lockKey and lib/holder.lua.
 
+--#include lib/foreign
+
 -- nobody is before the token in the value of a lock that was taken from its holder.
 local nobody = '\0revoked\0'
 
@@ -9,15 +11,14 @@ local nobody = '\0revoked\0'
 -- '0' and nothing if that is not known.
 --
 -- The description names its owner by a hash, since it outlives the hold. Without one, the
--- holder has the last token of the key, unless it is a client that takes no tokens: such a
--- lock outlasts the counter's life, less a minute for terms of different lengths.
+-- holder has the last token of the key, unless it is a client that takes no tokens.
 local function known(value, counter, description, life)
   local last = redis.call('GET', counter) or '0'
   local hash, token, text = string.match(redis.call('GET', description) or '', '^(%x+) (%d+) (.*)$')
   if hash == redis.sha1hex(bare(value)) then
     return token, text
   end
-  if last == token or redis.call('PTTL', counter) < redis.call('PTTL', lockKey) + life - 60000 then
+  if last == token or string.byte(value) ~= 0 and not outlives(counter, redis.call('PTTL', lockKey), life, 1000) then
     return '0', ''
   end
   return last, ''

@@ -15,7 +15,8 @@
 -- Each poll of a writer that is next removes the mark, as from any lock, and the readers put it back.
 -- So they notice the writers of every release, and also that one has stopped polling.
 --
--- Expects lib/holder.lua. The function store also expects lockKey and counterKey.
+-- Expects lib/holder.lua. The function store also expects lockKey, counterKey and
+-- lib/counter.lua.
 
 local placeholder = '\0readers\0'
 local silence = 4000 -- a writer that is next polls at least every two seconds
@@ -86,10 +87,11 @@ local function store(group, life, floor)
   end
   local left, least = ends - ms(), math.max(group.token + 0, floor + 0)
   local last = tonumber(redis.pcall('GET', counterKey) or 0)
+  local counterTerm = counterTermOf(math.max(last or 0, least), micros(), left, decimal(left + life))
   if last and last < least then
-    redis.call('SET', counterKey, decimal(least), 'PX', decimal(left + life))
+    redis.call('SET', counterKey, decimal(least), 'PX', counterTerm)
   else
-    redis.call('PEXPIRE', counterKey, decimal(left + life))
+    redis.call('PEXPIRE', counterKey, counterTerm)
   end
   redis.call('PEXPIRE', group.set, decimal(left + 1000)) -- it must not end before the placeholder
   local state = string.format('%s %.0f %.0f %.0f', group.token, group.since, group.cut, group.awaited)

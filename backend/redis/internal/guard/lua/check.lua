@@ -4,6 +4,7 @@
 --
 --   declared   the guard's keys are in KEYS; otherwise they precede the two arguments
 --   cache      a passed check may stand for 50 ms, and a server may refuse INFO
+--   node       the server is a node of a quorum, whose check is short
 --   recheck    no earlier check may stand for this one
 --   ledger     the client keeps a ledger where the record asks for one
 --   elections  the count of REPLICAOF commands has to be the record's
@@ -18,6 +19,7 @@ end
 local names = has('declared') and KEYS or ARGV
 local ledgerKey = has('ledger') and table.remove(names)
 local checkedKey = has('cache') and table.remove(names) -- the record that has just passed the check
+local floorKey = table.remove(names)
 local recordKey = table.remove(names)
 local record = accepted
 
@@ -30,6 +32,15 @@ end
 local function refusal()
   if not ledgerKey and isCached() then
     return nil
+  end
+  --#floor
+  if has('node') then
+    local replication = redis.pcall('INFO', 'replication')
+    local replID = 'master_replid:' .. string.match(accepted, '^%S* ?(%S*)') .. '\r'
+    if redis.pcall('GET', recordKey) == accepted and type(replication) == 'string' and string.find(replication, replID, 1, true) then
+      noteClock(floorKey)
+      return nil
+    end
   end
   --#observe
   local function number(name)
@@ -85,8 +96,11 @@ local function refusal()
     passes = isCached()
     if not passes then
       passes, seen = isCurrent(replication)
+      if passes then
+        noteClock(floorKey)
+      end
     end
-    if passes and seen and checkedKey and (ledgerKey or number('ledger') == 0) then
+    if passes and seen and checkedKey and not ARGV.floor and (ledgerKey or number('ledger') == 0) then
       pcall(redis.set_repl, redis.REPL_NONE) -- a promoted replica must not find it
       redis.pcall('SET', checkedKey, record, 'PX', 50)
       pcall(redis.set_repl, redis.REPL_ALL)
