@@ -54,7 +54,7 @@ func TestReshardingBeginsNoPause(t *testing.T) {
 			c := redistest.StartCluster(t, f, 2, 0)
 			openAndDeclareNew(t, c.URL()+longQuarantine)
 			earlier := mustOpen(t, c.URL()+query)
-			for tag := range 4 {
+			for tag := range 8 {
 				m := c.Migrate("{" + strconv.Itoa(tag) + "}")
 				m.Keys(nil)
 				m.End()

@@ -26,8 +26,8 @@ const quarantineTime = maxTTL + maxTTL/100 + 2*ms + 4*maxClockOffset
 const MinCounterLife = 2*quarantineTime + maxTTL
 
 // counterLifeAfterRelease is how long a node keeps a released key's token counter, counted from
-// when the node's clock reaches the counter's value. The added millisecond models
-// redis.Options.CounterLife. One millisecond suffices, because no simulated clock is set back.
+// when the node's clock reaches the counter's value. It is the worst case of a counter that
+// expires early. One millisecond suffices, because no simulated clock is set back.
 const counterLifeAfterRelease = maxFloorDistance + ms
 
 // Mode says which kinds of faults a plan has, and so which laws apply.
@@ -70,8 +70,8 @@ type Plan struct {
 	Life        time.Duration // how long a token counter is kept after its last use
 	Fresh       bool          // the initial counters also expire after Life, instead of after a day
 
-	// Shortens makes a release shorten the lifetime of the key's token counter, as
-	// redis.Options.CounterLife does.
+	// Shortens makes a release shorten the lifetime of the key's token counter, so that
+	// counters expire within a run.
 	Shortens bool
 
 	// Passive makes the nodes leave the release of a refused attempt to the quorum, as those of

@@ -49,7 +49,7 @@ func Judge(s Snapshot, generation string, serverTime, localTime time.Time, maxTT
 		runID: s.RunID, replID: s.ReplID, promoted: s.Promoted, writesAOF: s.Durable, uptime: s.Uptime,
 		serverTime: s.Server, localTime: s.Local, text: s.Marker, record: parseRecord(s.Marker),
 	}
-	known := lastSeen{generation: generation, serverTime: serverTime, localTime: localTime}
+	known := lastSeen{record{generation: generation}, serverTime, localTime}
 	got := state.judge(viewpoint{mode: Node, maxTTL: maxTTL, ttl: maxTTL, durable: true, known: known})
 	return got.String(), max(0, QuarantineLength(got.maxTTL)-state.intactFor(got, known))
 }

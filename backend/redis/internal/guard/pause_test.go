@@ -40,7 +40,7 @@ func promoted(s *situation)     { s.replID, s.promoted, s.mayBePromoted = "new",
 func elected(s *situation)      { s.elections, s.mayBePromoted = 1, true }
 func flushed(s *situation)      { s.record, s.flushed = record{}, true }
 func blind(s *situation)        { s.runID, s.replID, s.uptime = unknownID, unknownID, 0 }
-func remote(s *situation)       { s.viewpoint.remote = true }
+func remote(s *situation)       { s.remote = true }
 func durable(s *situation)      { s.viewpoint.durable, s.writesAOF = true, true }
 func sentinels(s *situation)    { s.viewpoint.countsElections = true }
 func sharded(s *situation)      { s.viewpoint.sharded = true }
@@ -62,13 +62,24 @@ func began(d time.Duration) change {
 	return func(s *situation) { s.record.serverTime, s.record.clientTime = ago(d), ago(d) }
 }
 
+func primarySince(d time.Duration) change {
+	return func(s *situation) { s.record.primarySince = ago(d) }
+}
+
+// sawLoss says that the generation which the client has used had a loss d ago.
+func sawLoss(d time.Duration) change {
+	return func(s *situation) { s.viewpoint.known.noteLoss(ago(d), usualTTL, restarted) }
+}
+
 func ledger(d time.Duration, exists bool) change {
 	return func(s *situation) { s.record.ledgerSince, s.hasLedger = ago(d), exists }
 }
 
 // used says that the client has used another generation of the given process until d ago.
 func used(runID string, d time.Duration) change {
-	return func(s *situation) { s.viewpoint.known = lastSeen{"former", runID, usualTTL, ago(d), ago(d)} }
+	return func(s *situation) {
+		s.viewpoint.known = lastSeen{record{generation: "former", runID: runID, maxTTL: usualTTL}, ago(d), ago(d)}
+	}
 }
 
 func TestPauseFollowsTheEvidence(t *testing.T) {
@@ -106,28 +117,33 @@ func TestPauseFollowsTheEvidence(t *testing.T) {
 		"the same, with a longer TTL in use": {
 			[]change{otherProcess, up(4 * s), storedTTL(25 * s)}, outlasting(25*s) - 3*s, restarted,
 		},
-		"an empty restart after a use":       {[]change{noRecord, justStarted, used("earlier", time.Minute)}, whole, restarted},
-		"a newcomer has met that first":      {[]change{began(s), up(2 * s), used("earlier", time.Minute)}, whole - s, restarted},
-		"a durable server restarts empty":    {[]change{noRecord, justStarted, durable, used("earlier", s)}, whole, restarted},
-		"a failover":                         {[]change{otherProcess, promoted}, whole, failedOver},
-		"a failover of a durable server":     {[]change{otherProcess, promoted, durable}, whole, failedOver},
-		"a former primary is promoted":       {[]change{promoted}, whole, failedOver},
-		"sentinels elect a primary again":    {[]change{elected, sentinels}, whole, failedOver},
-		"a switch to an old, empty server":   {[]change{noRecord, used("other", s)}, whole, failedOver},
-		"a switch to a server in use":        {[]change{used("other", s)}, whole, failedOver},
-		"a blind client misses its record":   {[]change{noRecord, blind, used(unknownID, s)}, whole, restarted},
-		"a flush under a holder":             {[]change{flushed, holding(time.Millisecond)}, whole, emptied},
-		"the holder reports late":            {[]change{began(3 * s), holding(3 * s), ownTTL(20 * s)}, outlasting(20*s) - 3*s, emptied},
-		"a sudden eviction":                  {[]change{evicts}, whole, evicting},
-		"an eviction soon after the ledger":  {[]change{ledger(4*s, true), evicts}, whole - 4*s, evicting},
-		"Quarantine: an old server":          {[]change{strict, noRecord}, reportTime, noLoss},
-		"Quarantine: a new server":           {[]change{strict, noRecord, justStarted}, quarantine, noLoss},
-		"Quarantine: promoted, no record":    {[]change{strict, noRecord, promoted}, quarantine, noLoss},
-		"Quarantine: an old tenure":          {[]change{strict, noRecord, promoted, tenure(time.Hour)}, reportTime, noLoss},
-		"Quarantine: an election":            {[]change{strict, elected}, quarantine, failedOver},
-		"Quarantine: a flush under a holder": {[]change{strict, flushed, holding(s)}, quarantine, emptied},
-		"Replicas: first seen":               {[]change{strict, oneReplica}, quarantine, noLoss},
-		"Replicas: an old tenure":            {[]change{strict, oneReplica, noRecord, tenure(10 * s)}, quarantine - 10*s, noLoss},
+		"an empty restart after a use":                        {[]change{noRecord, justStarted, used("earlier", time.Minute)}, whole, restarted},
+		"a newcomer has met that first":                       {[]change{began(s), up(2 * s), used("earlier", time.Minute)}, whole - s, restarted},
+		"a durable server restarts empty":                     {[]change{noRecord, justStarted, durable, used("earlier", s)}, whole, restarted},
+		"a failover":                                          {[]change{otherProcess, promoted}, whole, failedOver},
+		"a failover of a durable server":                      {[]change{otherProcess, promoted, durable}, whole, failedOver},
+		"a former primary is promoted":                        {[]change{promoted}, whole, failedOver},
+		"sentinels elect a primary again":                     {[]change{elected, sentinels}, whole, failedOver},
+		"a switch to an old, empty server":                    {[]change{noRecord, used("other", s)}, whole, failedOver},
+		"a switch to a server in use":                         {[]change{used("other", s)}, whole, failedOver},
+		"a blind client misses its record":                    {[]change{noRecord, blind, used(unknownID, s)}, whole, restarted},
+		"a flush during a pause":                              {[]change{flushed, used("run", s), sawLoss(4 * s)}, whole - 4*s, restarted},
+		"a shard restarts behind a proxy":                     {[]change{noRecord, justStarted, sharded, used("other", time.Minute)}, whole, restarted},
+		"a slot moves to an unused shard":                     {[]change{noRecord, sharded, used("other", s)}, reportTime, noLoss},
+		"Quarantine: a tenure, and a default client's record": {[]change{strict, began(3 * s), primarySince(3 * s), tenure(time.Hour)}, 0, noLoss},
+		"Replicas: they have been away":                       {[]change{strict, oneReplica, newReplID, func(c *situation) { c.record.replicas = 1 }}, quarantine, noLoss},
+		"a flush under a holder":                              {[]change{flushed, holding(time.Millisecond)}, whole, emptied},
+		"the holder reports late":                             {[]change{began(3 * s), holding(3 * s), ownTTL(20 * s)}, outlasting(20*s) - 3*s, emptied},
+		"a sudden eviction":                                   {[]change{evicts}, whole, evicting},
+		"an eviction soon after the ledger":                   {[]change{ledger(4*s, true), evicts}, whole - 4*s, evicting},
+		"Quarantine: an old server":                           {[]change{strict, noRecord}, reportTime, noLoss},
+		"Quarantine: a new server":                            {[]change{strict, noRecord, justStarted}, quarantine, noLoss},
+		"Quarantine: promoted, no record":                     {[]change{strict, noRecord, promoted}, quarantine, noLoss},
+		"Quarantine: an old tenure":                           {[]change{strict, noRecord, promoted, tenure(time.Hour)}, reportTime, noLoss},
+		"Quarantine: an election":                             {[]change{strict, elected}, quarantine, failedOver},
+		"Quarantine: a flush under a holder":                  {[]change{strict, flushed, holding(s)}, quarantine, emptied},
+		"Replicas: first seen":                                {[]change{strict, oneReplica}, quarantine, noLoss},
+		"Replicas: an old tenure":                             {[]change{strict, oneReplica, noRecord, tenure(10 * s)}, quarantine - 10*s, noLoss},
 	} {
 		met := usualSituation()
 		for _, change := range c.changes {
