@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
 
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 	"github.com/distmutex/distmutex/test/internal/s3test"
 )
 
@@ -45,7 +46,7 @@ func hostOnEmptyStore(t *testing.T, s *deployment) (host, func() int) {
 	h, ctx := s.host(t), t.Context()
 	switch {
 	case s.redisAddrs != nil:
-		urls := startRedis(t, len(s.redisAddrs))
+		urls := startRedisBy(t, redistest.Start, len(s.redisAddrs))
 		return newHost(t, strings.Join(urls, " ")), func() (n int) {
 			for _, url := range urls {
 				c := goredis.NewClient(&goredis.Options{Addr: strings.TrimPrefix(url, "redis://"), DialTimeout: waitLimit, ReadTimeout: waitLimit})

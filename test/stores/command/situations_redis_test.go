@@ -161,7 +161,8 @@ func testRedisWithoutChannels(t *testing.T, s *deployment) {
 }
 
 // After the switchover, the server's name resolves to the new primary, but the connections to the
-// former primary stay open. The first Acquire must still succeed.
+// former primary stay open. The first Acquire must still reach the new primary, which is in
+// quarantine since it has taken over.
 func testRedisSwitchover(t *testing.T, _ *deployment) {
 	urls := startRedis(t, 2)
 	former, next := strings.TrimPrefix(urls[0], "redis://"), strings.TrimPrefix(urls[1], "redis://")
@@ -183,9 +184,12 @@ func testRedisSwitchover(t *testing.T, _ *deployment) {
 	must(t, retryWhileUnavailable(t, func() error {
 		err := acquire(64)
 		// Tolerate Redis's LOADING error, since it is temporary and can occur on any connection.
-		if err != nil && !strings.Contains(err.Error(), "LOADING") {
-			t.Errorf("the first try after the switchover failed: %v", err)
+		if err != nil && strings.Contains(err.Error(), "LOADING") {
+			return err
 		}
-		return err
+		if err == nil || !strings.Contains(err.Error(), "another server has taken over") {
+			t.Errorf("the first try after the switchover: got %v, want the new primary's quarantine", err)
+		}
+		return nil
 	}))
 }

@@ -47,8 +47,11 @@ var storeStarters = []struct {
 	}},
 }
 
-// startRedis starts n servers of the newest installed Redis, and returns their URLs.
-func startRedis(t testing.TB, n int, args ...string) (urls []string) {
+// startRedis starts the n servers of a store, and returns their URLs. A single server is declared new.
+func startRedis(t testing.TB, n int) []string { return startRedisBy(t, redistest.StartStore, n) }
+
+// startRedisBy has start start n servers of the newest installed Redis, and returns their URLs.
+func startRedisBy(t testing.TB, start func(testing.TB, redistest.Flavour, int, ...string) []*redistest.Server, n int) (urls []string) {
 	skipIfShort(t)
 	flavour := redistest.Flavours()[0]
 	for _, f := range redistest.Flavours() {
@@ -57,7 +60,7 @@ func startRedis(t testing.TB, n int, args ...string) (urls []string) {
 		}
 	}
 	redistest.NeedsReal(t, flavour)
-	for _, s := range redistest.StartStore(t, flavour, n, args...) {
+	for _, s := range start(t, flavour, n) {
 		urls = append(urls, "redis://"+s.Addr)
 	}
 	return urls
