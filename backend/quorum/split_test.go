@@ -147,6 +147,46 @@ func TestSplitVoteIsSeenBeforeTheOwnGrantArrives(t *testing.T) {
 	})
 }
 
+// While a key's last token is ahead of the clock, all nodes grant the next one, so rivals have equal
+// tokens. One of them must get the lock, even if each hears of its own grant last.
+func TestOneTryLockSucceedsWhileTokensAreAheadOfTheClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ahead := backend.Token(time.Now().Add(time.Minute).UnixMicro())
+		c := newCluster(ahead, ahead, ahead)
+		for _, s := range c {
+			s.reportsHolderToken = true
+			s.timeBasedTokens = true
+		}
+		var clients sync.WaitGroup
+		var locked atomic.Int32
+		for i := range c {
+			m, err := mutex.New(c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
+				if node == i {
+					return messageFate{requestDelay: ms / 4, replyDelay: 2 * ms}
+				}
+				return messageFate{requestDelay: ms}
+			}), "k", nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			clients.Go(func() {
+				if m.TryLock(t.Context()) != nil {
+					return
+				}
+				locked.Add(1)
+				time.Sleep(5 * time.Second) // until the others have given up
+				if err := m.Unlock(t.Context()); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		clients.Wait()
+		if n := locked.Load(); n != 1 {
+			t.Errorf("%d of 3 had the lock, want one", n)
+		}
+	})
+}
+
 // If many clients call TryLock at the same moment, exactly one gets the lock.
 func TestOneOfManyConcurrentTryLocksSucceeds(t *testing.T) {
 	for round := range 30 {
