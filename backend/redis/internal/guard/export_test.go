@@ -36,6 +36,7 @@ type Snapshot struct {
 	RunID, ReplID string
 	Promoted      bool
 	Durable       bool
+	Info          string // says only whether the server was flushed
 	Uptime        time.Duration
 	Server, Local time.Time
 	Marker        string
@@ -48,6 +49,7 @@ func Judge(s Snapshot, generation string, serverTime, localTime time.Time, maxTT
 	state := snapshot{
 		runID: s.RunID, replID: s.ReplID, promoted: s.Promoted, writesAOF: s.Durable, uptime: s.Uptime,
 		serverTime: s.Server, localTime: s.Local, text: s.Marker, record: parseRecord(s.Marker),
+		flushed: snapshotOf(Info(s.Info), 0).flushed,
 	}
 	known := lastSeen{record{generation: generation}, serverTime, localTime}
 	got := state.judge(viewpoint{mode: Node, maxTTL: maxTTL, ttl: maxTTL, durable: true, known: known})
@@ -92,8 +94,8 @@ func NewCheckedGuard(c *client.Client) *Guard {
 
 // PeekAtUnmarked returns Peek's answer for a server without a marker, after another node has
 // reported the given MaxTTL.
-func (f Group) PeekAtUnmarked(uptime, reported time.Duration) error {
+func (f Group) PeekAtUnmarked(uptime, reported time.Duration, flushed bool) error {
 	g, now := f.all[0], time.Now()
 	g.node.clocks.raiseMaxTTL(reported)
-	return g.quarantineOf(snapshot{runID: "run", uptime: uptime, serverTime: now, localTime: now}, now)
+	return g.quarantineOf(snapshot{runID: "run", uptime: uptime, flushed: flushed, serverTime: now, localTime: now}, now)
 }

@@ -28,6 +28,9 @@ func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 			return s
 		}
 		marked := func(m string) guard.Snapshot { return with(func(s *guard.Snapshot) { s.Marker = m }) }
+		after := func(command, m string) guard.Snapshot {
+			return with(func(s *guard.Snapshot) { s.Marker, s.Info = m, "cmdstat_"+command+":calls=1,usec=9\r\n" })
+		}
 		setBack := func(m string) guard.Snapshot {
 			return with(func(s *guard.Snapshot) { s.Marker, s.Server = m, ago(time.Hour) })
 		}
@@ -40,6 +43,10 @@ func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 		}{
 			"no marker, up for long":                   {snapshot: good},
 			"no marker, up for long but seen before":   {snapshot: good, generation: "b", seen: ago(time.Hour), left: full},
+			"no marker, after FLUSHALL":                {snapshot: after("flushall", ""), left: full},
+			"no marker, after FLUSHDB":                 {snapshot: after("flushdb", ""), left: full},
+			"no marker, after SWAPDB":                  {snapshot: after("swapdb", ""), left: full},
+			"declared new after a flush":               {snapshot: after("flushall", mark("run", "repl", "b", never)), keepsGeneration: true},
 			"no marker, young":                         {snapshot: with(func(s *guard.Snapshot) { s.Uptime = full + time.Second }), left: full},
 			"no marker, uptime negative":               {snapshot: with(func(s *guard.Snapshot) { s.Uptime = -time.Hour }), left: full},
 			"no marker, its clock is an hour ahead":    {snapshot: with(func(s *guard.Snapshot) { s.Server = now.Add(time.Hour) }), left: full},
