@@ -4,6 +4,7 @@ package main
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -118,8 +119,8 @@ func TestDoctorSaysWhichNodeIsQuarantined(t *testing.T) {
 	}
 }
 
-// Two nodes have restarted empty, and have been up for longer than doctor's own max_ttl needs.
-func TestDoctorWithAShortMaxTTLLiftsNoQuarantine(t *testing.T) {
+// Two nodes have restarted empty, and have been up for longer than the command's own max_ttl needs.
+func TestShortMaxTTLHidesAndLiftsNoQuarantine(t *testing.T) {
 	if ranInSubprocess(t) {
 		return
 	}
@@ -127,11 +128,16 @@ func TestDoctorWithAShortMaxTTLLiftsNoQuarantine(t *testing.T) {
 	servers, clientFlags := startDeclaredQuorum(t, "?max_ttl=30m")
 	servers[0].Restart()
 	servers[1].Restart()
+	if err := servers[2].Client().Set(t.Context(), "job", "holder", 30*time.Minute).Err(); err != nil {
+		t.Fatal(err)
+	}
 	time.Sleep(trustedUptime)
 	var shortFlags []string
 	for _, s := range servers {
 		shortFlags = append(shortFlags, "--backend", "redis://"+s.Addr+"?max_ttl=1s")
 	}
+	startDmutex(t, slices.Concat([]string{"status"}, shortFlags, []string{"job"})...).wantExit(69, "quarantined")
+	startDmutex(t, append([]string{"list"}, shortFlags...)...).wantExit(69, "quarantined")
 	for _, flags := range [][]string{shortFlags, clientFlags} {
 		wantLines(t, runDoctor(t, 69, flags...),
 			servers[0].Addr+" +AT RISK +is quarantined", servers[1].Addr+" +AT RISK +is quarantined", "locks +BROKEN")

@@ -98,6 +98,21 @@ func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 	})
 }
 
+// A client may trust a server's uptime by its own MaxTTL, but must not vouch for more than that.
+func TestSmallMaxTTLLiftsNoQuarantineOfALargeOne(t *testing.T) {
+	const small, large, uptime = time.Second, time.Hour, time.Minute
+	now := time.Now()
+	s := guard.Snapshot{RunID: "run", ReplID: "repl", Uptime: uptime, Server: now, Local: now}
+	var left time.Duration
+	if s.Marker, left = guard.Judge(s, "", time.Time{}, time.Time{}, small); left != 0 {
+		t.Errorf("the small MaxTTL waits for %v, want no quarantine", left)
+	}
+	want := guard.QuarantineLength(large) - uptime
+	if _, left = guard.Judge(s, "", time.Time{}, time.Time{}, large); left < want || left > want+time.Second {
+		t.Errorf("the large MaxTTL waits for %v, want %v", left, want)
+	}
+}
+
 // Clients that remember different markers soon agree, and don't keep overwriting each other's
 // markers.
 func TestClientsAgreeOnOneMarker(t *testing.T) {
