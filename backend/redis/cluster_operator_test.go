@@ -115,8 +115,7 @@ func TestHealthyClusterIsAskedForItsSlotsOnce(t *testing.T) {
 				t.Errorf("%s: got %v, want Canceled", path, err)
 			}
 		}
-		q, _ := newOneNodeQuorum(t, c.ClusterClient) // its guard starts with a request that go-redis refuses
-		mustRelease(t, q, mustAcquire(t, q, newLease("free", time.Minute/2)))
+		wantRefusedAsNode(t, c.ClusterClient, "several servers") // the guard makes a request that go-redis refuses
 		if got := c.loads.Load(); got != 1 {
 			t.Errorf("the slot map was loaded %d times, want once", got)
 		}

@@ -87,13 +87,13 @@ func TestPrimaryThatTheSentinelsHaveForgottenIsAnOutage(t *testing.T) {
 		newClient := func() *goredis.Client { return s.AskingClient(t, redistest.Watched) }
 		calls := map[string]func() error{}
 
-		declared, _ := newOneNodeQuorum(t, newClient())
+		declared := newOneNodeQuorum(t, newClient())
 		if err := declared.DeclareNew(ctx); err != nil {
 			t.Fatal(err)
 		}
 		s.DeclareNew()
 		calls["after DeclareNew"] = func() error { _, err := declared.Acquire(ctx, newLease("k", time.Second)); return err }
-		q, _ := newOneNodeQuorum(t, newClient())
+		q := newOneNodeQuorum(t, newClient())
 		backends := map[string]backend.Backend{"quorum": q}
 		for name, setUp := range sentinelSetUps {
 			backends[name] = setUp(t, newClient())
@@ -163,7 +163,7 @@ func TestWrongNameOfAPrimaryIsAPermanentError(t *testing.T) {
 			_, err := setUp(t, s.AskingClient(t, "mistyped")).Acquire(t.Context(), newLease("k", time.Second))
 			wantAdvice(name, err)
 		}
-		q, _ := newOneNodeQuorum(t, s.AskingClient(t, "mistyped"))
+		q := newOneNodeQuorum(t, s.AskingClient(t, "mistyped"))
 		_, err := q.Acquire(t.Context(), newLease("k", time.Second))
 		wantAdvice("quorum", err)
 		tokens, _ := redis.NewTokens(s.AskingClient(t, "mistyped"))
@@ -236,7 +236,7 @@ func TestOpenWaitsOnlyForAReadOnlyReplicaThatSentinelsName(t *testing.T) {
 		}
 
 		mustRun(t, s.Primary, "config", "set", "replica-read-only", "yes")
-		q, _ := newOneNodeQuorum(t, s.AskingClient(t, redistest.Watched))
+		q := newOneNodeQuorum(t, s.AskingClient(t, redistest.Watched))
 		// A program's own client may have ReplicaOnly, against which waiting does not help.
 		if _, err := q.Acquire(t.Context(), newLease("k", time.Second)); err == nil || errors.Is(err, backend.ErrUnavailable) {
 			t.Errorf("a program's own client in a quorum: got %v, want a permanent error", err)
