@@ -54,16 +54,16 @@ func newClients(t testing.TB, servers []*redistest.Server) []redisv9.UniversalCl
 // startServers starts servers that distmutex does not quarantine.
 func startServers(t testing.TB, f redistest.Flavour, n int) []*redistest.Server {
 	t.Helper()
-	servers := redistest.StartStore(t, f, n)
-	if n == 1 {
-		return servers
-	}
+	servers := redistest.Start(t, f, n)
 	b, err := driver.NewQuorum(newClients(t, servers), longTimeoutOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(b.DeclareNew(t.Context()), b.Close(t.Context())); err != nil {
 		t.Fatal(err)
+	}
+	if n == 1 { // tests use such a server both alone and as a quorum of one
+		servers[0].DeclareNew()
 	}
 	return servers
 }
