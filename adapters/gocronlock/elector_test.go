@@ -1,12 +1,14 @@
 package gocronlock_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/distmutex/distmutex/adapters/gocronlock"
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/mutex/mutextest"
@@ -42,6 +44,33 @@ func TestElectorKeepsItsKeyAtCloseOnlyAfterARunOrForItsOwnMinHold(t *testing.T) 
 			}
 		})
 	}
+}
+
+// slowObserver takes a millisecond to note the end of a hold.
+type slowObserver struct{ backend.Backend }
+
+func (slowObserver) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
+	if e.Op == mutex.OpEnded {
+		time.Sleep(time.Millisecond)
+	}
+	return ctx, nil
+}
+
+// The elector unlocks as soon as Close has ended its hold, and the slow observer lets it do so before
+// Close goes on. Close must not then wait for the time that the key is kept.
+func TestElectorDoesNotDelayClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, err := mutex.NewSession(slowObserver{memory.New(nil)}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = gocronlock.NewElector(s.Mutex("leader")).IsLeader(t.Context())
+		time.Sleep(5 * time.Second)
+		begun := time.Now()
+		if err := errors.Join(err, s.Close(t.Context())); err != nil || time.Since(begun) > 100*time.Millisecond {
+			t.Errorf("Close returned %v after %v; want nil at once", err, time.Since(begun))
+		}
+	})
 }
 
 func TestElectorsLossIsOverOnlyWhenItLeadsAgain(t *testing.T) {
