@@ -61,7 +61,7 @@ func (s redisServer) declareNew(i int) {
 func (s redisServer) snapshot() string {
 	var b strings.Builder
 	for _, key := range s.Keys() {
-		if key == guardPrefix+"checked" { // a cache, which any request may fill
+		if strings.HasPrefix(key, guardPrefix+"checked") { // a cache, which any request may fill
 			continue
 		}
 		var ends time.Duration

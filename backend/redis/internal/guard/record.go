@@ -28,7 +28,7 @@ func (g *Guard) defaultKeys() keyNames {
 	if g.Mode == Node {
 		return keyNames{record: MarkerKey, floor: MarkerKey + "floor"}
 	}
-	return keyNames{keyPrefix + "record", keyPrefix + "floor", keyPrefix + "checked", keyPrefix + "ledger"}
+	return keyNames{keyPrefix + "record", keyPrefix + "floor", keyPrefix + "checked:", keyPrefix + "ledger"}
 }
 
 // unknownID stands for an ID that a client was not allowed to read.

@@ -1,43 +1,20 @@
--- Begins a guarded script. It takes the guard's keys and two arguments from the end of KEYS and ARGV.
+-- Sets refused to an error reply unless the script may run. Each lock runs this, so the usual case makes
+-- no function, and calls the server once.
 --
--- The rules are these words:
---
---   declared   the guard's keys are in KEYS; otherwise they precede the two arguments
---   cache      a passed check may stand for 50 ms, and a server may refuse INFO
---   node       the server is a node of a quorum, whose check is short
---   recheck    no earlier check may stand for this one
---   ledger     the client keeps a ledger where the record asks for one
---   elections  the count of REPLICAOF commands has to be the record's
---   replicas   the primary must not be cut off from its replicas
---   any=N      any settled record will do that knows a TTL of N milliseconds
+-- Expects the variables of terms.lua.
 
-local rules = table.remove(ARGV)
-local accepted = table.remove(ARGV) -- the record that the client has judged
-local function has(rule)
-  return string.find(rules, rule, 1, true)
-end
-local names = has('declared') and KEYS or ARGV
-local ledgerKey = has('ledger') and table.remove(names)
-local checkedKey = has('cache') and table.remove(names) -- the record that has just passed the check
-local floorKey = table.remove(names)
-local recordKey = table.remove(names)
-local record = accepted
-
--- isCached returns whether the record has just passed. A longer life means that the clock was set back.
-local function isCached()
-  return checkedKey and redis.pcall('GET', checkedKey) == record and redis.call('PTTL', checkedKey) <= 50 and not has('recheck')
-end
-
--- refusal returns nil if the script may run, and otherwise an error reply.
-local function refusal()
-  if not ledgerKey and isCached() then
-    return nil
+-- A longer life means that the clock was set back.
+local cachedFor = checkedKey and not ledgerKey and redis.pcall('PTTL', checkedKey)
+local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50 or find(rules, 'recheck', 1, true)) and (function()
+  local function has(rule)
+    return find(rules, rule, 1, true)
   end
   --#floor
-  if has('node') then
+  record = redis.pcall('GET', recordKey)
+  local isKnown = type(record) == 'string' and string.sub(redis.sha1hex(record), 1, 16) == accepted
+  if isKnown and has('node') then
     local replication = redis.pcall('INFO', 'replication')
-    local replID = 'master_replid:' .. string.match(accepted, '^%S* ?(%S*)') .. '\r'
-    if redis.pcall('GET', recordKey) == accepted and type(replication) == 'string' and string.find(replication, replID, 1, true) then
+    if type(replication) == 'string' and find(replication, 'master_replid:' .. string.match(record, '^%S+ (%S+)') .. '\r', 1, true) then
       noteClock(floorKey)
       return nil
     end
@@ -55,18 +32,14 @@ local function refusal()
     return began and longest + 0 >= ttl and pausesEnd <= now
   end
 
-  -- isAccepted reads the record, and returns whether the client accepts it.
-  local function isAccepted()
-    record = redis.pcall('GET', recordKey)
-    local ttl = record ~= accepted and string.match(rules, 'any=(%d+)')
-    if not ttl then
-      return record == accepted
-    end
-    if names == ARGV and locate(1) then
+  -- isAnyAccepted returns whether the client accepts a record that it has not judged.
+  local function isAnyAccepted()
+    local ttl = string.match(rules, 'any=(%d+)')
+    if ttl and names == ARGV and locate(1) then
       record = redis.pcall('GET', recordKey)
     end
     -- If the accepted record has moved, the client has to learn its new name.
-    return type(record) == 'string' and record ~= accepted and isSettled(ttl + 0)
+    return ttl and type(record) == 'string' and stampOf(record) ~= accepted and isSettled(ttl + 0)
   end
 
   -- isCurrent returns whether the record describes this server, and whether INFO has shown that.
@@ -87,29 +60,29 @@ local function refusal()
     return memory ~= 'evicted' and (memory ~= 'tight' or number('ledger') > 0), true
   end
 
-  local passes = ledgerKey and isCached()
-  local replication = not passes and info('replication')
-  if replication and field(replication, 'role') == 'slave' then
-    return redis.error_reply('READONLY this server is a replica')
-  elseif replication and isAccepted() then
-    local seen = false
-    passes = isCached()
-    if not passes then
+  local passes = isKnown or isAnyAccepted()
+  local cacheKey = passes and checkedKey and cacheKeyOf(record)
+  local left = cacheKey and not has('recheck') and redis.call('PTTL', cacheKey)
+  if not (left and left >= 0 and left <= 50) then
+    local replication, seen = info('replication'), false
+    if field(replication, 'role') == 'slave' then
+      return redis.error_reply('READONLY this server is a replica')
+    elseif passes then
       passes, seen = isCurrent(replication)
-      if passes then
-        noteClock(floorKey)
-      end
     end
-    if passes and seen and checkedKey and not ARGV.floor and (ledgerKey or number('ledger') == 0) then
+    if passes then
+      noteClock(floorKey)
+    end
+    if passes and seen and cacheKey and not ARGV.floor and (ledgerKey or number('ledger') == 0) then
       pcall(redis.set_repl, redis.REPL_NONE) -- a promoted replica must not find it
-      redis.pcall('SET', checkedKey, record, 'PX', 50)
+      redis.pcall('SET', cacheKey, '', 'PX', 50)
       pcall(redis.set_repl, redis.REPL_ALL)
     end
   end
   if passes and (not checkedKey or number('ledger') == 0 or ledgerExists(record)) or accepted == '' and isSimulated() then
     return nil
   elseif checkedKey and has('recheck') then
-    redis.pcall('DEL', checkedKey)
+    redis.pcall('DEL', cacheKey or checkedKey)
   end
   return redis.error_reply('UNCHECKED the client has to identify this server')
-end
+end)()
