@@ -26,11 +26,12 @@ for i = 1, n do
   local last = type(text) == 'string' and string.find(text, '^%d+$') and text + 0
   local answer = 0
   if own and last and last <= latestToken and last >= token + 0 then
-    local longer = call('PTTL', lockKey) >= term + 0
+    local surplus = call('PTTL', lockKey) - term
+    local longer = surplus >= 0
     if longer and holder ~= owner then
       answer = {2} -- it may be parked
     else
-      call('PEXPIRE', counterKey, counterTerm)
+      call('PEXPIRE', counterKey, longer and string.format('%.0f', counterTerm + surplus) or counterTerm)
       if not longer then
         call('PEXPIRE', lockKey, term)
       end

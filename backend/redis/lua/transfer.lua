@@ -3,6 +3,8 @@
 local lockKey = KEYS[1]
 local counterKey = KEYS[2]
 local tombstonesKey = KEYS[3]
+local descriptionKey = KEYS[4]
+local parkKey = KEYS[5]       -- the record of a park
 local owner = ARGV[1]         -- the new one, with the mark of lib/holder.lua
 local oldOwner = ARGV[2]      -- with the mark too
 local term = ARGV[3]          -- in milliseconds
@@ -37,6 +39,7 @@ elseif value and mark .. bare(value) == oldOwner and not redis.call('ZSCORE', to
   text = string.format('%.0f', math.max(last + 1, time[1] * 1000000 + time[2], tonumber(floor)))
   redis.call('SET', counterKey, text, 'PX', counterTermOf(text, time[1] * 1e6, term, counterTerm))
   redis.call('SET', lockKey, value == oldOwner and owner or bare(owner), 'PX', term) -- others may wait
+  redis.call('DEL', descriptionKey, parkKey) -- or they would stay for as long as a park was meant to
   reply = {1, text}
 end
 addTombstone(tombstonesKey, oldOwner, tombstoneLife)

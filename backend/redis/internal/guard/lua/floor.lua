@@ -3,14 +3,17 @@
 -- whose counter may expire early. See lib/counter.lua in package redis.
 
 -- noteClock raises the floor, and returns whether the server allows that. If the clock has been set back
--- by less than a day, it sets ARGV.floor and ARGV.floorKey instead. A floor that is further ahead comes
--- from a clock that was wrong.
+-- by less than a day, it sets ARGV.floor and ARGV.floorKey instead. Tokens then reach the floor, so a "!"
+-- after it keeps it in use until the clock has caught up. A floor that is further ahead comes from a
+-- clock that was wrong.
 local function noteClock(floorKey)
-  local time, floor = redis.call('TIME'), redis.pcall('GET', floorKey)
+  local time, text = redis.call('TIME'), redis.pcall('GET', floorKey)
+  local floor, inUse = string.match(type(text) == 'string' and text or '', '^(%d+)(!?)$')
   local now = time[1] * 1000000 + time[2]
-  local lead = (tonumber(floor) or 0) - now
-  if lead > 32e6 and lead < 86400e6 then
+  local lead = (floor or 0) - now
+  if lead > (inUse == '!' and 0 or 32e6) and lead < 86400e6 then
     ARGV.floor, ARGV.floorKey = floor, floorKey
+    return inUse == '!' or not redis.pcall('SET', floorKey, floor .. '!', 'KEEPTTL').err
   elseif lead < 31e6 or lead > 32e6 then
     return not redis.pcall('SET', floorKey, string.format('%.0f', now + 32e6), 'PX', 86432000).err
   end
