@@ -21,7 +21,7 @@ type Load struct {
 	fairnessTraits Traits
 }
 
-// MaxInFlight computes the limit that doc/limits.md recommends for each of several processes that
+// MaxInFlight computes the limit that doc/guarantees.md recommends for each of several processes that
 // together can overload a store. In heldLocks, a lock with the shortest TTL counts as 1, and a lock
 // with n times that TTL as 1/n.
 func MaxInFlight(requestsPerSecond, processes int, shortestTTL time.Duration, heldLocks int) int {

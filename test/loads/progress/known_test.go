@@ -9,7 +9,7 @@ import (
 )
 
 // knownMisses lists the combinations of backend and load that fail a progress check for a reason
-// that can't be fixed. Their other metrics are checked as usual. doc/limits.md explains each
+// that can't be fixed. Their other metrics are checked as usual. doc/guarantees.md explains each
 // reason.
 var knownMisses = []knownMiss{{
 	`.`, `deadlines for two (keys|slots)`, figures{progress.Share},

@@ -66,7 +66,7 @@ func TestLockLostInOverloadReportsNoAnswer(t *testing.T) {
 	effort.Full(t, "an overload that several processes share")
 	losses := batchJobOverload.run(t, 10*time.Second, func(int) int { return 0 })
 	if len(losses) == 0 {
-		t.Fatal("the default limit has kept all locks, so doc/limits.md promises too little")
+		t.Fatal("the default limit has kept all locks, so doc/guarantees.md promises too little")
 	}
 	for _, err := range losses {
 		if !strings.Contains(err.Error(), "no answer") {

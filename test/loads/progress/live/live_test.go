@@ -126,7 +126,7 @@ func TestEtcd(t *testing.T) {
 	})
 }
 
-// requestsPerSecond measures the server's capacity as doc/limits.md describes: many goroutines lock
+// requestsPerSecond measures the server's capacity as doc/guarantees.md describes: many goroutines lock
 // and unlock free keys, and a cycle counts as two requests. Measuring plain writes instead would
 // overstate etcd's capacity several times.
 func (s server) requestsPerSecond(t *testing.T) int {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The program in doc/stores/sqlite.md must store its lock's row in the database file that the
+// The program in doc/stores/sql.md must store its lock's row in the database file that the
 // program names, locks.db.
 func TestProgramLocksInItsFile(t *testing.T) {
 	t.Chdir(t.TempDir())

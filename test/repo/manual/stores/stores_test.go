@@ -114,23 +114,24 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// sqlBlock returns the page's first SQL block whose text starts with begins.
-func sqlBlock(t *testing.T, page, begins string) string {
-	text, err := os.ReadFile("../../../../doc/stores/" + page)
+// sqlBlock returns the first SQL block after a heading of doc/stores/sql.md.
+func sqlBlock(t *testing.T, heading string) string {
+	text, err := os.ReadFile("../../../../doc/stores/sql.md")
 	must(t, err)
-	_, rest, ok := strings.Cut(string(text), "```sql\n"+begins)
+	_, section, _ := strings.Cut(string(text), "\n## "+heading+"\n")
+	_, block, ok := strings.Cut(section, "```sql\n")
 	if !ok {
-		t.Fatalf("%s has no SQL that begins with %s", page, begins)
+		t.Fatalf("the page has no SQL after the heading %q", heading)
 	}
-	rest, _, _ = strings.Cut(rest, "\n```")
-	return begins + rest
+	block, _, _ = strings.Cut(block, "\n```")
+	return block
 }
 
 func TestPagesShowTheSchema(t *testing.T) {
-	for page, d := range map[string]sqldb.Dialect{"postgresql.md": sqldb.PostgreSQL, "mysql.md": sqldb.MySQL, "sqlite.md": sqldb.SQLite} {
+	for heading, d := range map[string]sqldb.Dialect{"PostgreSQL": sqldb.PostgreSQL, "MySQL and MariaDB": sqldb.MySQL, "SQLite": sqldb.SQLite} {
 		want, err := sqldb.Schema(d, "")
-		if got := strings.Join(strings.Fields(sqlBlock(t, page, "CREATE TABLE")), " "); err != nil || got != want {
-			t.Errorf("%s shows %s, want %s (%v)", page, got, want, err)
+		if got := strings.Join(strings.Fields(sqlBlock(t, heading)), " "); err != nil || got != want {
+			t.Errorf("the section %q shows %s, want %s (%v)", heading, got, want, err)
 		}
 	}
 }
@@ -198,7 +199,7 @@ func TestPostgreSQL(t *testing.T) {
 	pg := sqltest.PostgreSQL(t)
 	url := pg.DSN(pg.Addr)
 	must(t, withPostgreSQL(t.Context(), url, func(b backend.Backend) error {
-		wantLateWriteRefused(t, pg.Open(t), sqlBlock(t, "sql.md", "CREATE TABLE fences"), b)
+		wantLateWriteRefused(t, pg.Open(t), sqlBlock(t, "A fenced transaction"), b)
 		return handOver(b)
 	}))
 
@@ -223,7 +224,7 @@ func TestMySQL(t *testing.T) {
 }
 
 func TestSQLite(t *testing.T) {
-	schema := sqlBlock(t, "sql.md", "CREATE TABLE fences")
+	schema := sqlBlock(t, "A fenced transaction")
 	t.Chdir(t.TempDir())
 	b, err := sqldb.New(sqltest.Open(t, "sqlite", "file:locks.db"), sqldb.SQLite, nil)
 	must(t, err)

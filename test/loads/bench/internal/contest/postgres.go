@@ -34,7 +34,7 @@ func (h *fakeTB) postgresProbes(addr string) latencyProbes {
 	return latencyProbes{read: send("SELECT 1"), write: send("INSERT INTO writes DEFAULT VALUES")}
 }
 
-// openDistmutexOnPostgres connects as doc/stores/postgresql.md does.
+// openDistmutexOnPostgres connects as doc/stores/sql.md does.
 func openDistmutexOnPostgres(s *jobSpec) (*distmutexClient, error) {
 	url := postgresURL(s.Addrs[0])
 	db, err := sql.Open("pgx", url)
