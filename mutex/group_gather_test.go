@@ -199,6 +199,41 @@ func TestOversizedCallsAreRefusedAtOnce(t *testing.T) {
 	wantNoErr(t, s.Close(t.Context()))
 }
 
+// With the usual TTL, the renewals of the first keys of a huge call leave no time to lock the rest.
+func TestHugeCallsGetALongerTTL(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		locks int
+		opts  mutex.Options
+		want  time.Duration
+	}{
+		{"an ordinary call", 10_000, mutex.Options{}, 10 * time.Second},
+		{"a millisecond for each lock", 20_000, mutex.Options{}, 20 * time.Second},
+		{"up to the backend's limit", 40_000, mutex.Options{}, 30 * time.Second},
+		{"up to MaxHold", 20_000, mutex.Options{MaxHold: 15*time.Second + 1}, 15 * time.Second},
+		{"the user's TTL stays", 20_000, mutex.Options{TTL: 10 * time.Second}, 10 * time.Second},
+		{"so does a term without renewals", 20_000, mutex.Options{RenewEvery: -1}, 10 * time.Second},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
+				n.OnAcquire(func(_ context.Context, l backend.Lease) (backend.Lease, error) {
+					if l.TTL != c.want {
+						t.Errorf("%s has a TTL of %v, want %v", l.Key, l.TTL, c.want)
+					}
+					return backend.Lease{}, backend.ErrHeld
+				})
+				s := newSession(t, limitedTTLDouble{n}, &c.opts)
+				_, err := s.All(manyKeys(c.locks)...).TryHold(t.Context())
+				wantErr(t, err, mutex.ErrHeld)
+				_, err = s.Semaphore("pool", c.locks).TryAcquire(t.Context(), c.locks)
+				wantErr(t, err, mutex.ErrHeld)
+				wantNoErr(t, s.Close(t.Context()))
+			})
+		})
+	}
+}
+
 // trackMaxConcurrency makes each call take a millisecond. It returns a function that reports the
 // largest number of overlapping calls.
 func trackMaxConcurrency(n *backendtest.Double) func() int {
@@ -248,6 +283,6 @@ func TestLargeCallsAreBounded(t *testing.T) {
 			t.Errorf("a call of 10 ms took %v", took)
 		}
 		n.OnRelease(nil)
-		time.Sleep(time.Minute)
+		time.Sleep(2 * time.Minute) // the releases hang for the TTL of that huge call
 	})
 }

@@ -182,7 +182,7 @@ func (m *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Holds, 
 // processes that use a different n.
 func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, err error) {
 	size := m.s.sizeWatches.join(m)
-	c := &slotCall{Semaphore: m, weight: weight, try: try, sizeWatch: size}
+	c := &slotCall{Semaphore: m, opts: m.opts.forMany(weight), weight: weight, try: try, sizeWatch: size}
 	defer func() {
 		c.leaveGate()
 		if hs == nil {

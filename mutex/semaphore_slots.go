@@ -47,6 +47,7 @@ const (
 // slots at once, or none.
 type slotCall struct {
 	*Semaphore
+	opts      *settings // replaces Semaphore.opts
 	weight    int
 	try       bool
 	sizeWatch *sizeWatch
