@@ -224,7 +224,7 @@ func (m *Semaphore) withOwnKey(err error) error {
 	if e, ok := err.(*backend.Error); ok { //nolint:errorlint // what it wraps stays
 		own := *e
 		own.Key = m.key
-		own.Err = fail.WithText(errtext.WithoutKey(fmt.Sprint(e.Err), e.Key), e.Err)
+		own.Err = errtext.Reword(errtext.WithoutKey(fmt.Sprint(e.Err), e.Key), e.Err)
 		return &own
 	}
 	if errors.Is(err, ErrHeld) {

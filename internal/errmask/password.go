@@ -4,6 +4,8 @@ import (
 	"errors"
 	"net/url"
 	"regexp"
+
+	"github.com/distmutex/distmutex/internal/errtext"
 )
 
 // userAndPassword matches what comes before the @ of a URL. It also matches the part of a mistyped
@@ -20,16 +22,7 @@ func Password(err error) error {
 		return errors.New("the server's URL can't be parsed: write special characters of its password as %XX")
 	}
 	if text := err.Error(); userAndPassword.MatchString(text) {
-		return reworded{err, userAndPassword.ReplaceAllString(text, "${1}xxxxx@")}
+		return errtext.Reword(userAndPassword.ReplaceAllString(text, "${1}xxxxx@"), err)
 	}
 	return err
 }
-
-// reworded is an error with another message.
-type reworded struct {
-	cause error
-	text  string
-}
-
-func (e reworded) Error() string { return e.text }
-func (e reworded) Unwrap() error { return e.cause }

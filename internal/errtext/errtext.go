@@ -1,6 +1,6 @@
-// Package errtext removes keys and addresses from the message of a wrapped error, when the outer
-// error already names the key or the server. It edits strings instead of error values, since any
-// layer may have wrapped the error with fmt.Errorf.
+// Package errtext edits the messages of errors. It removes keys and addresses from the message of a
+// wrapped error, when the outer error already names the key or the server. It edits strings instead
+// of error values, since any layer may have wrapped the error with fmt.Errorf.
 package errtext
 
 import (
@@ -22,6 +22,17 @@ var (
 	// socketPrefix matches the beginning of a net.OpError.
 	socketPrefix = regexp.MustCompile(`\b((?:dial|read|write) (?:tcp[46]?|unix)) (?:\S*->)?(\S+): `)
 )
+
+// Reword returns an error that wraps err, but has the given text.
+func Reword(text string, err error) error { return &rewordedError{text, err} }
+
+type rewordedError struct {
+	text string
+	err  error
+}
+
+func (e *rewordedError) Error() string { return e.text }
+func (e *rewordedError) Unwrap() error { return e.err }
 
 // WithoutKey removes prefixes such as `acquire "key": ` from the error messages in text, if they
 // name the given key. It keeps the name of a node that follows such a prefix.

@@ -12,17 +12,11 @@ import (
 var ErrBusy = errors.New("not sent, since earlier requests are still waiting for the store")
 
 // errStoreBehind is the form of ErrBusy for a store that is still answering.
-const errStoreBehind = busyError("not sent, since the store is behind with the requests of this process")
+var errStoreBehind = errtext.Reword("not sent, since the store is behind with the requests of this process", ErrBusy)
 
 // ErrWindowFull is the form of ErrBusy for a full window while the store is still answering. Its
 // text names mutex.Options.MaxInFlight, with which the user can raise the limit.
 var ErrWindowFull = fmt.Errorf("%w (see mutex.Options.MaxInFlight)", errStoreBehind)
-
-// busyError is ErrBusy with a text that says what was observed.
-type busyError string
-
-func (e busyError) Error() string { return string(e) }
-func (e busyError) Unwrap() error { return ErrBusy }
 
 // Refusal returns the error for a request that stops waiting for a slot now: ErrBusy, with the
 // reason if it is known. An unresponsive store uses up the slots just as a backlog does, so the
@@ -37,7 +31,7 @@ func (l *Limiter) Refusal() error {
 	case l.limitsConnections() && l.lastAnswer.IsZero():
 		return ErrBusy
 	case silence > MaxPeriod:
-		return busyError(fmt.Sprintf("not sent, since earlier requests have had no answer for %v", errtext.Round(silence)))
+		return errtext.Reword(fmt.Sprintf("not sent, since earlier requests have had no answer for %v", errtext.Round(silence)), ErrBusy)
 	case !l.lastAnswer.After(l.busySince): // no answer yet, so the cause is still unknown
 		return ErrBusy
 	case l.limitsConnections():

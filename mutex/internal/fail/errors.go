@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/errtext"
 )
 
 var (
@@ -46,11 +47,11 @@ func WithKey(op, key string, err error) error {
 	if request, ok := err.(*backend.Error); ok { //nolint:errorlint // only the outermost error begins the text
 		call := *request
 		call.Op = op
-		call.Err = WithText(fmt.Sprint(request.Err), request)
+		call.Err = errtext.Reword(fmt.Sprint(request.Err), request)
 		return &call
 	}
 	call := backend.Error{Op: op, Key: key, Err: err}
-	return WithText(call.Error(), err)
+	return errtext.Reword(call.Error(), err)
 }
 
 // firstWord returns the first word of err's text. For a backend's own error, such as each refusal,
@@ -65,17 +66,6 @@ func firstWord(err error) string {
 	word, _, _ := strings.Cut(err.Error(), " ")
 	return word
 }
-
-// WithText returns an error that wraps err, but has the given text.
-func WithText(text string, err error) error { return &rewordedError{text, err} }
-
-type rewordedError struct {
-	text string
-	err  error
-}
-
-func (e *rewordedError) Error() string { return e.text }
-func (e *rewordedError) Unwrap() error { return e.err }
 
 // IsInvalid reports whether err is about bad input. Nothing was sent then, and no repetition can
 // help.

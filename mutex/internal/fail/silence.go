@@ -20,7 +20,7 @@ const silenceRetention = time.Second
 
 // ErrNoneAnswered is wrapped by an error of Silence.Err that may rest on the requests of other
 // keys. Short deadlines on a distant server cause it too, so it does not call the server silent.
-var ErrNoneAnswered = WithText("no request was answered in time", backend.ErrUnavailable)
+var ErrNoneAnswered = errtext.Reword("no request was answered in time", backend.ErrUnavailable)
 
 // Silence records the requests of all keys since the store last answered any request. An outage
 // can't measure this, since callers with short deadlines give up before their requests fail. The
@@ -159,11 +159,11 @@ func (s *Silence) Err(r *LastRequest, callWaited time.Duration) error {
 
 	switch {
 	case ownWait >= SlowCall:
-		return WithText(SilenceText(NoAnswer, ownWait, nil), backend.ErrUnavailable)
+		return errtext.Reword(SilenceText(NoAnswer, ownWait, nil), backend.ErrUnavailable)
 	case waited >= SlowCall:
 		text := SilenceText(ErrNoneAnswered.Error(), waited-failure.waited, failure.err)
 		text = errtext.WithoutKey(text, failure.key)
-		return WithText(errtext.WithoutContextEnd(text), ErrNoneAnswered)
+		return errtext.Reword(errtext.WithoutContextEnd(text), ErrNoneAnswered)
 	}
 	return nil
 }
@@ -174,7 +174,7 @@ func (s *Silence) Mark(err error, r *LastRequest, callWaited time.Duration) erro
 	if !errors.Is(err, ErrUnknown) || errors.Is(err, backend.ErrLost) || s.Err(r, callWaited) == nil {
 		return err
 	}
-	return WithText(err.Error(), errors.Join(err, backend.ErrUnavailable))
+	return errtext.Reword(err.Error(), errors.Join(err, backend.ErrUnavailable))
 }
 
 // NoAnswer begins the message about a single request that has waited in vain.
