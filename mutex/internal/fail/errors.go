@@ -21,6 +21,14 @@ var (
 	ErrLate error = lateError{}
 )
 
+// Package mutex exports and documents these errors.
+var (
+	ErrNotLocked   = errors.New("not locked")
+	ErrClosed      = errors.New("session closed")
+	ErrNotUnlocked = errors.New("not unlocked")
+	ErrRecovered   = errors.New("recovered")
+)
+
 // lateError is a type of its own so that telemetry can ask for its ErrorType.
 type lateError struct{}
 

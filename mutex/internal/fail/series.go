@@ -14,8 +14,8 @@ type Series struct {
 
 // Note records the outcome of one try, and returns the error to report, if any. For the first
 // failure of a series, that is err. For the success that ends the series, it is an error that wraps
-// recovered.
-func (s *Series) Note(err, recovered error) error {
+// ErrRecovered.
+func (s *Series) Note(err error) error {
 	first := s.first
 	switch {
 	case err != nil && first == nil:
@@ -25,7 +25,7 @@ func (s *Series) Note(err, recovered error) error {
 	case err == nil && first != nil:
 		s.first = nil
 		lasted := time.Since(s.since).Round(time.Millisecond)
-		return fmt.Errorf("%w after %v from: %v", recovered, lasted, first)
+		return fmt.Errorf("%w after %v from: %v", ErrRecovered, lasted, first)
 	}
 	return nil
 }

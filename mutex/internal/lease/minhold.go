@@ -104,7 +104,7 @@ func (m *Manager) endMinHold(now clock.Moment) {
 		return
 	}
 	m.enter(stateDone)
-	m.reportMinHold(m.pool.cfg.Errors.Lost(m.key, reasonExpired, m.renewErr))
+	m.reportMinHold(m.pool.cfg.LostError(m.key, reasonExpired, m.renewErr))
 }
 
 // reportMinHold is called with the outcome of each attempt to keep the key locked for MinHold. It
@@ -121,7 +121,7 @@ func (m *Manager) reportMinHold(err error) {
 		doubt = fmt.Errorf("MinHold is not confirmed, and may end early: %w", err)
 		doubt = fail.WithHeadline(MinHoldAtRiskHeadline, doubt)
 	}
-	if news := m.minHoldFailures.Note(doubt, m.pool.cfg.Errors.Recovered); news != nil {
+	if news := m.minHoldFailures.Note(doubt); news != nil {
 		m.report(news)
 	}
 }

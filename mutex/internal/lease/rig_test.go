@@ -49,19 +49,14 @@ func newRig(t *testing.T, policy Policy) *rig {
 	r := &rig{T: t, server: backendtest.New(memory.New(nil)), policy: &policy}
 	b := backendtest.Parking{Double: r.server}
 	r.pool = NewPool(Config{
-		Backend:  b,
-		Stack:    backend.Resolve(b),
-		Clock:    clock.New(),
-		Work:     new(inflight.Counter),
-		UsualTTL: ttl,
-		MaxTTL:   backend.MaxTTLOf(b),
-		Resend:   true,
-		Errors: Errors{
-			Closed:    errors.New("closed"),
-			NotLocked: errors.New("not locked"),
-			Recovered: errors.New("recovered"),
-			Lost:      func(_ string, why Reason, _ error) error { return lostError{why} },
-		},
+		Backend:   b,
+		Stack:     backend.Resolve(b),
+		Clock:     clock.New(),
+		Work:      new(inflight.Counter),
+		UsualTTL:  ttl,
+		MaxTTL:    backend.MaxTTLOf(b),
+		Resend:    true,
+		LostError: func(_ string, why Reason, _ error) error { return lostError{why} },
 		Report:    func(string, error) {},
 		Renewed:   func() {},
 		Released:  func(string) {},

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // Close frees no key under code that is known to run. Without that knowledge, the program may have
@@ -36,7 +37,7 @@ func (h *Hold) Run(code Code, interrupt func()) error {
 	switch {
 	case closing && code == Section:
 		h.stopRunning()
-		return m.pool.cfg.Errors.Closed
+		return fail.ErrClosed
 	case closing && interrupt != nil:
 		interrupt()
 	case code == Section:
