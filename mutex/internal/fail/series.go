@@ -2,12 +2,14 @@ package fail
 
 import (
 	"fmt"
+	"sync"
 	"time"
 )
 
 // Series is a series of failures, of which only the beginning and the end are reported. The zero
-// value has seen no failure.
+// value has seen no failure. It may be used concurrently.
 type Series struct {
+	mu    sync.Mutex
 	first error // nil if the last try has succeeded
 	since time.Time
 }
@@ -16,6 +18,8 @@ type Series struct {
 // failure of a series, that is err. For the success that ends the series, it is an error that wraps
 // ErrRecovered.
 func (s *Series) Note(err error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	first := s.first
 	switch {
 	case err != nil && first == nil:
