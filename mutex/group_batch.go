@@ -22,26 +22,35 @@ import (
 // time.
 const maxBatch = min(backend.MaxBatch, parallel.Limit)
 
-// batch has a local lock for each key, in the order of the keys. An element is zero if the key's
-// local lock was busy, or if the key's call has taken it over.
-type batch []localGrant
-
-// withBatch asks for the keys in one request if the backend offers batches, and then calls use. use
-// has to try each key without waiting for its holder, and pass batch.grant as request.batched.
-// Afterwards withBatch frees the local locks and leases that no call has taken.
-func (s *Session) withBatch(ctx context.Context, keys []string, opts *settings, use func(batch)) {
-	b := make(batch, len(keys))
+// tryEach calls try for all keys at the same time. If the backend offers batches, it first asks for
+// the keys in one request. try must not wait for the key's holder, and has to pass batched on as
+// request.batched. Afterwards tryEach frees the local locks and leases that no call has taken over.
+func (s *Session) tryEach(ctx context.Context, keys []string, opts *settings, try func(ctx context.Context, i int, batched *localGrant)) {
+	// A grant is zero if the key's local lock was busy, or if the key's call has taken it over.
+	grants := make([]localGrant, len(keys))
 	if len(keys) > 1 && s.stack.CanBatch() && ctx.Err() == nil && s.work.Begin() {
 		defer s.work.End()
-		defer s.releaseBatch(ctx, b) // runs even if the backend panics
-		s.sendBatch(ctx, b, keys, opts)
+		defer func() { // runs even if the backend panics
+			for _, g := range grants {
+				if g.lock != nil {
+					s.locals.unlock(ctx, g)
+				}
+			}
+		}()
+		s.sendBatch(ctx, grants, keys, opts)
 	}
-	use(b)
+	parallel.Each(ctx, len(keys), func(ctx context.Context, i int) {
+		if grants[i].lock == nil {
+			try(ctx, i, nil)
+		} else {
+			try(ctx, i, &grants[i])
+		}
+	})
 }
 
-// sendBatch takes the local lock of each key whose local lock is free, stores it in b, and asks the
-// backend for those keys.
-func (s *Session) sendBatch(ctx context.Context, b batch, keys []string, opts *settings) {
+// sendBatch takes the local lock of each key whose local lock is free, stores it in grants, and asks
+// the backend for those keys.
+func (s *Session) sendBatch(ctx context.Context, grants []localGrant, keys []string, opts *settings) {
 	request := s.acquirer.NewBatch()
 	var anyLock *localLock
 	for i, key := range keys {
@@ -54,7 +63,7 @@ func (s *Session) sendBatch(ctx context.Context, b batch, keys []string, opts *s
 		if g.inherited == (acquire.Inheritance{}) {
 			g.inherited.Attempt = request.Add(key, &g.lock.lastRequest, &opts.Policy)
 		}
-		b[i] = g
+		grants[i] = g
 		anyLock = g.lock
 	}
 	if anyLock == nil {
@@ -63,29 +72,4 @@ func (s *Session) sendBatch(ctx context.Context, b batch, keys []string, opts *s
 	untilClosed := s.locals.untilClosed(ctx, anyLock)
 	defer untilClosed.Cancel(nil)
 	request.Send(ctx, untilClosed)
-}
-
-// releaseBatch unlocks the local locks that no call has taken. Their leases are released in the
-// background.
-func (s *Session) releaseBatch(ctx context.Context, b batch) {
-	for _, g := range b {
-		if g.lock != nil {
-			s.locals.unlock(ctx, g)
-		}
-	}
-}
-
-// grant returns the local lock that the batch has taken for the ith key, or nil. The caller passes
-// the result as request.batched.
-func (b batch) grant(i int) *localGrant {
-	if b[i].lock == nil {
-		return nil
-	}
-	return &b[i]
-}
-
-// takeFromBatch moves the local lock, and the answer in it, from the batch to the call.
-func (c *lockCall) takeFromBatch() {
-	c.local = *c.batched
-	*c.batched = localGrant{}
 }

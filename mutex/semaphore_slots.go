@@ -513,9 +513,7 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 	}
 
 	if onlyTries {
-		c.s.withBatch(ctx, keys, c.opts, func(b batch) {
-			parallel.Each(ctx, len(slots), func(ctx context.Context, i int) { lock(ctx, i, b.grant(i)) })
-		})
+		c.s.tryEach(ctx, keys, c.opts, lock)
 	} else {
 		parallel.Each(ctx, len(slots), func(ctx context.Context, i int) { lock(ctx, i, nil) })
 	}
