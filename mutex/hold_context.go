@@ -20,12 +20,18 @@ type holdScope struct {
 	parent context.Context
 }
 
+// scopeOf returns the innermost scope of ctx, or nil.
+func scopeOf(ctx context.Context) *holdScope {
+	sc, _ := ctx.Value(holdScopeKey{}).(*holdScope)
+	return sc
+}
+
 // FromContext returns the hold under which the function passed to Leased.Do, TryDo or Lead runs, so
 // that the function can call Until, Wanted and Export. It works with the result of Hold.Context
 // too. If locks are nested, it returns the innermost hold. It returns nil if there is no lock, or
 // if the innermost lock is a Group or a Semaphore.
 func FromContext(ctx context.Context) *Hold {
-	if sc, ok := ctx.Value(holdScopeKey{}).(*holdScope); ok {
+	if sc := scopeOf(ctx); sc != nil {
 		return sc.hold
 	}
 	return nil
@@ -35,7 +41,7 @@ func FromContext(ctx context.Context) *Hold {
 // carries, as FromContext does for a Hold. It returns nil if there is no lock, or if the innermost
 // lock is a single key.
 func HoldsFromContext(ctx context.Context) *Holds {
-	if sc, ok := ctx.Value(holdScopeKey{}).(*holdScope); ok {
+	if sc := scopeOf(ctx); sc != nil {
 		return sc.holds
 	}
 	return nil
@@ -71,8 +77,8 @@ func (sc *holdScope) context(ctx context.Context) (context.Context, context.Canc
 func enclosingHolds(ctx context.Context) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for ctx := ctx; ; {
-			sc, ok := ctx.Value(holdScopeKey{}).(*holdScope)
-			if !ok || ctx.Err() != nil || !isCancelledBy(ctx, sc.done) {
+			sc := scopeOf(ctx)
+			if sc == nil || ctx.Err() != nil || !isCancelledBy(ctx, sc.done) {
 				return
 			}
 			for _, h := range sc.parts {
@@ -122,25 +128,6 @@ func embeddedContext(v reflect.Value) context.Context {
 	}
 	parent, _ := reflect.TypeAssert[context.Context](field)
 	return parent
-}
-
-// ancestorHolds yields each single-key hold whose context is an ancestor of ctx, even if ctx was
-// detached from that context. The holds may have ended.
-func ancestorHolds(ctx context.Context) iter.Seq[*Hold] {
-	return func(yield func(*Hold) bool) {
-		for ctx := ctx; ctx.Err() == nil; {
-			sc, ok := ctx.Value(holdScopeKey{}).(*holdScope)
-			if !ok {
-				return
-			}
-			if sc.hold != nil && !yield(sc.hold) {
-				return
-			}
-			// Continue even if the parent context has ended. Only the caller's own context has to
-			// be live.
-			ctx = context.WithoutCancel(sc.parent)
-		}
-	}
 }
 
 // checkNesting returns an error if ctx belongs to a conflicting hold of the same key. Such a
