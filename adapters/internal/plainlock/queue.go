@@ -1,6 +1,7 @@
 package plainlock
 
 import (
+	"context"
 	"slices"
 	"sync"
 
@@ -33,7 +34,12 @@ const (
 type queue struct {
 	key     string
 	clients []goredis.UniversalClient
-	watch   *releaseWatch
+
+	stopListening context.CancelFunc
+
+	// reportedBy has, for each hint, the indexes of the clients whose servers have reported it since
+	// it was last given.
+	reportedBy map[hint]map[int]bool
 
 	members       []*queueMember // in the order of arrival
 	hintedMembers []*queueMember // the members whose hint has not led to a try yet
@@ -75,17 +81,29 @@ func (t *queueTable) queueOf(clients []goredis.UniversalClient, key string) *que
 			return q
 		}
 	}
-	q := &queue{key: key, clients: clients}
-	q.watch = startWatch(clients, key, func(h hint) { t.notify(q, h) })
+	ctx, cancel := context.WithCancel(context.Background())
+	q := &queue{key: key, clients: clients, stopListening: cancel}
+	q.reportedBy = map[hint]map[int]bool{hintSubscribed: {}, hintReleased: {}}
+	for server, client := range clients {
+		if client != nil {
+			go listen(ctx, client, key, func(h hint) { t.report(q, server, h) })
+		}
+	}
 	t.byKey[key] = append(t.byKey[key], q)
 	return q
 }
 
-func (t *queueTable) notify(q *queue, h hint) {
+// report records a server's hint. A try needs a majority of the servers, so the members get the hint
+// only once a majority has reported it.
+func (t *queueTable) report(q *queue, server int, h hint) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	q.hintAll(h)
-	q.offerTurn()
+	q.reportedBy[h][server] = true
+	if len(q.reportedBy[h]) > len(q.clients)/2 {
+		clear(q.reportedBy[h])
+		q.hintAll(h)
+		q.offerTurn()
+	}
 }
 
 // setReady records whether m is willing to make an early try. If it was m's turn to try, that turn
@@ -105,7 +123,7 @@ func (t *queueTable) endPause(m *queueMember, won bool) {
 	defer t.mu.Unlock()
 	for _, q := range m.queues {
 		q.dropHint(func(other *queueMember) bool { return won || m.tryCountsFor(other) })
-		q.watch.released.reset()
+		clear(q.reportedBy[hintReleased])
 	}
 	m.ready = false
 	m.endTurn()
@@ -129,9 +147,9 @@ func (t *queueTable) leave(m *queueMember) {
 	m.endTurn()
 }
 
-// remove stops the watch of an empty queue, and deletes the queue from the table. t.mu is held.
+// remove ends the subscriptions of an empty queue, and deletes it from the table. t.mu is held.
 func (t *queueTable) remove(q *queue) {
-	q.watch.stop()
+	q.stopListening()
 	t.byKey[q.key] = removeElement(t.byKey[q.key], q)
 	if len(t.byKey[q.key]) == 0 {
 		delete(t.byKey, q.key)

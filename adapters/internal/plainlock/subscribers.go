@@ -1,6 +1,7 @@
 package plainlock
 
 import (
+	"context"
 	"log/slog"
 	"sync"
 	"time"
@@ -87,4 +88,34 @@ func clientForSubscribing(server goredis.Scripter, key string) goredis.Universal
 		}
 	}
 	return nil
+}
+
+// ChannelPrefix followed by a key names the channel on which releases of that key are announced.
+// All clients must agree on it.
+const ChannelPrefix = "distmutex:1:wake:freed:"
+
+// listen subscribes to the releases of key on one server, and calls report until ctx ends.
+func listen(ctx context.Context, client goredis.UniversalClient, key string, report func(hint)) {
+	subscriber, leave := subscribers.join(client)
+	defer leave()
+	listener, err := subscriber.Listen(ctx, "", ChannelPrefix+key)
+	if err != nil {
+		return
+	}
+	defer listener.Leave()
+	for !listener.Live() {
+		if _, err := listener.Wait(ctx, time.Hour); err != nil {
+			return
+		}
+	}
+	report(hintSubscribed)
+	for {
+		messages, err := listener.Wait(ctx, time.Hour)
+		if err != nil {
+			return
+		}
+		if len(messages) > 0 {
+			report(hintReleased)
+		}
+	}
 }
