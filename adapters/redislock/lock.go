@@ -1,6 +1,7 @@
 package redislock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -36,13 +37,7 @@ func (l *Lock) Metadata() string { return l.metadata }
 
 // FencingToken returns the token of one of the keys, as mutex.Holds.Token does. With [New] it is
 // zero.
-func (l *Lock) FencingToken(key string) backend.Token {
-	h := l.holdOrNil()
-	if h == nil {
-		return 0
-	}
-	return h.fencingToken(key)
-}
+func (l *Lock) FencingToken(key string) backend.Token { return l.holdOrNone().fencingToken(key) }
 
 // Context returns a copy of ctx that ends when the lock ends. If the lock has only one key, the
 // context carries its token for fencing.FromContext. The context's cause is a *mutex.LostError if
@@ -53,36 +48,22 @@ func (l *Lock) FencingToken(key string) backend.Token {
 // ended with the cause errors.ErrUnsupported. For a nil Lock, the context has already ended with
 // the cause ErrLockNotHeld.
 func (l *Lock) Context(ctx context.Context) (held context.Context, cancel context.CancelFunc) {
-	h := l.holdOrNil()
-	if h == nil {
-		return expiring.Ended(ctx, ErrLockNotHeld)
-	}
-	return h.context(ctx)
+	return l.holdOrNone().context(ctx)
 }
 
 // TTL returns how much longer all keys are locked, or zero if the lock has ended. If the lock runs
 // on a session, the result is at most one term of the lease in the store.
-func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
-	h := l.holdOrNil()
-	if h == nil {
-		return 0, ErrLockNotHeld
-	}
-	return h.ttl(ctx)
-}
+func (l *Lock) TTL(ctx context.Context) (time.Duration, error) { return l.holdOrNone().ttl(ctx) }
 
 // Refresh makes the lock expire ttl from now, even if that shortens the lock. It returns
 // ErrNotObtained if the lock has ended. After other errors it retries according to the
 // RetryStrategy. If ctx has no deadline, it stops retrying after ttl.
 func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, o *Options) error {
-	h := l.holdOrNil()
-	if h == nil {
-		return ErrNotObtained
-	}
 	ctx, cancel := withDefaultTimeout(ctx, ttl)
 	defer cancel()
 	strategy := o.withDefaults().RetryStrategy
 	for {
-		err := h.refresh(ctx, ttl)
+		err := l.holdOrNone().refresh(ctx, ttl)
 		if err == nil || errors.Is(err, ErrNotObtained) {
 			return err
 		}
@@ -98,25 +79,31 @@ func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, o *Options) error
 
 // Release frees the keys, or returns ErrLockNotHeld if the lock has ended. It allows the request at
 // least a second, even if ctx has ended.
-func (l *Lock) Release(ctx context.Context) error {
-	h := l.holdOrNil()
-	if h == nil {
-		return ErrLockNotHeld
-	}
-	return h.release(ctx)
-}
+func (l *Lock) Release(ctx context.Context) error { return l.holdOrNone().release(ctx) }
 
-// holdOrNil returns the hold of l, or nil if l has none, as when a program's mock has built l. But
-// if such a Lock has a Client from New, holdOrNil returns a hold without keys, so that the Lock's
-// methods still call the Redis client, as in the original library.
-func (l *Lock) holdOrNil() hold {
+// holdOrNone returns the hold of l, or noHold if l has none, as when a program's mock has built l.
+// But if such a Lock has a Client from New, holdOrNone returns a hold without keys, so that the
+// Lock's methods still call the Redis client, as in the original library.
+func (l *Lock) holdOrNone() hold {
 	if l == nil {
-		return nil
+		return noHold{}
 	}
 	if l.hold == nil && l.Client != nil {
 		if s, ok := l.store.(serverStore); ok {
 			return &serverHold{client: s.client}
 		}
 	}
-	return l.hold
+	return cmp.Or[hold](l.hold, noHold{})
+}
+
+// noHold answers for a Lock that was never obtained.
+type noHold struct{}
+
+func (noHold) ttl(context.Context) (time.Duration, error)   { return 0, ErrLockNotHeld }
+func (noHold) refresh(context.Context, time.Duration) error { return ErrNotObtained }
+func (noHold) release(context.Context) error                { return ErrLockNotHeld }
+func (noHold) fencingToken(string) backend.Token            { return 0 }
+
+func (noHold) context(ctx context.Context) (context.Context, context.CancelFunc) {
+	return expiring.Ended(ctx, ErrLockNotHeld)
 }
