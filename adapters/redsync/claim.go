@@ -84,7 +84,7 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 	expires := start.Add(expiry)
 	ctx, cancel := context.WithTimeout(ctx, s.fractionOfExpiry(s.timeoutFactor))
 	got := c.runRound(ctx, cancel, round{settled: settled, failFast: s.failFast, send: func(conn redis.Conn, l *requestQueue) answer {
-		a := setIfFree(conn, key, value, expiry)
+		a := agreedIf(conn.SetNX(key, value, expiry))
 		// Unless the value is a custom one, allow a delete even after a refusal. The key may be
 		// ours, since the client may have resent a request that was granted.
 		l.mayDelete = a.vote == voteAgreed || !c.hasCustomValue

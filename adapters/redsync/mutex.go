@@ -1,6 +1,7 @@
 package redsync
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -128,18 +129,8 @@ func (m *Mutex) latestHold() hold {
 	return m.hold
 }
 
-func (m *Mutex) storeOrZero() store {
-	if m.store == nil {
-		return zeroStore{}
-	}
-	return m.store
-}
+func (m *Mutex) storeOrZero() store { return cmp.Or[store](m.store, zeroStore{}) }
 
 // orBackground returns ctx, or context.Background if ctx is nil. The original library accepts a nil
 // context.
-func orBackground(ctx context.Context) context.Context {
-	if ctx == nil {
-		return context.Background()
-	}
-	return ctx
-}
+func orBackground(ctx context.Context) context.Context { return cmp.Or(ctx, context.Background()) }

@@ -59,7 +59,11 @@ func (c *claim) runRound(ctx context.Context, cancel context.CancelFunc, r round
 		case a := <-arrivals:
 			got[a.node] = a.answer
 		case <-tooLate:
-			c.markPendingAsLagging(got)
+			for i, a := range got {
+				if a.vote == votePending {
+					c.queues[i].node.lagging.Store(true)
+				}
+			}
 			return got
 		}
 	}
@@ -73,14 +77,6 @@ func (c *claim) onlyLaggardsLeft(got answers) bool {
 		}
 	}
 	return true
-}
-
-func (c *claim) markPendingAsLagging(got answers) {
-	for i, a := range got {
-		if a.vote == votePending {
-			c.queues[i].node.lagging.Store(true)
-		}
-	}
 }
 
 // requestQueue sends the requests of one claim to one server, one at a time and in order. A call
