@@ -3,7 +3,10 @@ package cas
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/inflight"
 )
 
 // This file decides when a client sweeps. doc/dev/parts/sweep.md has the design.
@@ -18,8 +21,8 @@ func (b *Backend) startSweep() {
 	if b.opts.Retain < 0 || !b.canScan() || !b.canDelete() {
 		return
 	}
-	if r := b.sweeps.begin(b.opts.Retain); r != nil {
-		go b.runSweep(r)
+	if b.sweeps.begin(b.opts.Retain) {
+		b.sweeps.running.Go(b.runSweep)
 	}
 }
 
@@ -31,62 +34,54 @@ func (b *Backend) canDelete() bool {
 
 // runSweep runs this client's share of a sweep, unless no sweep is due or another client is
 // sweeping.
-func (b *Backend) runSweep(r *runningSweep) {
-	defer close(r.done)
-	defer r.cancel()
-	sh, err := b.claimShift(r.ctx)
+func (b *Backend) runSweep() {
+	defer b.sweeps.busy.Store(false)
+	ctx := b.sweeps.saving
+	sh, err := b.claimShift(ctx)
 	if repeated := b.sweeps.noteClaim(err, b.opts.Retain); repeated {
 		return // the error was reported the first time
 	}
 	if sh != nil {
-		err = sh.run(r.ctx, r.closing)
+		err = sh.run(ctx)
 	}
-	if err != nil && r.ctx.Err() == nil && b.opts.Report != nil {
-		b.opts.Report(b.newCall("sweep", controlKey).wrapError(r.ctx, err))
-	}
-}
-
-// runningSweep connects the goroutine of a sweep with Close.
-type runningSweep struct {
-	ctx     context.Context
-	cancel  context.CancelFunc
-	closing chan time.Time // receives the time at which Close will cancel
-	done    chan struct{}
-}
-
-func (r *runningSweep) ended() bool {
-	select {
-	case <-r.done:
-		return true
-	default:
-		return false
+	if err != nil && ctx.Err() == nil && b.opts.Report != nil {
+		b.opts.Report(b.newCall("sweep", controlKey).wrapError(ctx, err))
 	}
 }
 
 // sweepSchedule lets a client run one sweep at a time, and none before it is due.
 type sweepSchedule struct {
-	mu     sync.Mutex
-	closed bool
-	due    time.Time
+	running inflight.Counter
+	busy    atomic.Bool // a sweep has begun and not ended
+
+	// Close ends scanning first, and saving later, so that a sweep can still save its progress.
+	scanning, saving         context.Context
+	stopScanning, stopSaving context.CancelFunc
+
+	mu  sync.Mutex
+	due time.Time
 
 	// failedClaims counts the sweeps in a row that could not read or write the control record.
 	failedClaims int
-
-	last *runningSweep // nil before the first sweep
 }
 
-// begin returns a sweep that the caller has to run, or nil if none is due.
-func (s *sweepSchedule) begin(interval time.Duration) *runningSweep {
+func newSweepSchedule() *sweepSchedule {
+	s := new(sweepSchedule)
+	s.saving, s.stopSaving = context.WithCancel(context.Background())
+	s.scanning, s.stopScanning = context.WithCancel(s.saving)
+	return s
+}
+
+// begin reports whether a sweep is due. If so, the caller has to run it.
+func (s *sweepSchedule) begin(interval time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	running := s.last != nil && !s.last.ended()
-	if s.closed || running || time.Now().Before(s.due) {
-		return nil
+	if s.busy.Load() || time.Now().Before(s.due) {
+		return false
 	}
+	s.busy.Store(true)
 	s.due = time.Now().Add(interval)
-	ctx, cancel := context.WithCancel(context.Background())
-	s.last = &runningSweep{ctx: ctx, cancel: cancel, closing: make(chan time.Time, 1), done: make(chan struct{})}
-	return s.last
+	return true
 }
 
 // delay notes that no sweep is due for d.
@@ -113,27 +108,12 @@ func (s *sweepSchedule) noteClaim(err error, interval time.Duration) (repeated b
 
 // close stops a running sweep within sweepCloseTimeout, and prevents further ones.
 func (s *sweepSchedule) close(ctx context.Context) error {
-	s.mu.Lock()
-	r := s.last
-	first := !s.closed
-	s.closed = true
-	s.mu.Unlock()
-	if r == nil {
-		return nil
+	s.running.Close()
+	defer s.stopSaving()
+	defer time.AfterFunc(sweepCloseTimeout-finalSaveTime, s.stopScanning).Stop()
+	defer time.AfterFunc(sweepCloseTimeout, s.stopSaving).Stop()
+	if s.running.Wait(ctx) > 0 {
+		return ctx.Err()
 	}
-
-	if first {
-		r.closing <- time.Now().Add(sweepCloseTimeout)
-	}
-	defer r.cancel()
-	timer := time.AfterFunc(sweepCloseTimeout, r.cancel)
-	defer timer.Stop()
-	select {
-	case <-r.done:
-	case <-ctx.Done():
-	}
-	if r.ended() { // report success even if ctx has ended too
-		return nil
-	}
-	return ctx.Err()
+	return nil
 }

@@ -113,17 +113,14 @@ func (b *Backend) claimShift(ctx context.Context) (*sweepShift, error) {
 }
 
 // run works on the pass and saves the progress, until the pass is complete or the backend closes.
-func (sh *sweepShift) run(ctx context.Context, closing <-chan time.Time) error {
-	work, stop := context.WithCancel(ctx)
+func (sh *sweepShift) run(ctx context.Context) error {
+	work, stop := context.WithCancel(sh.sweeps.scanning)
 	defer stop()
 	done := make(chan error, 1)
 	go func() { done <- sh.sweep(work) }()
 	pause := firstSaveInterval
 	for {
 		select {
-		case end := <-closing:
-			timer := time.AfterFunc(time.Until(end)-finalSaveTime, stop)
-			defer timer.Stop()
 		case <-time.After(pause):
 			pause = min(2*pause, maxSaveInterval)
 			err := sh.save(ctx, func(c controlRecord) time.Time { return c.latest.Add(pause + saveSlack) })
