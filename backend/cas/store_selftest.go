@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -13,16 +12,6 @@ import (
 // so all clients must agree on it. The record is an ordinary one, so a program that happens to lock
 // this key works too.
 const controlKey = "distmutex-control"
-
-// storeTrust is the result of the self-test.
-type storeTrust struct {
-	selfTestPassed atomic.Bool
-
-	// selfTestSemaphore makes the first calls of a backend share one self-test.
-	selfTestSemaphore chan struct{}
-}
-
-func newStoreTrust() storeTrust { return storeTrust{selfTestSemaphore: make(chan struct{}, 1)} }
 
 // Check finds a wrong address or missing rights when a program starts. It runs the self-test, which
 // reads and writes one record, and checks that writes with a wrong version are refused. If they are
@@ -37,19 +26,17 @@ func (b *Backend) Check(ctx context.Context) error {
 	return b.newCall("check", controlKey).wrapError(ctx, b.selfTest(ctx))
 }
 
-func (b *Backend) isTrusted() bool { return b.opts.Check != nil || b.trust.selfTestPassed.Load() }
+func (b *Backend) isTrusted() bool { return b.opts.Check != nil || b.selfTestPassed.Load() }
 
 // ensureTrusted runs the self-test unless the store has passed it.
 func (b *Backend) ensureTrusted(ctx context.Context) error {
 	if b.isTrusted() {
 		return nil
 	}
-	select {
-	case b.trust.selfTestSemaphore <- struct{}{}:
-		defer func() { <-b.trust.selfTestSemaphore }()
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := b.selfTestTurn.Acquire(ctx, 1); err != nil {
+		return err
 	}
+	defer b.selfTestTurn.Release(1)
 	if b.isTrusted() { // another call has passed the self-test while this one waited
 		return nil
 	}
@@ -70,7 +57,7 @@ func (b *Backend) selfTest(ctx context.Context) error {
 		err = b.selfTestOnce(ctx)
 	}
 	if err == nil || errors.Is(err, ErrUnsafe) {
-		b.trust.selfTestPassed.Store(err == nil)
+		b.selfTestPassed.Store(err == nil)
 	}
 	return err
 }

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 const (
@@ -44,9 +46,8 @@ type sweepShift struct {
 	// client took it over.
 	overdue bool
 
-	staleVersion   string        // a version that the control record no longer has
-	deleteTestDone chan struct{} // closed when testDelete has returned
-	testErr        error
+	staleVersion string         // a version that the control record no longer has
+	deleteTest   errgroup.Group // runs testDelete
 
 	// passMu guards pass, which one goroutine advances and another saves.
 	passMu sync.Mutex
@@ -202,11 +203,7 @@ func (sh *sweepShift) save(ctx context.Context, until func(controlRecord) time.T
 func (sh *sweepShift) sweep(ctx context.Context) error {
 	// Run testDelete concurrently with the first read, since a short-lived process has time for
 	// only a few round trips.
-	sh.deleteTestDone = make(chan struct{})
-	go func() {
-		defer close(sh.deleteTestDone)
-		sh.testErr = sh.testDelete(ctx)
-	}()
+	sh.deleteTest.Go(func() error { return sh.testDelete(ctx) })
 
 	sh.nextWidthIncrease = time.Now().Add(sh.opts.Retain / 16)
 	visit := func(key string, e Entry) error {
@@ -281,9 +278,8 @@ func (sh *sweepShift) advance(ctx context.Context) error {
 // per round. The width keeps doubling during a pass, so the duration of a pass grows only with the
 // logarithm of the number of records. A slow round halves the width.
 func (sh *sweepShift) deleteRound(ctx context.Context) error {
-	<-sh.deleteTestDone
-	if sh.testErr != nil || len(sh.unused) == 0 {
-		return sh.testErr
+	if err := sh.deleteTest.Wait(); err != nil || len(sh.unused) == 0 {
+		return err
 	}
 	began := time.Now()
 	unused := sh.unused
