@@ -25,11 +25,8 @@ type description struct {
 
 // Inspect returns who holds a key, and how many wait for it.
 func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	if err := backend.ValidateKey(key); err != nil {
+	if err := checkCall(ctx, "inspect", key, backend.ValidateKey(key)); err != nil {
 		return backend.Inspection{}, err
-	}
-	if err := ctx.Err(); err != nil {
-		return backend.Inspection{}, callError("inspect", key, err)
 	}
 	s := b.lockShard(key)
 	defer s.mu.Unlock()
@@ -42,11 +39,8 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 
 // List returns every held key that begins with prefix, described or not.
 func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
-	if err := backend.ValidatePrefix(prefix); err != nil {
+	if err := checkCall(ctx, "list", prefix, backend.ValidatePrefix(prefix)); err != nil {
 		return nil, err
-	}
-	if err := ctx.Err(); err != nil {
-		return nil, callError("list", prefix, err)
 	}
 	var all []backend.Listing
 	for i := range b.shards {
@@ -89,7 +83,7 @@ func (h *hold) reportedToken() backend.Token {
 
 // Describe stores who holds a lease, until the lease ends. It stores nothing for a reader.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
-	if err := checkCall(ctx, "describe", held); err != nil {
+	if err := checkCall(ctx, "describe", held.Key, held.Validate()); err != nil {
 		return err
 	}
 	s := b.lockShard(held.Key)

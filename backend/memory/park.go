@@ -12,11 +12,8 @@ var _ backend.Parker = (*Backend)(nil)
 // Park keeps a held key locked for d without renewals. Like every lock here, it ends with the
 // process.
 func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
-	if err := backend.ValidatePark(held, d); err != nil {
+	if err := checkCall(ctx, "park", held.Key, backend.ValidatePark(held, d)); err != nil {
 		return err
-	}
-	if err := ctx.Err(); err != nil {
-		return callError("park", held.Key, err)
 	}
 	s := b.lockShard(held.Key)
 	defer s.mu.Unlock()

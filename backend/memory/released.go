@@ -36,14 +36,9 @@ func isAbandonedAttempt(held backend.Lease) bool { return held.Token == 0 && may
 // rememberRelease records the Release of l, so that the backend rejects a delayed Acquire that the
 // same owner sent before it.
 func (b *Backend) rememberRelease(s *shard, l backend.Lease, now time.Duration) {
-	until := now + l.TTL
-	if !l.Start.IsZero() {
-		until = l.Start.Sub(b.createdAt) + l.TTL
+	if until := b.termEnd(l.Started()); until > now {
+		b.refuseAttempt(s, attemptID{l.Key, l.Owner}, releaseRecord{now, until}, now)
 	}
-	if until <= now {
-		return
-	}
-	b.refuseAttempt(s, attemptID{l.Key, l.Owner}, releaseRecord{now, until}, now)
 }
 
 // refuseAttempt records that delayed requests of attempt a must be rejected. It merges r with any

@@ -13,11 +13,8 @@ var _ backend.Revoker = (*Backend)(nil)
 
 // Revoke takes a key from its holder, and keeps it locked for the rest of the term. It ends a park.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
-	if err := backend.ValidateKey(key); err != nil {
+	if err := checkCall(ctx, "revoke", key, backend.ValidateKey(key)); err != nil {
 		return 0, err
-	}
-	if err := ctx.Err(); err != nil {
-		return 0, callError("revoke", key, err)
 	}
 	s := b.lockShard(key)
 	defer s.mu.Unlock()

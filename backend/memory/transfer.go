@@ -12,11 +12,8 @@ var _ backend.Transferrer = (*Backend)(nil)
 
 // Transfer makes to.Owner the holder in place of from.Owner.
 func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-	if err := backend.ValidateTransfer(from, to); err != nil {
+	if err := checkCall(ctx, "transfer", to.Key, backend.ValidateTransfer(from, to)); err != nil {
 		return backend.Lease{}, err
-	}
-	if err := ctx.Err(); err != nil {
-		return backend.Lease{}, callError("transfer", to.Key, err)
 	}
 	to = to.Started()
 	s := b.lockShard(to.Key)
