@@ -1,8 +1,9 @@
 package move
 
 // SpentOwners counts the attempts in pendingUndos.
-func (b *Backend) SpentOwners() int {
-	b.pendingUndos.mu.Lock()
-	defer b.pendingUndos.mu.Unlock()
-	return len(b.pendingUndos.notes)
+func (b *Backend) SpentOwners() (n int) {
+	for range b.pendingUndos.notes.Range {
+		n++
+	}
+	return n
 }

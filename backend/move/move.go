@@ -33,11 +33,11 @@ type Backend struct {
 
 	// pendingUndos records the attempts whose rollback is unconfirmed: the Release that undo sent
 	// got no answer.
-	pendingUndos *attemptNotes[partialFailure]
+	pendingUndos attemptNotes[partialFailure]
 
 	// storeAcquiredForTransfer records, for each Transfer, the index of the store that was sent an
 	// Acquire instead of a Transfer, and so may have granted the key.
-	storeAcquiredForTransfer *attemptNotes[int]
+	storeAcquiredForTransfer attemptNotes[int]
 }
 
 // memberStore is one of the two stores.
@@ -69,8 +69,7 @@ func New(from, to backend.Backend) (*Backend, error) {
 	case nilcheck.IsNil(to):
 		return nil, &backend.InvalidError{Field: "to", Reason: "is nil"}
 	}
-	sides := [2]memberStore{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}
-	return &Backend{stores: sides, pendingUndos: new(attemptNotes[partialFailure]), storeAcquiredForTransfer: new(attemptNotes[int])}, nil
+	return &Backend{stores: [2]memberStore{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}}, nil
 }
 
 // Acquire implements [backend.Backend]. It inspects both stores, and first asks the store that is
