@@ -39,7 +39,6 @@ type listeningStore struct {
 	ready      bool               // the listener has heard its test notification
 	generation int                // the pool's generation when the listener started
 	retryAt    time.Time
-	closed     bool
 	waiters    map[string]chan struct{}
 
 	// recentNotifications is a ring buffer of the last notifications that found no waiter. It is
@@ -78,7 +77,7 @@ func (l *listeningStore) subscribe(waiter string) (chan struct{}, error) {
 	generation, _ := l.pool.currentGeneration()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.stop == nil && !l.closed && !time.Now().Before(l.retryAt) {
+	if l.stop == nil && !l.pool.running.Closed() && !time.Now().Before(l.retryAt) {
 		ctx, stop := context.WithCancel(context.Background())
 		l.stop = stop
 		l.generation = generation
@@ -140,10 +139,9 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 		close(woken) // the waiter polls from now on
 	}
 	clear(l.waiters)
-	closed := l.closed
 	l.mu.Unlock()
-	if !closed && err != nil {
-		l.report("listen", withoutPassword(err))
+	if err != nil && !l.pool.running.Closed() {
+		l.pool.report("listen", withoutPassword(err))
 	}
 }
 
@@ -194,8 +192,8 @@ func (l *listeningStore) wake(waiter string) {
 
 // Close ends the listener, and then closes the store.
 func (l *listeningStore) Close(ctx context.Context) error {
+	l.pool.running.Close() // first, so that no new listener starts
 	l.mu.Lock()
-	l.closed = true
 	if l.stop != nil {
 		l.stop()
 	}

@@ -137,15 +137,12 @@ func newStore(db *sql.DB, d Dialect, opts Options) (*store, error) {
 	case opts.Listen != nil && d != PostgreSQL:
 		return nil, &backend.InvalidError{Field: "Listen", Reason: "is only for PostgreSQL"}
 	}
-	s := &store{
-		dialect: d, table: table, noCreate: opts.NoCreate,
-		report: func(op string, err error) {
-			if opts.Report != nil {
-				opts.Report(&backend.Error{Op: op, Key: notifyChannel, Node: opts.Name, Err: err})
-			}
-		},
+	report := func(op string, err error) {
+		if opts.Report != nil {
+			opts.Report(&backend.Error{Op: op, Key: notifyChannel, Node: opts.Name, Err: err})
+		}
 	}
-	s.pool = newPool(db, d, s.report)
+	s := &store{pool: newPool(db, d, report), dialect: d, table: table, noCreate: opts.NoCreate}
 	if d == MySQL {
 		s.primary = new(primaryCheck)
 	}

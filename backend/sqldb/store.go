@@ -21,7 +21,6 @@ type store struct {
 	table    *table
 	primary  *primaryCheck
 	noCreate bool
-	report   func(op string, err error)
 
 	route          atomic.Pointer[route]     // nil before the first connection
 	sawAsyncCommit atomic.Bool               // a read has found synchronous_commit turned off
@@ -165,7 +164,7 @@ func (s *store) update(ctx context.Context, waiter string, args ...any) error {
 	err := s.changeRow(ctx, updateRowSQL+s.returningClause(), args...)
 	if err == nil {
 		s.notifyFailedAt.Store(new(time.Now()))
-		s.report("notify", fmt.Errorf("pg_notify fails, so waiters poll: %w", notifyErr))
+		s.pool.report("notify", fmt.Errorf("pg_notify fails, so waiters poll: %w", notifyErr))
 	}
 	return err
 }
@@ -197,4 +196,10 @@ func (s *store) changeRow(ctx context.Context, text string, args ...any) error {
 }
 
 // Close refuses further statements, and waits for those that are running.
-func (s *store) Close(ctx context.Context) error { return s.pool.close(ctx) }
+func (s *store) Close(ctx context.Context) error {
+	s.pool.running.Close()
+	if s.pool.running.Wait(ctx) > 0 {
+		return ctx.Err()
+	}
+	return nil
+}
