@@ -1,6 +1,7 @@
 package telemetry
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -43,7 +44,7 @@ func (*logLayer) LogsLosses() {}
 // record goes to the current slog.Default.
 func LogNode(l *slog.Logger) func(backend.NodeState) {
 	return func(s backend.NodeState) {
-		to, node := loggerOrDefault(l), escapeInvalidUTF8(s.Name)
+		to, node := cmp.Or(l, slog.Default()), escapeInvalidUTF8(s.Name)
 		switch {
 		case !s.Aside && s.Err != nil: // log nothing: the node's quarantine is reported next
 		case !s.Aside:
@@ -54,13 +55,6 @@ func LogNode(l *slog.Logger) func(backend.NodeState) {
 			to.Warn("distmutex: node set aside", "node", node, "error", escapeErrorText(s.Err))
 		}
 	}
-}
-
-func loggerOrDefault(l *slog.Logger) *slog.Logger {
-	if l == nil {
-		return slog.Default()
-	}
-	return l
 }
 
 type logObserver struct {
@@ -78,7 +72,7 @@ func (lg *logObserver) Observe(ctx context.Context, e mutex.Event) (context.Cont
 		return forwardEvent(lg.next, ctx, e, nil)
 	}
 	begun := time.Now()
-	if e.Op == mutex.OpLock && loggerOrDefault(lg.l).Enabled(ctx, slog.LevelDebug) {
+	if e.Op == mutex.OpLock && cmp.Or(lg.l, slog.Default()).Enabled(ctx, slog.LevelDebug) {
 		ctx = context.WithValue(ctx, lg, &e.Token) // OpAcquired fills in the token
 	}
 	return forwardEvent(lg.next, ctx, e, func(err error) { lg.log(ctx, m, e, time.Since(begun), err) })
@@ -97,7 +91,7 @@ var logMessages = map[mutex.Op]logMessage{
 }
 
 func (lg *logObserver) log(ctx context.Context, m logMessage, e mutex.Event, took time.Duration, err error) {
-	at, to := logLevel(ctx, e, err), loggerOrDefault(lg.l)
+	at, to := logLevel(ctx, e, err), cmp.Or(lg.l, slog.Default())
 	if !to.Enabled(ctx, at) {
 		return
 	}

@@ -1,6 +1,7 @@
 package telemetry
 
 import (
+	"cmp"
 	"context"
 	"reflect"
 	"sync"
@@ -63,12 +64,11 @@ type Instrumentation struct {
 // New creates the instruments. It returns an error if the MeterProvider fails to create them, and a
 // *backend.InvalidError if a provider is a nil pointer.
 func New(o *Options) (*Instrumentation, error) {
-	var opts Options
-	if o != nil {
-		opts = *o
-	}
-	if err := opts.check(); err != nil {
-		return nil, err
+	opts := *cmp.Or(o, &Options{})
+	for field, provider := range map[string]any{"TracerProvider": opts.TracerProvider, "MeterProvider": opts.MeterProvider} {
+		if provider != nil && nilcheck.IsNil(provider) {
+			return nil, &backend.InvalidError{Field: field, Reason: "is a nil pointer"}
+		}
 	}
 	t := &Instrumentation{usesGlobalTracer: opts.TracerProvider == nil, holders: new(sync.Map)}
 	if t.usesGlobalTracer {
@@ -77,9 +77,7 @@ func New(o *Options) (*Instrumentation, error) {
 		_, t.noTraces = opts.TracerProvider.(noop.TracerProvider)
 	}
 	explicit := opts.MeterProvider != nil
-	if !explicit {
-		opts.MeterProvider = otel.GetMeterProvider()
-	}
+	opts.MeterProvider = cmp.Or(opts.MeterProvider, otel.GetMeterProvider())
 	_, t.noMetrics = opts.MeterProvider.(metricnoop.MeterProvider)
 	t.tracer = opts.TracerProvider.Tracer(ScopeName)
 	var err error
@@ -94,16 +92,6 @@ func New(o *Options) (*Instrumentation, error) {
 		t.meters.providerWithoutSDK = opts.MeterProvider
 	}
 	return t, nil
-}
-
-// check refuses a provider that is a nil pointer in a non-nil interface.
-func (o *Options) check() error {
-	for field, provider := range map[string]any{"TracerProvider": o.TracerProvider, "MeterProvider": o.MeterProvider} {
-		if provider != nil && nilcheck.IsNil(provider) {
-			return &backend.InvalidError{Field: field, Reason: "is a nil pointer"}
-		}
-	}
-	return nil
 }
 
 // Middleware returns a layer that measures b. The layer is a mutex.Observer: a session reports
@@ -134,7 +122,14 @@ func (t *Instrumentation) Middleware(b backend.Backend) backend.Backend {
 
 // OnNode updates the metric distmutex.node.aside, which counts the nodes that a quorum currently
 // leaves out. Pass it as quorum.Options.OnNode.
-func (t *Instrumentation) OnNode(s backend.NodeState) { t.meters.recordNodeState(s) }
+func (t *Instrumentation) OnNode(s backend.NodeState) {
+	// Add 1 or -1, so that the sum is right even if changes come from several quorums or out of order.
+	by := int64(-1)
+	if s.Aside {
+		by = 1
+	}
+	t.meters.nodesSetAside.Add(context.Background(), by, t.meters.optionsFor(metricLabels{node: escapeInvalidUTF8(s.Name)}).add...)
+}
 
 // isTracing reports whether spans may be recorded. Callers check it first because starting a span,
 // even without an SDK, costs more than all the rest of the layer.

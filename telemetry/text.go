@@ -2,18 +2,8 @@ package telemetry
 
 import (
 	"strconv"
-	"strings"
 	"unicode/utf8"
 )
-
-// firstPart returns the first run of characters in key that are not separators.
-func firstPart(key, separators string) string {
-	key = strings.TrimLeft(key, separators)
-	if end := strings.IndexAny(key, separators); end >= 0 {
-		return key[:end]
-	}
-	return key
-}
 
 // escapeInvalidUTF8 returns s if it is valid UTF-8. Otherwise it returns s with Go's escapes, the
 // way error messages show a key. OTLP allows only UTF-8, and an exporter drops a whole batch
