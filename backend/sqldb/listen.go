@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
@@ -105,14 +107,8 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 	test := rand.Text()
 	heard := make(chan struct{})
 	hear := sync.OnceFunc(func() { close(heard) })
-	verdict := make(chan error, 1)
-	go func() {
-		err := l.verifyListener(ctx, test, heard)
-		if err != nil {
-			stop()
-		}
-		verdict <- err
-	}()
+	verifier, ctx := errgroup.WithContext(ctx) // its error stops the listener
+	verifier.Go(func() error { return l.verifyListener(ctx, test, heard) })
 	err := l.listen(ctx, notifyChannel, func(payload string) {
 		if payload == test {
 			hear()
@@ -122,7 +118,7 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 	})
 	stopped := ctx.Err() != nil
 	stop()
-	if unverified := <-verdict; unverified != nil || stopped {
+	if unverified := verifier.Wait(); unverified != nil || stopped {
 		err = unverified
 	} else {
 		err = cmp.Or(err, errListenEnded)
