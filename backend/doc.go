@@ -6,24 +6,9 @@
 //
 // # Writing a backend
 //
-// A backend has three methods:
-//
-//	Acquire(ctx context.Context, want Lease) (Lease, error)
-//	Renew(ctx context.Context, held Lease) error
-//	Release(ctx context.Context, held Lease) error
-//
-// The package's example, which is also in doc/backends.md, is a whole backend. It uses only these
-// names:
-//
-//   - [Backend] states what each method has to do.
-//   - A [Lease] says which key is wanted, by whom and for how long. Each method begins with
-//     [Lease.Validate].
-//   - A [Token] grows with each holder of a key, up to [MaxToken].
-//   - [ErrHeld] is the answer of Acquire if another owner has the key.
-//   - [ErrLost] is the answer of Renew and Release if this owner no longer has the key.
-//   - [WrapError] adds the key to an error, and marks the errors of the network and of the context.
-//   - [ReleaseAnswer] gives the answer of a Release that finds nothing to release.
-//   - [BeginRelease] lets such a Release tell Unlock that the lock had been lost.
+// A [Backend] has three methods, each of which gets a [Lease]. The package's example is a whole
+// backend, and doc/backends.md explains it. It needs only [Lease.Validate], [MaxToken], [ErrHeld],
+// [ErrLost], [WrapError], [ReleaseAnswer] and [BeginRelease].
 //
 // If your store has a conditional write, package [github.com/distmutex/distmutex/backend/cas] makes
 // a backend with more features from only two methods. Test either kind with package
