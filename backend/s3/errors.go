@@ -68,13 +68,14 @@ func (s *store) invalidateCredentials() {
 	}
 }
 
-// errorReply is the server's reply to a failed request. It is the zero value if there was no reply.
+// errorReply is the server's reply to a failed request. Its status is zero if there was no reply.
 type errorReply struct {
-	status  int
-	code    string
-	message string
-	header  http.Header
-	fromS3  bool // false if the reply came from the source of the credentials
+	operation string // such as PutObject
+	status    int
+	code      string
+	message   string
+	header    http.Header
+	fromS3    bool // false if the reply came from the source of the credentials
 
 	hadSessionToken bool // the request had temporary credentials
 }
@@ -88,6 +89,9 @@ func replyOf(err error) (r errorReply) {
 	if e, ok := errors.AsType[smithy.APIError](err); ok {
 		r.code = e.ErrorCode()
 		r.message = e.ErrorMessage()
+	}
+	if e, ok := errors.AsType[*smithy.OperationError](err); ok {
+		r.operation = e.OperationName
 	}
 	_, r.fromS3 = errors.AsType[awss3.ResponseError](err)
 	return r
@@ -179,9 +183,9 @@ func (s *store) classifyError(err error) error {
 		return err
 	case r.isFull():
 		return fmt.Errorf("%w: %w", backend.ErrFull, err)
-	case r.status == http.StatusNotImplemented && operationOf(err) == "PutObject":
+	case r.status == http.StatusNotImplemented && r.operation == "PutObject":
 		return fmt.Errorf("%w: it does not implement conditional writes: %w", cas.ErrUnsafe, err)
-	case r.code == "AccessDenied" && operationOf(err) == "PutObject" && s.encryption == "":
+	case r.code == "AccessDenied" && r.operation == "PutObject" && s.encryption == "":
 		return fmt.Errorf("%w; locks need s3:PutObject on their objects, and Options.Encryption if the bucket's policy demands that header", err)
 	case r.code == "AccessDenied":
 		// Recommend s3:ListBucket too. Without that right, Amazon S3 answers AccessDenied for an
@@ -190,7 +194,7 @@ func (s *store) classifyError(err error) error {
 	case r.code == "NoSuchBucket":
 		return fmt.Errorf("%w; create the bucket, or check its name and the endpoint", err)
 	// NotFound is the SDK's code for a 404 that contains no S3 error.
-	case r.code == "NotFound" && operationOf(err) == "GetObject":
+	case r.code == "NotFound" && r.operation == "GetObject":
 		return fmt.Errorf("%w; check that the endpoint is an S3 server", err)
 	case r.code == "RequestTimeTooSkewed":
 		return fmt.Errorf("%w; set this machine's clock, or let the SDK correct for it", err)
@@ -198,11 +202,4 @@ func (s *store) classifyError(err error) error {
 		return fmt.Errorf("%w; give the client the bucket's region", err)
 	}
 	return err
-}
-
-func operationOf(err error) string {
-	if e, ok := errors.AsType[*smithy.OperationError](err); ok {
-		return e.OperationName
-	}
-	return ""
 }

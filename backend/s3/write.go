@@ -95,26 +95,20 @@ func (s *store) put(ctx context.Context, key, etag string, data []byte) (string,
 	var sends atomic.Int32
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sends.Add(1) }})
 	out, err := s.client.PutObject(ctx, in, s.configure)
-	if err != nil {
-		if r := replyOf(err); r.status == http.StatusPreconditionFailed || etag != "" && r.isMissingObject() {
-			return "", conflictError(sends.Load())
-		}
+	r := replyOf(err)
+	refused := r.status == http.StatusPreconditionFailed || etag != "" && r.isMissingObject()
+	switch {
+	case refused && sends.Load() == 0: // the number is unknown, since the client does not use net/http
+		return "", cas.ErrConflict
+	case refused:
+		return "", cas.Conflict(sends.Load() > 1)
+	case err != nil:
 		return "", s.classifyError(err)
-	}
-	if aws.ToString(out.ETag) == "" {
+	case aws.ToString(out.ETag) == "":
 		return "", errNoETag
 	}
 	s.warnOfShortLifecycleRule(key, out)
 	return *out.ETag, nil
-}
-
-// conflictError returns the error for a refused write that was sent the given number of times.
-// sends is zero if that number is unknown, because the client does not use net/http.
-func conflictError(sends int32) error {
-	if sends == 0 {
-		return cas.ErrConflict
-	}
-	return cas.Conflict(sends > 1)
 }
 
 var expiryDatePattern = regexp.MustCompile(`expiry-date="([^"]+)"`)
