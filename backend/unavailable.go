@@ -24,6 +24,30 @@ var ErrUnavailable = errors.New("unavailable")
 // at once, while a candidate in Lead reports it and goes on trying.
 var ErrFull = errors.New("the server is full")
 
+// ErrClientClosed marks the error of a call that failed because the program has closed the backend,
+// or the client connection that the backend uses. No later call can succeed, so retry.Middleware
+// does not retry the call, and a closing session immediately stops trying to release its leases.
+// [ClientClosed] wraps an error so that it matches.
+//
+// A [QuorumError] matches ErrClientClosed if so many nodes are closed that the others can't form a
+// majority.
+//
+// The outcome of the call is unknown, unless the call is [Unsent].
+var ErrClientClosed = errors.New("the client is closed")
+
+// ClientClosed marks err as [ErrClientClosed], and keeps its text. It returns nil for nil.
+func ClientClosed(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &closedError{err}
+}
+
+type closedError struct{ error }
+
+func (e *closedError) Unwrap() error        { return e.error }
+func (e *closedError) Is(target error) bool { return target == ErrClientClosed }
+
 // Unsent reports whether err says that no server has received the call or ever will, so that there
 // is nothing to release. See Error.Unsent. For a quorum, that has to be true of each node.
 //
@@ -82,4 +106,15 @@ func (e *QuorumError) Is(target error) bool {
 		return e.isClosed()
 	}
 	return target == ErrUnavailable && e.Verdict == nil && e.unavailableFor() < forever
+}
+
+// isClosed reports whether so many nodes are closed that the rest can't form a majority.
+func (e *QuorumError) isClosed() bool {
+	closed := 0
+	for _, err := range e.Nodes {
+		if errors.Is(err, ErrClientClosed) {
+			closed++
+		}
+	}
+	return closed > 0 && len(e.Nodes)-closed < e.Need
 }
