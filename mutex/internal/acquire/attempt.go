@@ -149,32 +149,21 @@ func (a *Attempt) termOfGrant(got backend.Lease) lease.Term {
 	return t
 }
 
-// waitAnswer is the decoded meaning of the Lease that Wait returns.
-type waitAnswer struct {
-	granted         bool // if false, the answer is only a hint that an Acquire may succeed
-	sawOthers       bool // the waiter was behind another owner; applies only if granted is false
-	readersOvertake bool // the queue does not stop new readers; applies only if granted is false
-}
-
-func waitAnswerOf(got backend.Lease) waitAnswer {
-	return waitAnswer{granted: got.TTL > 0, sawOthers: got.Key != "", readersOvertake: got.Shared}
-}
-
 // noteWaitAnswer updates the attempt with the result of a Wait, and returns the term if Wait has
 // granted the key. If there is neither an error nor a grant, the caller should send an Acquire.
 func (a *Attempt) noteWaitAnswer(got backend.Lease, err error) (_ lease.Term, granted bool) {
 	if err == nil || !backend.Unsent(err) {
 		a.enter(stateQueued)
 	}
-	answer := waitAnswerOf(got)
+	sawOthers := got.Key != "" // backend.Waiter says what the fields of got mean
 	switch {
 	case err != nil:
-		a.seen.contended = a.seen.contended || answer.sawOthers
+		a.seen.contended = a.seen.contended || sawOthers
 		a.seen.rank = cmp.Or(backend.RankOf(got.Ticket), a.seen.rank)
 		return lease.Term{}, false
-	case !answer.granted:
-		a.seen.waitedInQueue = a.seen.waitedInQueue || answer.sawOthers
-		a.seen.readersOvertake = answer.readersOvertake
+	case got.TTL <= 0: // only a hint that an Acquire may succeed
+		a.seen.waitedInQueue = a.seen.waitedInQueue || sawOthers
+		a.seen.readersOvertake = got.Shared
 		a.want.Lease.Ticket = got.Ticket
 		return lease.Term{}, false
 	}
