@@ -34,7 +34,7 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 	checked := l.checkSourceForBatch(ctx, wants, results)
 	defer func() {
 		for _, key := range checked {
-			l.skipNextCheck(key)
+			l.forgetFailure(key)
 		}
 	}()
 	var sent []backend.Lease
@@ -55,18 +55,17 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 		if err != nil {
 			return nil, err
 		}
-		var draws sync.WaitGroup
-		drawing := make(chan struct{}, maxConcurrentSourceCalls)
+		var draws errgroup.Group
+		draws.SetLimit(maxConcurrentSourceCalls)
 		for j, i := range batched {
 			want := wants[i]
 			want.Start = sent[j].Start
-			drawing <- struct{}{}
-			draws.Go(func() {
-				defer func() { <-drawing }()
+			draws.Go(func() error {
 				results[i].Lease, results[i].Err = l.finishAcquire(ctx, want, answers[j].Lease, answers[j].Err)
+				return nil
 			})
 		}
-		draws.Wait()
+		_ = draws.Wait() // the errors are in results
 	}
 	for _, i := range single {
 		results[i].Lease, results[i].Err = l.Acquire(ctx, wants[i])

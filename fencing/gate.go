@@ -39,11 +39,7 @@ type Gate struct {
 //
 // A later holder can still overtake a write that is made after Admit returns. Call Admit while
 // holding the resource's own mutex, or use [Gate.Do].
-func (g *Gate) Admit(token Token) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.admit(token)
-}
+func (g *Gate) Admit(token Token) error { return g.Do(token, func() error { return nil }) }
 
 // Do admits token and calls write before any other token can be admitted. If the token is refused,
 // Do returns the error of Admit and does not call write. Otherwise it returns the error of write. A
@@ -51,13 +47,6 @@ func (g *Gate) Admit(token Token) error {
 func (g *Gate) Do(token Token, write func() error) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if err := g.admit(token); err != nil {
-		return err
-	}
-	return write()
-}
-
-func (g *Gate) admit(token Token) error {
 	if token <= 0 {
 		return &backend.InvalidError{Field: "Token", Reason: fmt.Sprintf("is %d, which fences nothing", token)}
 	}
@@ -65,5 +54,5 @@ func (g *Gate) admit(token Token) error {
 		return &StaleError{Token: token, Seen: g.largest}
 	}
 	g.largest = token
-	return nil
+	return write()
 }

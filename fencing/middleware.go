@@ -104,7 +104,7 @@ func (l *layer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 		if err := l.checkSource(ctx, want); err != nil {
 			return backend.Lease{}, err
 		}
-		defer l.skipNextCheck(want.Key)
+		defer l.forgetFailure(want.Key)
 	}
 	got, err := l.Unwrap().Acquire(ctx, withoutTokens(want))
 	return l.finishAcquire(ctx, want, got, err)
@@ -212,11 +212,10 @@ func (l *layer) assignToken(ctx context.Context, op string, want, got backend.Le
 		token, known = l.holds.sharedToken(got.Key, inner)
 	}
 	if !known || token < want.Token {
-		drawn, err := l.fetchToken(ctx, op, got, want.Token)
-		if err != nil {
+		var err error
+		if token, err = l.fetchToken(ctx, op, got, want.Token); err != nil {
 			return backend.Lease{}, err
 		}
-		token = drawn
 	}
 	got.Token, got.First = token, 0 // no First: the Source does not report its earlier tokens
 	if !l.holds.remember(got) {

@@ -42,7 +42,9 @@ func (l *layer) mustCheckSource(want backend.Lease) bool {
 	return failed && !l.holds.isValid(want)
 }
 
-// checkSource draws a spare token. If that succeeds, it forgets the key's failure.
+// checkSource draws a spare token. If that succeeds, it forgets the key's failure. The caller
+// has to forget a failure of the draw that follows too: the check has used up validity, so a slow
+// Source might otherwise never be in time.
 func (l *layer) checkSource(ctx context.Context, want backend.Lease) error {
 	_, err := l.fetchToken(ctx, "acquire", want.Started().Clone(), 0)
 	if err == nil {
@@ -50,7 +52,3 @@ func (l *layer) checkSource(ctx context.Context, want backend.Lease) error {
 	}
 	return err
 }
-
-// skipNextCheck forgets a failure of the draw that has followed a successful check. The check has
-// used up validity, so a slow Source might otherwise never be in time.
-func (l *layer) skipNextCheck(key string) { l.forgetFailure(key) }
