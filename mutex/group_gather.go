@@ -46,7 +46,7 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 		// of ctx.
 		if ctx.Err() != nil {
 			if errors.Is(err, ErrHeld) {
-				return nil, fail.WithKey("lock", name, joinInOneLine([]error{ctx.Err(), ErrHeld}))
+				return nil, fail.WithKey("lock", name, joinInOneLine(ctx.Err(), ErrHeld))
 			}
 			return nil, fail.WithKey("lock", name, ctx.Err())
 		}
@@ -54,7 +54,7 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 		// lock while it waits.
 		mayGoOn := func(overdue []string) bool { return !c.blockedBy(overdue) || s.closed() }
 		if !s.locals.awaitOverdue(ctx, mayGoOn) {
-			return nil, fail.WithKey("lock", name, joinInOneLine([]error{ctx.Err(), ErrHeld, errOverdue}))
+			return nil, fail.WithKey("lock", name, joinInOneLine(ctx.Err(), ErrHeld, errOverdue))
 		}
 	}
 }

@@ -89,10 +89,3 @@ func (s *Session) importHold(ctx context.Context, r request) (*Hold, error) {
 	defer c.recycle()
 	return c.run(localKey)
 }
-
-// holdExported has the backend transfer the exported lease to a new owner, and begins a hold on the
-// new lease.
-func (c *lockCall) holdExported() (*Hold, error) {
-	err := c.call.Transfer(*c.exported)
-	return c.hold, err
-}

@@ -139,14 +139,6 @@ func (ms *missTable) noteMiss(id missID, c comeback, rank int64) {
 
 func (c *lockCall) missID() missID { return missID{c.key, c.opts.TTL, c.opts.Reader} }
 
-// lookUpMissedDeadline records in c.comeback whether this call follows an earlier call that missed
-// its deadline. It does nothing for a call that does not wait for the holder.
-func (c *lockCall) lookUpMissedDeadline() {
-	if !c.isTry() {
-		c.comeback = c.s.misses.findComeback(c.missID())
-	}
-}
-
 // rank returns the position at which the call rejoins the store's queue, or zero. That is the
 // position of a call that missed its deadline just before this one began, or while it waited. Call
 // it only with the local lock held: until then, the goroutine ahead may still be using it.

@@ -560,11 +560,11 @@ func (c *slotCall) explainError(ctx context.Context, err error) error {
 	}
 	explained := errors.Is(err, ErrHeld) || errors.Is(err, backend.ErrUnavailable)
 	if ctx.Err() != nil && cause != nil && !explained {
-		err = &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine([]error{c.withOwnKey(err), cause})}
+		err = &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine(c.withOwnKey(err), cause)}
 	}
 	notHeldThroughout := func(key string) bool { return !c.s.locals.excludedSince(key, c.opts, c.gathered.began) }
 	if !c.try && errors.Is(err, ErrHeld) && !c.hasSlots(c.weight, notHeldThroughout) {
-		return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine([]error{c.withOwnKey(err), errHolderInSession})}
+		return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine(c.withOwnKey(err), errHolderInSession)}
 	}
 	return err
 }

@@ -37,10 +37,8 @@ func (w *clockJumpWatcher) holdEnds() { w.liveHolds.Add(-1) }
 
 // startTimer sets the timer, unless it is set.
 func (w *clockJumpWatcher) startTimer() {
-	if w.timerSet.Load() { // read first: the timer is usually set, and a write costs more
-		return
-	}
-	if w.timerSet.CompareAndSwap(false, true) {
+	// Read first: the timer is usually set, and a write costs more.
+	if !w.timerSet.Load() && w.timerSet.CompareAndSwap(false, true) {
 		time.AfterFunc(w.interval, w.check)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -25,16 +26,13 @@ func Each(ctx context.Context, n int, f func(ctx context.Context, i int)) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	aborted := make(chan error, 1)
-	ended := func(err error) {
-		if err == nil {
-			return
+	var firstAbort error
+	var once sync.Once
+	ended := func(aborted error) {
+		if aborted != nil {
+			once.Do(func() { firstAbort = aborted })
+			cancel()
 		}
-		select {
-		case aborted <- err:
-		default: // only the first panic is repeated
-		}
-		cancel()
 	}
 	var all errgroup.Group
 	all.SetLimit(Limit)
@@ -45,10 +43,8 @@ func Each(ctx context.Context, n int, f func(ctx context.Context, i int)) {
 		})
 	}
 	_ = all.Wait()
-	select {
-	case err := <-aborted:
-		Raise(err)
-	default:
+	if firstAbort != nil {
+		Raise(firstAbort)
 	}
 }
 
