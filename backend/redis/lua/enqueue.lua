@@ -9,7 +9,6 @@ local owner = ARGV[1]       -- of the waiter's attempt, with the mark of lib/hol
 local ticket = ARGV[2]      -- its entry in the queue
 local turnLife = ARGV[3]    -- how long a turn lasts, in milliseconds
 local queueLife = ARGV[4]   -- how long the queue outlives this call, in milliseconds
-local counterLife = ARGV[5] -- how long the counter outlives the lock, in milliseconds
 
 -- Returns  {1}                          it is the caller's turn, or the lock is its own,
 --                                       or this owner was released before
@@ -44,7 +43,7 @@ if not holder then
   left = redis.call('PTTL', turnKey)
 else
   left = redis.call('PTTL', lockKey)
-  status = refusal(holder, left, counterKey, counterLife)
+  status = refusal(holder, left, counterKey)
 end
 
 local position = redis.call('ZRANK', queueKey, ticket)

@@ -6,7 +6,6 @@ local descriptionKey = KEYS[3]
 local parkKey = KEYS[4]     -- the record of a park
 local readersKey = KEYS[5]  -- the set of the readers
 local queueKey = KEYS[6]    -- optional: the hand-off queue or the ticket queue
-local counterLife = ARGV[2] -- how long the counter outlives the lock, in milliseconds
 
 local hasQueue = queueKey ~= nil
 
@@ -52,6 +51,6 @@ if group then
   text = id and reads(group, id) and text or ''
   return {-4, waiting, group.token, redis.call('PTTL', lockKey), text, math.max(countFrom(readersKey, decimal(ms())), 1)}
 end
-local token, text = known(value, counterKey, descriptionKey, tonumber(counterLife))
+local token, text = known(value, counterKey, descriptionKey)
 local parked = readPark(parkKey) == redis.sha1hex(value)
 return {parked and -3 or -1, waiting, token, redis.call('PTTL', lockKey), text}

@@ -25,10 +25,10 @@ end
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
 local token = math.max(last + 1, now, tonumber(floor))
-local life = shortLife
-if not hasFloor or counterTermOf(token, now, 0, shortLife) ~= shortLife then
+local life = counterTermOf(token, now, 0, shortLife) + 0
+if not hasFloor or life >= longLife + 0 then
   life = math.floor((token - now) / 1000) + longLife
 end
 text = string.format('%.0f', token)
-redis.call('SET', counterKey, text, 'PX', string.format('%.0f', life + 0))
+redis.call('SET', counterKey, text, 'PX', string.format('%.0f', life))
 return text

@@ -20,6 +20,7 @@ local tombstoneLife = ARGV[6] -- how long the old owner's tombstone is kept, in 
 --#include lib/withdrawn
 --#include lib/holder
 --#include lib/tombstone
+--#include lib/park
 --#include lib/counter
 
 local value = redis.call('GET', lockKey)
@@ -30,9 +31,9 @@ if not last or last >= 2 ^ 53 then
 end
 local reply = {0}
 if whose(owner) == owner then
-  if redis.call('PTTL', lockKey) < tonumber(term) then
-    redis.call('PEXPIRE', lockKey, term)
-  end
+  counterTerm = counterTermOf(last, millis() * 1000, term, counterTerm)
+  redis.call('PEXPIRE', counterKey, counterTerm)
+  extend(parkKey, term, counterTerm)
   reply = {1, text}
 elseif value and mark .. bare(value) == oldOwner and not redis.call('ZSCORE', tombstonesKey, owner) then
   local time = redis.call('TIME')

@@ -2,8 +2,7 @@
 
 local lockKey = KEYS[1]
 local counterKey = KEYS[2]
-local owner = ARGV[1]       -- of the waiter's attempt, with the mark of lib/holder.lua
-local counterLife = ARGV[2] -- how long the counter outlives the lock, in milliseconds
+local owner = ARGV[1] -- of the waiter's attempt, with the mark of lib/holder.lua
 
 -- Returns  {1}                the key is free, or this owner's already
 --          {0, milliseconds}  another's: the rest of the term (-1: it never ends)
@@ -18,4 +17,4 @@ if not holder or holder == owner then
 end
 await(holder, 0)
 local left = redis.call('PTTL', lockKey)
-return {refusal(holder, left, counterKey, counterLife), left}
+return {refusal(holder, left, counterKey), left}

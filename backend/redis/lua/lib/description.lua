@@ -12,13 +12,13 @@ local nobody = '\0revoked\0'
 --
 -- The description names its owner by a hash, since it outlives the hold. Without one, the
 -- holder has the last token of the key, unless it is a client that takes no tokens.
-local function known(value, counter, description, life)
+local function known(value, counter, description)
   local last = redis.call('GET', counter) or '0'
   local hash, token, text = string.match(redis.call('GET', description) or '', '^(%x+) (%d+) (.*)$')
   if hash == redis.sha1hex(bare(value)) then
     return token, text
   end
-  if last == token or string.byte(value) ~= 0 and not outlives(counter, redis.call('PTTL', lockKey), life, 1000) then
+  if last == token or not isOurs(value, redis.call('PTTL', lockKey), counter) then
     return '0', ''
   end
   return last, ''

@@ -32,20 +32,23 @@ local function readPark(record)
 end
 
 -- extend starts the holder's term anew, and never shortens the lock. The caller has set the
--- counter to expire after life milliseconds; for a parked lock they count from the park's end.
+-- counter to expire after counterTerm milliseconds, or passes nil. If the lock outlasts the new term, the
+-- counter gets as much more.
 -- The record may be nil if the lock is not parked, or if the new term outlasts the park.
-local function extend(record, term, life)
+local function extend(record, term, counterTerm)
   local hash, token, ends
   if record then
     hash, token, ends = readPark(record)
   end
   if hash and hash == redis.sha1hex(redis.call('GET', lockKey)) then
     ends = math.max(ends, millis() + term)
-    redis.call('PEXPIRE', counterKey, string.format('%.0f', redis.call('PTTL', record) + life))
     redis.call('SET', record, string.format('%s %s %.0f', hash, token, ends), 'KEEPTTL')
   end
-  if redis.call('PTTL', lockKey) < term + 0 then
+  local surplus = redis.call('PTTL', lockKey) - term
+  if surplus < 0 then
     redis.call('PEXPIRE', lockKey, term)
+  elseif counterTerm then
+    redis.call('PEXPIRE', counterKey, string.format('%.0f', counterTerm + surplus))
   end
 end
 
