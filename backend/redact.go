@@ -34,11 +34,8 @@ func (l Lease) LogValue() slog.Value { return slog.AnyValue(l.withRedactedOwner(
 // String returns the kind and the keys, and never an owner.
 func (c Call) String() string { return fmt.Sprintf("%s %q", c.Op, c.Keys()) }
 
-// GoString hides the owners from the verb %#v.
-func (c Call) GoString() string { return "backend.Call{" + c.String() + "}" }
-
-// Format hides the owners from verbs that do not call String, such as %d.
-func (c Call) Format(f fmt.State, verb rune) { formatText(f, verb, c.String, c.GoString) }
+// Format prints the text of String, so that verbs such as %#v and %d show no owner either.
+func (c Call) Format(f fmt.State, verb rune) { fmt.Fprintf(f, fmt.FormatString(f, verb), c.String()) }
 
 // LogValue gives log/slog the text of String.
 func (c Call) LogValue() slog.Value { return slog.StringValue(c.String()) }
@@ -56,19 +53,8 @@ func (r Reply) String() string {
 	return "{}"
 }
 
-// GoString hides the owners from the verb %#v.
-func (r Reply) GoString() string { return "backend.Reply{" + r.String() + "}" }
-
 // LogValue gives log/slog the text of String.
 func (r Reply) LogValue() slog.Value { return slog.StringValue(r.String()) }
 
-// Format hides the owners from verbs that do not call String, such as %d.
-func (r Reply) Format(f fmt.State, verb rune) { formatText(f, verb, r.String, r.GoString) }
-
-func formatText(f fmt.State, verb rune, text, goSyntax func() string) {
-	if verb == 'v' && f.Flag('#') {
-		fmt.Fprint(f, goSyntax())
-		return
-	}
-	fmt.Fprintf(f, fmt.FormatString(f, verb), text())
-}
+// Format prints the text of String, so that verbs such as %#v and %d show no owner either.
+func (r Reply) Format(f fmt.State, verb rune) { fmt.Fprintf(f, fmt.FormatString(f, verb), r.String()) }
