@@ -54,39 +54,29 @@ type TypedError interface {
 	ErrorType() string
 }
 
-// RepeatedError is an optional interface for the errors of a layer that repeats calls. Without it,
-// callers assume that the error of the last attempt describes the whole call. [Repeated] makes such
-// an error, and [SentAgain] tests for it.
-type RepeatedError interface {
-	error
+// RepeatedError is the error of a call that was sent again, although an earlier attempt may have
+// reached the server. Such a call is not [Unsent]. Also, Unlock reports no loss for such an ErrLost
+// of Release, since the earlier attempt may have freed the key.
+type RepeatedError struct{ error }
 
-	// SentAgain reports whether an earlier attempt may have reached the server. If so, the call is
-	// not [Unsent]. Also, Unlock then reports no loss if Release returns ErrLost, since the earlier
-	// attempt may have freed the key. So if the first attempt of a Release already got ErrLost,
-	// SentAgain must return false, or it would hide a real loss.
-	SentAgain() bool
-}
+func (e RepeatedError) Unwrap() error { return e.error }
 
-// Repeated marks err as the error of a retry, where an earlier attempt may have reached the server.
-// The result is a [RepeatedError] with the text of err, and matches every error that err matches.
-// If err is nil, so is the result.
+// Repeated wraps err in a [RepeatedError], which has the same text. It returns nil for nil. Without
+// this mark, callers assume that the error of the last attempt describes the whole call.
+//
+// Don't mark the error if the first attempt of a Release already got ErrLost, since that would hide
+// a real loss.
 func Repeated(err error) error {
 	if err == nil {
 		return nil
 	}
-	return sentAgainError{err}
+	return RepeatedError{err}
 }
 
-type sentAgainError struct{ error }
-
-func (e sentAgainError) Unwrap() error   { return e.error }
-func (e sentAgainError) SentAgain() bool { return true }
-
-// SentAgain reports whether err is or wraps a [RepeatedError] which says that an earlier attempt
-// may have reached the server.
+// SentAgain reports whether err is or wraps a [RepeatedError].
 func SentAgain(err error) bool {
-	e, ok := errors.AsType[RepeatedError](err)
-	return ok && e.SentAgain()
+	_, repeated := errors.AsType[RepeatedError](err)
+	return repeated
 }
 
 // Error reports that a backend call did not succeed. It never contains an owner. [WrapError]
