@@ -20,13 +20,13 @@ const (
 	keyPrefix = tenuresKey + "{0}2:"
 )
 
-// keyNames are the guard's keys on one server. A node of a quorum has only a record and a floor.
+// keyNames are the guard's keys on one server. A node of a quorum has no ledger.
 type keyNames struct{ record, floor, checked, ledger string }
 
 // defaultKeys returns the keys that a server has unless lua/observe.lua has to choose other names.
 func (g *Guard) defaultKeys() keyNames {
 	if g.Mode == Node {
-		return keyNames{record: MarkerKey, floor: MarkerKey + "floor"}
+		return keyNames{record: MarkerKey, floor: MarkerKey + "floor", checked: MarkerKey + ":checked:"}
 	}
 	return keyNames{keyPrefix + "record", keyPrefix + "floor", keyPrefix + "checked:", keyPrefix + "ledger"}
 }

@@ -4,10 +4,15 @@
 -- Expects the variables of terms.lua.
 
 -- A longer life means that the clock was set back.
-local cachedFor = checkedKey and not ledgerKey and redis.pcall('PTTL', checkedKey)
-local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50 or find(rules, 'recheck', 1, true)) and (function()
+local cachedFor = checkedKey and not ledgerKey and not find(rules, 'recheck', 1, true) and redis.pcall('PTTL', checkedKey)
+local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50) and (function()
   local function has(rule)
     return find(rules, rule, 1, true)
+  end
+  local function cache(key, life)
+    pcall(redis.set_repl, redis.REPL_NONE) -- a promoted replica must not find it
+    redis.pcall('SET', key, '', 'PX', life)
+    pcall(redis.set_repl, redis.REPL_ALL)
   end
   --#floor
   record = redis.pcall('GET', recordKey)
@@ -16,10 +21,18 @@ local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50 
     local replication = redis.pcall('INFO', 'replication')
     if type(replication) == 'string' and find(replication, 'master_replid:' .. string.match(record, '^%S+ (%S+)') .. '\r', 1, true) then
       noteClock(floorKey)
+      if cachedFor and not ARGV.floor then
+        cache(checkedKey, '2')
+      end
       return nil
     end
   end
   --#observe
+  if has('node') then
+    -- A snapshot may have brought back the cached check of a client that has accepted the record.
+    redis.pcall('DEL', type(record) == 'string' and cacheKeyOf(record) or checkedKey)
+    checkedKey = nil -- the rest is as strict as with Quarantine
+  end
   local function number(name)
     return (string.match(record, ' ' .. name .. '=(%d+)') or 0) + 0
   end
@@ -74,9 +87,7 @@ local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50 
       noteClock(floorKey)
     end
     if passes and seen and cacheKey and not ARGV.floor and (ledgerKey or number('ledger') == 0) then
-      pcall(redis.set_repl, redis.REPL_NONE) -- a promoted replica must not find it
-      redis.pcall('SET', cacheKey, '', 'PX', 50)
-      pcall(redis.set_repl, redis.REPL_ALL)
+      cache(cacheKey, '50')
     end
   end
   if passes and (not checkedKey or number('ledger') == 0 or ledgerExists(record)) or accepted == '' and isSimulated() then
