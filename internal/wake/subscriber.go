@@ -3,6 +3,7 @@
 package wake
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -76,8 +77,6 @@ type Config struct {
 	Calls func() uint64
 }
 
-const defaultHeartbeat = 3 * time.Second
-
 // channel is a Pub/Sub channel that has, or had, waiters.
 type channel struct {
 	waiters       map[*Waiter]bool
@@ -88,9 +87,7 @@ type channel struct {
 
 // New returns a Subscriber. It connects when the first waiter comes.
 func New(c Config) *Subscriber {
-	if c.Heartbeat == 0 {
-		c.Heartbeat = defaultHeartbeat
-	}
+	c.Heartbeat = cmp.Or(c.Heartbeat, 3*time.Second)
 	s := &Subscriber{Config: c, subscribeNeeded: make(chan struct{}, 1)}
 	s.channels = make(map[string]*channel)
 	s.addresses = make(map[string]*Waiter)
@@ -169,9 +166,9 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 			// Treat our connection as stale also if the client has closed any connection meanwhile,
 			// since the address may now lead to another server.
 			stale := unanswered || s.ClosedConns() != connections
-			idle := s.dropIdle()
+			idle, inUse := s.dropIdle()
 			unusedBeats++
-			if s.hasChannels() {
+			if inUse {
 				unusedBeats = 0
 			}
 			worthKeeping := !stale && !broken.Load() && unusedBeats <= s.maxIdleHeartbeats()
@@ -302,7 +299,8 @@ func (s *Subscriber) takeNewChannels() []string {
 }
 
 // dropIdle removes the channels that had no waiters for a whole heartbeat, and returns their names.
-func (s *Subscriber) dropIdle() (idle []string) {
+// inUse reports whether any channel is left.
+func (s *Subscriber) dropIdle() (idle []string, inUse bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, c := range s.channels {
@@ -315,7 +313,7 @@ func (s *Subscriber) dropIdle() (idle []string) {
 			c.idle = true
 		}
 	}
-	return idle
+	return idle, len(s.channels) > 0
 }
 
 // maxIdleHeartbeats returns SpareBeats, or zero if the owner may have been dropped without Close.
@@ -348,12 +346,6 @@ func (s *Subscriber) stopNow() {
 		c.live = false
 		c.wakeAll()
 	}
-}
-
-func (s *Subscriber) hasChannels() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.channels) > 0
 }
 
 // stopIfUnused marks the Subscriber as stopped if it has no channels, and reports whether it did.
