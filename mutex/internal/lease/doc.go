@@ -30,7 +30,7 @@
 //	Manager.Begin   starts a hold                                     manager.go
 //	  the timer     starts what is due                                timer.go
 //	  a renewal     is sent, and a pure function plans the next       renew.go, plan.go
-//	  a loss        ends the hold; the release waits for Unlock       loss.go, reason.go
+//	  a loss        ends the hold; the release waits for Unlock       loss.go
 //	  no Unlock     is reported, and changes nothing                  forgotten.go
 //	Hold.Run        notes code that must not lose its key to Close    running.go
 //	Hold.SetEnd     keeps the key locked until a fixed time           fixed_end.go
