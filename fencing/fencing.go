@@ -9,25 +9,10 @@
 //		return save(ctx, balance, token)
 //	})
 //
-// After Hold, the handle's method Token returns the token. After Lock, call m.Current().Token().
-// Use the call that matches how you took the lock. The wrong call usually returns 0, so the resource
-// has to refuse the token 0. Within another lock's Do, FromContext after Lock gives that lock's token.
-//
-// The resource stores the largest token as durably as its data, and refuses a write with a smaller
-// token. It must compare and write in one atomic step. In SQL:
-//
-//	UPDATE account SET balance = $1, token = $2 WHERE id = $3 AND token <= $2 AND $2 > 0
-//
-// If no row matches, a later holder has already written, or the token is 0. MySQL counts changed
-// rows instead of matching rows; doc/fencing.md has a statement for it. For a resource within one
-// process, a [Gate] applies the rule and returns [ErrStale].
-//
-// # Why a lock is not enough
-//
-// A process can be paused between its last check of the lock and its write, and wake up after
-// another process has got the lock. But every hold has a larger token than all earlier holds of its
-// key, so the resource can recognise the late write (M. Kleppmann, "How to do distributed locking",
-// 2016).
+// The resource keeps the largest token that it has seen, and refuses a write with a smaller token or
+// the token 0. It must compare and write in one atomic step. doc/fencing.md has statements for SQL
+// and Redis, and says how to get the token after Lock or Hold. For a resource within one process, a
+// [Gate] applies the rule and returns [ErrStale].
 //
 // # For specialists
 //

@@ -60,7 +60,6 @@ func (t *localLockTable) awaitOverdue(ctx context.Context, isMet func(keys []str
 	return ctx.Err() == nil
 }
 
-// checkOverdue notifies each watch whose condition is met.
 func (t *localLockTable) checkOverdue() {
 	t.mu.Lock()
 	t.overdueCheck = nil

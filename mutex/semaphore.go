@@ -147,7 +147,6 @@ func (m *Semaphore) inspectSlots(ctx context.Context) (held map[int]backend.Insp
 	return held, failure
 }
 
-// validate checks the key, n and the options.
 func (m *Semaphore) validate() error {
 	longestSuffix := "#" + strconv.Itoa(m.n-1)
 	room := backend.MaxKey - len(longestSuffix)

@@ -533,8 +533,7 @@ func (c *slotCall) giveBack(ctx context.Context) {
 // checkForLargerSize detects a client that uses a larger n. After rescanInterval it tries to lock
 // slot n, which is one past this semaphore's last slot. If all clients use the same n, that slot is
 // free, since only the holder of the queue lock runs this check. The check covers the cases that
-// sizeWatch misses: the backend stores no descriptions, or the other client is too old to announce
-// its n.
+// sizeWatch misses: the backend stores no descriptions, or the other client has not announced its n.
 func (c *slotCall) checkForLargerSize(ctx context.Context) {
 	if !sleep.For(ctx, rescanInterval) {
 		return

@@ -111,7 +111,6 @@ func (a *attemptHistory) record(ctx context.Context, l backend.Lease, err error)
 	return !futile, a.cause
 }
 
-// withContextError returns an error that wraps both cause and the error of ctx.
 func withContextError(ctx context.Context, cause error) error {
 	if errors.Is(cause, ctx.Err()) {
 		return cause

@@ -123,7 +123,6 @@ func (w *window) size() int {
 	return max(minOpenWindow, openGrowthFactor*w.recentAnswers)
 }
 
-// sizeFor returns the size of the window that applies to a request of class c.
 func (w *window) sizeFor(c Class) int {
 	switch {
 	case c == Withdrawal:

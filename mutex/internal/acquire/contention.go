@@ -51,7 +51,6 @@ func (c *contentionTable) take(key string) (length uint, waitFirst bool) {
 	return s.length, justReleased && shouldGoStraightToWait(s.length)
 }
 
-// noteRelease notes that the backend has confirmed the release of key.
 func (c *contentionTable) noteRelease(key string) {
 	if !c.enabled {
 		return

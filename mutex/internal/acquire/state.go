@@ -72,7 +72,6 @@ var stateTransitions = [...][]state{
 	},
 }
 
-// enter changes the state.
 func (a *Attempt) enter(next state) {
 	if next != a.state && !slices.Contains(stateTransitions[a.state], next) {
 		panic(fmt.Sprintf("mutex: an attempt in state %v cannot enter state %v", a.state, next))

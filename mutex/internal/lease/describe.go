@@ -92,7 +92,6 @@ func (m *Manager) stopDescription() {
 	}
 }
 
-// startDescription calls Describe in the background.
 func (m *Manager) startDescription() {
 	m.describeAt = 0
 	m.described = true

@@ -35,7 +35,6 @@ func (w *clockJumpWatcher) holdBegins() {
 
 func (w *clockJumpWatcher) holdEnds() { w.liveHolds.Add(-1) }
 
-// startTimer sets the timer, unless it is set.
 func (w *clockJumpWatcher) startTimer() {
 	// Read first: the timer is usually set, and a write costs more.
 	if !w.timerSet.Load() && w.timerSet.CompareAndSwap(false, true) {

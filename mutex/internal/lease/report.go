@@ -129,7 +129,6 @@ func (m *Manager) unlockAndReport(h *Hold) {
 	}
 }
 
-// shouldObserveEnd reports whether it is time to tell the observer of the hold's end.
 func (h *Hold) shouldObserveEnd() bool {
 	announced := h.linkCtx != nil
 	return announced && h.over && h.activeCalls == 0 && !h.endObserved
