@@ -78,14 +78,6 @@ func (c *Client) reloadSlotsAfter(err error) {
 	}
 }
 
-// reloadSlots does the same for a bare cluster client after any error that is not a reply, since a
-// hook's error may hide a network error.
-func (c *Client) reloadSlots(cmds []goredis.Cmder) {
-	if c.Topology == Cluster && firstFailure(cmds) != nil {
-		c.cluster.ReloadState(context.Background())
-	}
-}
-
 // errEmptySlotMap has the text of the error that go-redis returns if its slot map is empty.
 var errEmptySlotMap = errors.New("redis: cluster has no nodes")
 

@@ -12,17 +12,25 @@ import (
 // change must happen once, however often a command is sent. So execute restores the original
 // arguments before it returns, and a caller may send the same commands again.
 func (c *Client) execute(ctx context.Context, cmds []goredis.Cmder, pipelined bool) {
-	defer c.reloadSlots(cmds)
 	defer func() {
 		for _, cmd := range cmds {
 			c.noteResult(cmd.Err())
+		}
+		// Read the slot map anew after any error that is not a reply, since a hook's error may hide a
+		// network error.
+		if c.Topology == Cluster && firstFailure(cmds) != nil {
+			c.cluster.ReloadState(context.Background())
 		}
 	}()
 	if c.owned { // an owned client has no hook that changes commands
 		execute(ctx, c.Redis, cmds, pipelined)
 		return
 	}
-	defer restoreArgs(cmds, saveArgs(cmds))
+	saved := slices.Grow(make([]any, 0, 32), 12*len(cmds)) // the arguments of a lone request stay on the stack
+	for _, cmd := range cmds {
+		saved = append(saved, cmd.Args()...)
+	}
+	defer restoreArgs(cmds, saved)
 	execute(ctx, c.Redis, c.pinAll(cmds), pipelined)
 }
 
@@ -43,22 +51,9 @@ func (c *Client) pinAll(cmds []goredis.Cmder) []goredis.Cmder {
 	return all
 }
 
-// saveArgs returns the arguments of all commands, one after another.
-func saveArgs(cmds []goredis.Cmder) []any {
-	n := 0
-	for _, cmd := range cmds {
-		n += len(cmd.Args())
-	}
-	saved := make([]any, 0, n)
-	for _, cmd := range cmds {
-		saved = append(saved, cmd.Args()...)
-	}
-	return saved
-}
-
-// restoreArgs restores the arguments that saveArgs has saved. It does not write to unchanged
-// commands, since a hook may still be reading them for its log. The comparison can't panic, since
-// all our arguments are comparable.
+// restoreArgs restores the arguments of all commands, which saved has one after another. It does not
+// write to unchanged commands, since a hook may still be reading them for its log. The comparison
+// can't panic, since all our arguments are comparable.
 func restoreArgs(cmds []goredis.Cmder, saved []any) {
 	for _, cmd := range cmds {
 		args := cmd.Args()
