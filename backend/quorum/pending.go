@@ -175,16 +175,12 @@ func (p *pendingReleases) onTimer() {
 }
 
 func (p *pendingReleases) startLocked() {
-	if !p.sending && p.node.q.inFlight.Begin() {
-		p.sending = true
-		go p.send()
-	}
+	p.sending = p.sending || p.node.q.inFlight.Go(p.send)
 }
 
 // send sends the releases until one fails. It sends the first release alone, since the node may
 // still be unavailable, and then doubles the size of each batch.
 func (p *pendingReleases) send() {
-	defer p.node.q.inFlight.End()
 	for size := 1; ; size = min(2*size, maxResendBatch) {
 		batch := p.take(size)
 		if len(batch) == 0 {

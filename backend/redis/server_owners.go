@@ -66,7 +66,9 @@ func (o *ownerTracker) do(ctx context.Context, l backend.Lease, call func() (rep
 		return reply{outcome: ownerReleased}, nil
 	}
 	r, err := call()
-	o.noteAbandoned(l, err)
+	if ended := client.Abandoned(err); ended != nil { // the owner's next call waits for this request
+		o.update(l, func(s *ownerState) { s.abandonedDone = ended })
+	}
 	return r, err
 }
 
@@ -91,14 +93,6 @@ func (o *ownerTracker) addUndos(l backend.Lease, delta int) {
 	}
 }
 
-// noteAbandoned checks err for a request that the owner's last call left in flight. If there is
-// such a request, the owner's next call waits for it.
-func (o *ownerTracker) noteAbandoned(l backend.Lease, err error) {
-	if ended := client.Abandoned(err); ended != nil {
-		o.update(l, func(s *ownerState) { s.abandonedDone = ended })
-	}
-}
-
 // doGrant is like do, for a call that may grant the lock. It also records whether the call's
 // request may still reach the server afterwards. If the caller gives up before the request is
 // written, doGrant withdraws the request, so that there is nothing to release or wait for.
@@ -108,17 +102,11 @@ func (o *ownerTracker) doGrant(ctx context.Context, want backend.Lease, owner *s
 		if client.Abandoned(err) != nil && owner.withdraw() {
 			return reply{}, ctx.Err()
 		}
-		o.noteAttempt(want, owner, err)
+		if owner.mayArrive(err) {
+			o.update(want, func(s *ownerState) { s.strayAcquire = true })
+		}
 		return r, err
 	})
-}
-
-// noteAttempt sets strayAcquire if an attempt's request, which returned err, may still reach the
-// server.
-func (o *ownerTracker) noteAttempt(want backend.Lease, owner *secretArg, err error) {
-	if owner.mayArrive(err) {
-		o.update(want, func(s *ownerState) { s.strayAcquire = true })
-	}
 }
 
 // state returns a copy of an owner's state; zero if it has none.
@@ -139,20 +127,18 @@ func (o *ownerTracker) update(l backend.Lease, change func(*ownerState)) {
 	id := ownerIDOf(l)
 	life := o.lateGrantWindow(l)
 	s := o.states[id]
-	if s != nil {
-		s.expiry.Reset(life)
-		change(s)
-		return
+	if s == nil {
+		s = new(ownerState)
+		s.expiry = time.AfterFunc(life, func() {
+			o.mu.Lock()
+			defer o.mu.Unlock()
+			if o.states[id] == s {
+				delete(o.states, id)
+			}
+		})
+		o.states[id] = s
 	}
-	s = new(ownerState)
-	s.expiry = time.AfterFunc(life, func() {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		if o.states[id] == s {
-			delete(o.states, id)
-		}
-	})
-	o.states[id] = s
+	s.expiry.Reset(life)
 	change(s)
 }
 

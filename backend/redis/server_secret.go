@@ -91,16 +91,10 @@ type redactedCmd struct{ *goredis.Cmd }
 
 func (c redactedCmd) SetErr(err error) {
 	if err != nil && goredis.HasErrorPrefix(err, "unknown command") {
-		err = refusal("ERR unknown command '" + c.Name() + "'")
+		err = client.Refusal("ERR unknown command '" + c.Name() + "'")
 	}
 	c.Cmd.SetErr(err)
 }
-
-// refusal is a server's error with the command's arguments removed.
-type refusal string
-
-func (r refusal) Error() string { return string(r) }
-func (refusal) RedisError()     {}
 
 // redactedGet is a GET of a lock. Hooks that log replies do not see the owner.
 type redactedGet struct{ *goredis.StringCmd }

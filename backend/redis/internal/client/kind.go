@@ -86,24 +86,17 @@ func transportMismatch(ctx context.Context, err error, addr string, timeout time
 	}
 	defer nc.Close()
 	defer context.AfterFunc(ctx, func() { _ = nc.Close() })()
-	switch {
-	case secured && answersPlaintext(nc):
-		return errNoTLS
-	case !secured && answersTLS(nc):
+	if secured {
+		// Even an error shows that the server reads commands without TLS.
+		if reply, err := exchange(nc, "PING\r\n"); err == nil && (reply[0] == '+' || reply[0] == '-') {
+			return errNoTLS
+		}
+		return nil
+	}
+	// Even a refusal shows that the server speaks TLS. Nothing is sent after the handshake, so the
+	// server's certificate does not matter.
+	if err := tls.Client(nc, &tls.Config{InsecureSkipVerify: true}).Handshake(); err == nil || isTLSAlert(err) {
 		return errTLSRequired
 	}
 	return nil
-}
-
-// answersPlaintext reports whether a server replies to a command without TLS, even with an error.
-func answersPlaintext(nc net.Conn) bool {
-	reply, err := exchange(nc, "PING\r\n")
-	return err == nil && (reply[0] == '+' || reply[0] == '-')
-}
-
-// answersTLS reports whether a server answers a TLS handshake, even with a refusal. Nothing is sent
-// after that, so the server's certificate does not matter.
-func answersTLS(nc net.Conn) bool {
-	err := tls.Client(nc, &tls.Config{InsecureSkipVerify: true}).Handshake()
-	return err == nil || isTLSAlert(err)
 }

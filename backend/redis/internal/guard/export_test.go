@@ -96,6 +96,6 @@ func NewCheckedGuard(c *client.Client) *Guard {
 // reported the given MaxTTL.
 func (f Group) PeekAtUnmarked(uptime, reported time.Duration, flushed bool) error {
 	g, now := f.all[0], time.Now()
-	g.node.clocks.raiseMaxTTL(reported)
+	raise(&g.node.clocks.maxTTL, reported)
 	return g.quarantineOf(snapshot{runID: "run", uptime: uptime, flushed: flushed, serverTime: now, localTime: now}, now)
 }

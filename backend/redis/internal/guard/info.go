@@ -13,8 +13,6 @@ var (
 
 	// ErrReadOnlyReplica is the ErrReplica of a server that refuses writes, and so can grant no lock.
 	ErrReadOnlyReplica = fmt.Errorf("%w", ErrReplica)
-
-	errClusterNode = errors.New("the server is a node of a cluster: begin its URL with redis+cluster://, or use a goredis.ClusterClient")
 )
 
 // Info is a server's reply to INFO.
