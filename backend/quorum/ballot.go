@@ -33,6 +33,7 @@ type ballot struct {
 
 // finish collects the votes, and returns the result of Acquire.
 func (b *ballot) finish() (backend.Lease, error) {
+	b.votes.uncounted = b.q.lists.await(b.ctx, b.want.Until(), time.Time{})
 	return b.end(b.votes.collect(b.ctx, b.advance))
 }
 

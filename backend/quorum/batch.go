@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -32,7 +33,7 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 		defer q.inFlight.End()
 		err = ctx.Err()
 		if err == nil && slices.ContainsFunc(wants, isValid) {
-			err = q.checkServers(ctx)
+			err = q.prepare(ctx)
 		}
 	}
 	results := make([]backend.Result, len(wants))
@@ -57,6 +58,14 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	for _, parts := range shared.parts {
 		if len(parts) > 0 {
 			q.spawn(func() { shared.send(ctx, parts) })
+		}
+	}
+	if err == nil && slices.ContainsFunc(wants, isValid) {
+		uncounted := q.lists.await(ctx, time.Now().Add(q.maxTTL), time.Time{})
+		for _, b := range shared.ballots {
+			if b != nil {
+				b.votes.uncounted = uncounted
+			}
 		}
 	}
 	shared.collect(ctx, results)

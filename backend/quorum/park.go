@@ -50,7 +50,7 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 			_ = nr.forceAdmit("park", held.Key).park(ctx, c, held, d, by)
 		}
 	}
-	err := q.extend(ctx, "park", c, ask, restore)
+	err := q.extend(ctx, "park", c, time.Time{}, held.Start.Add(d), ask, restore)
 	switch {
 	case err == nil:
 		q.awaitRequests(ctx, c)

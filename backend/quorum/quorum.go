@@ -21,6 +21,7 @@ package quorum
 //	repair       giving a lease that a majority holds to a node that lacks it (repair.go)
 //	park         a lease that stays locked without renewals (backend.Parker)
 //	orphan       a lease that a node still has although its owner has left
+//	list         the nodes with which a process is configured, which a deploy may change (lists.go)
 //	leftover     a park that only a minority of the nodes has (leftover.go)
 
 import (
@@ -86,6 +87,7 @@ type Backend struct {
 
 	order    requestOrder
 	repairs  repairScheduler
+	lists    *lists
 	inFlight inflight.Counter          // calls other than Wait, and requests to nodes
 	closedAt atomic.Pointer[time.Time] // when Close was first called; nil before that
 
@@ -136,6 +138,7 @@ func New(nodes []backend.Backend, o *Options) (*Backend, error) {
 		q.nodes = append(q.nodes, newNode(q, i, b))
 	}
 	q.maxTTL = q.majorityMaxTTL()
+	q.lists = newLists(q)
 	q.breaksTies = len(q.nodesWhere(func(n *node) bool { return isPassiveBackend(n.backend) })) == len(nodes)
 	return q, nil
 }
@@ -256,8 +259,11 @@ func (q *Backend) nodesWhere(is func(*node) bool) (found []int) {
 	return found
 }
 
-func (q *Backend) allNodes() []int {
-	all := make([]int, len(q.nodes))
+func (q *Backend) allNodes() []int { return indexes(len(q.nodes)) }
+
+// indexes returns the numbers from 0 to n-1.
+func indexes(n int) []int {
+	all := make([]int, n)
 	for i := range all {
 		all[i] = i
 	}

@@ -24,7 +24,7 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	c.noteRenewal(held)
 	ask := func(nr nodeRequest) error { return nr.renew(ctx, c, held) }
 	restore := func(nr nodeRequest) { nr.restore(ctx, c, held) }
-	err := q.extend(ctx, "renew", c, ask, restore)
+	err := q.extend(ctx, "renew", c, held.Until(), time.Time{}, ask, restore)
 	switch {
 	case err == nil:
 		c.noteGrant(held)
@@ -69,8 +69,8 @@ func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) 
 }
 
 // extend runs the vote of a Renew or a Park. It calls ask for all nodes in use, and then restore
-// for each node that has lost the lease.
-func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeRequest) error, restore func(nodeRequest)) error {
+// for each node that has lost the lease. A Renew passes the end of its term, and a Park its own end.
+func (q *Backend) extend(ctx context.Context, op string, c *call, termEnds, parkEnds time.Time, ask func(nodeRequest) error, restore func(nodeRequest)) error {
 	v := newVotes[struct{}](q, op, c.key.key)
 	for i, n := range q.nodes {
 		nr, err := n.admitHolder(op, c, &v.round)
@@ -90,6 +90,7 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 			}
 		})
 	}
+	v.uncounted = q.lists.await(ctx, termEnds, parkEnds)
 	return v.awaitVerdict(ctx)
 }
 

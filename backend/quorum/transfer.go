@@ -33,6 +33,11 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	}
 	defer q.inFlight.End()
 	to = to.Started()
+	// Don't take the lease from its owner if this list of nodes can't hold it.
+	q.lists.await(ctx, to.Until(), time.Time{})
+	if err := q.lists.prepare(); err != nil {
+		return backend.Lease{}, q.wrap("transfer", to.Key, err)
+	}
 	to.Ticket = ""
 	to.First = 0
 	c := q.order.begin(to.Key, to.Owner)

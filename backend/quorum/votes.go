@@ -18,6 +18,9 @@ type votes[T any] struct {
 	q       *Backend
 	op, key string
 	unread  []reply[T] // guarded by round.mu
+
+	// uncounted has, for each node whose success must not count, the reason. See lists.await.
+	uncounted []error
 }
 
 // round coordinates one call with its requests: it wakes the goroutine that collects the votes, and
@@ -89,6 +92,9 @@ func (v *votes[T]) drain(enough func() bool) bool {
 		v.unread = v.unread[1:]
 		v.replies[next.node] = next
 		v.mu.Unlock()
+		if v.uncounted != nil && v.uncounted[next.node] != nil && next.has(isOK) {
+			v.replies[next.node].discard(v.q.nodes[next.node].wrap(v.op, v.key, v.uncounted[next.node]))
+		}
 	}
 	return true
 }

@@ -75,11 +75,11 @@ func embeddedClient(wrapper reflect.Value) (found reflect.Value) {
 	return found
 }
 
-// Address returns the Options.Addr of the *Client that an AutoPipeliner wraps, or false if it wraps
-// a cluster client. It finds out by calling Watch without keys, which sends no request: a *Client
+// Address returns the Options.Addr of the *Client behind an AutoPipeliner or another wrapper, or false
+// for a cluster client. It finds out by calling Watch without keys, which sends no request: a *Client
 // starts such a transaction locally, and a cluster client refuses it.
-func Address(piped *goredis.AutoPipeliner) (addr string, single bool) {
-	_ = piped.Watch(context.Background(), func(tx *goredis.Tx) error {
+func Address(wrapper goredis.UniversalClient) (addr string, single bool) {
+	_ = wrapper.Watch(context.Background(), func(tx *goredis.Tx) error {
 		addr, _, _ = strings.Cut(strings.TrimPrefix(tx.String(), "Redis<"), " db:")
 		single = true
 		return nil

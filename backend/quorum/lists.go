@@ -1,0 +1,234 @@
+package quorum
+
+// This file keeps this quorum's list of nodes on record with those nodes, and finds out which other
+// lists are in use there. lists_judge.go decides what follows from them.
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// registrar is implemented by the guarded nodes of redis.NewQuorum.
+type registrar interface {
+	// ListedAs returns the node's address, or "" if it is unknown. If ok is false, the node keeps no
+	// record of lists.
+	ListedAs() (address string, ok bool)
+
+	// Register records that each named list is in use for at least its life. It returns the names of
+	// all lists that are in use, oldest first.
+	Register(ctx context.Context, lives map[string]time.Duration) ([]string, error)
+}
+
+// maxRegisterInterval is the time between two registrations, unless MaxTTL is short.
+const maxRegisterInterval = 5 * time.Second
+
+// lists registers a quorum's list of nodes. It does so in the background, also while no lock is
+// wanted, so that no lock has to wait for it. A nil *lists does nothing.
+type lists struct {
+	q          *Backend
+	registrars []registrar
+	interval   time.Duration
+
+	mu       sync.Mutex
+	view     listsView
+	recorded promise // the period for which a majority has the list on record
+
+	// parksEnd is when the last park of this quorum ends, and parksRecorded until when a majority has
+	// that on record.
+	parksEnd, parksRecorded time.Time
+
+	failure []error       // the nodes' errors, if the last registration has missed a majority
+	refused bool          // view.refused was still true at the end of the last registration
+	used    bool          // a call has needed the record since the last registration
+	active  bool          // a registration is running or scheduled
+	running chan struct{} // closed when the running registration ends; nil if there is none
+	timer   *time.Timer
+}
+
+// newLists returns nil unless all nodes keep a record of lists.
+func newLists(q *Backend) *lists {
+	l := &lists{q: q, interval: min(max(q.maxTTL/6, 2*q.silenceLimit()), maxRegisterInterval)}
+	var addresses []string
+	for _, n := range q.nodes {
+		r, found := backend.As[registrar](n.backend)
+		if !found {
+			return nil
+		}
+		address, ok := r.ListedAs()
+		if !ok {
+			return nil
+		}
+		l.registrars, addresses = append(l.registrars, r), append(addresses, address)
+	}
+	l.view = newListsView(addresses)
+	return l
+}
+
+// prepare begins a registration if none is scheduled, and does not wait for it. It returns an error
+// if an older list is known to rule out every majority.
+func (l *lists) prepare() error {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.active {
+		l.startLocked()
+	}
+	if l.refused {
+		return errOlderList
+	}
+	return nil
+}
+
+// await waits until the list is on record for a lease's term, and for a park that ends at parkEnds.
+// Either time may be zero. The result has an error for each node whose vote must not count, and is
+// nil if all count.
+func (l *lists) await(ctx context.Context, termEnds, parkEnds time.Time) []error {
+	if l == nil {
+		return nil
+	}
+	// Count from a new reading of the clock, so that a suspension since the registration shows.
+	now := time.Now()
+	needed := now.Add(min(termEnds.Sub(now), l.q.maxTTL))
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.used = true
+	if parkEnds.After(l.parksEnd) {
+		l.parksEnd = parkEnds
+	}
+	for !termEnds.IsZero() && !l.recorded.isValidAt(needed) || l.parksRecorded.Before(parkEnds) {
+		if l.refused && l.active {
+			return slices.Repeat([]error{errOlderList}, len(l.registrars))
+		}
+		done := l.startLocked()
+		l.mu.Unlock()
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+		l.mu.Lock()
+		if err := ctx.Err(); err != nil {
+			return slices.Repeat([]error{err}, len(l.registrars))
+		}
+		if l.failure != nil {
+			return l.failure
+		}
+	}
+	if !l.active {
+		l.startLocked()
+	}
+	return l.view.uncounted
+}
+
+// startLocked begins a registration unless one is running, and returns the channel that its end
+// closes. The caller must be counted in inFlight.
+func (l *lists) startLocked() <-chan struct{} {
+	if l.running == nil {
+		l.running, l.active = make(chan struct{}), true
+		if l.timer != nil {
+			l.timer.Stop()
+		}
+		l.q.spawn(l.run)
+	}
+	return l.running
+}
+
+// run is one registration, and schedules the next. An idle quorum stops registering if its nodes
+// don't answer, or if its record restricts a younger list. It never stops while it knows an older
+// list, whose end it could not see once a node has died.
+func (l *lists) run() {
+	for range 3 { // enough to be refused, to find that this was too early, and to register
+		if !l.askNodes() {
+			break
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	close(l.running)
+	l.active = l.used || len(l.view.older) > 0 || l.failure == nil && !l.view.restrictsOthers
+	l.running, l.used, l.refused = nil, false, l.view.refused
+	if l.active {
+		l.timer = time.AfterFunc(l.interval, l.runAgain)
+	}
+}
+
+func (l *lists) runAgain() {
+	if l.q.inFlight.Begin() {
+		defer l.q.inFlight.End()
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.startLocked()
+	}
+}
+
+// askNodes sends each node one request, and reports whether to ask again at once. A quorum that can
+// get no lock only reads the record, so that it keeps no other list out.
+func (l *lists) askNodes() (again bool) {
+	q, ctx, begun := l.q, context.Background(), time.Now()
+	life, parkLife := q.maxTTL+2*l.interval, time.Duration(0)
+	lives := make(map[string]time.Duration)
+
+	l.mu.Lock()
+	writes, knowsOlder := l.failure == nil && !l.view.refused, len(l.view.older) > 0
+	wasRecorded := l.recorded.isValidAt(begun)
+	if writes {
+		lives[l.view.name] = life
+	}
+	if writes && l.parksEnd.After(begun) {
+		parkLife = l.parksEnd.Sub(begun) + l.interval // the margin covers the parks that follow
+		lives[parkedPrefix+l.view.name] = parkLife
+	}
+	l.mu.Unlock()
+
+	s := newSurvey[listing](q, "check", "")
+	for i, n := range q.nodes {
+		s.ask(ctx, n, q.opts.NodeTimeout, func(ctx context.Context, n *node) (listing, error) {
+			names, err := l.registrars[i].Register(ctx, lives)
+			return listing{names: names, intact: knowsOlder && err == nil && n.checkNoLeaseLost(ctx) == nil}, err
+		})
+	}
+	_ = s.collect(ctx, func() bool { return s.verdict() != undecided }) // ctx never ends
+	switch {
+	case !s.agreed():
+	case wasRecorded:
+		s.collectRest(ctx, q.silenceLimit(), waitForAllVotes)
+	default:
+		// Another list may be on record with none but the slowest node.
+		s.collectFor(ctx, q.silenceLimit(), waitForAllVotes)
+	}
+
+	l.mu.Lock()
+	l.view.update(s.replies, begun)
+	l.failure = nil
+	switch {
+	case !s.agreed():
+		l.failure = s.failure().Nodes
+	case writes && !l.view.refused:
+		l.recorded = promise{begun, begun.Add(life - backend.Drift(life))}
+		l.parksRecorded = begun.Add(parkLife)
+	case knowsOlder:
+		l.recorded = promise{} // rely on the end of an older list only after writing the record again
+	}
+	again = l.failure == nil && writes == l.view.refused
+	l.mu.Unlock()
+
+	if slices.ContainsFunc(s.replies, func(r reply[listing]) bool { return r.has(isReplyPending) }) {
+		q.spawn(func() {
+			_ = s.collect(ctx, waitForAllVotes)
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.view.update(s.replies, begun)
+		})
+	}
+	if again && writes {
+		// The same nodes under other addresses look like another list until its record is on all.
+		time.Sleep(q.silenceLimit())
+	}
+	return again
+}

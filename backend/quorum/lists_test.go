@@ -1,0 +1,353 @@
+package quorum_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/quorum"
+)
+
+const (
+	listsMaxTTL = 30 * time.Second
+
+	// listEnds is a time after which others have seen the end of a list that is no longer used.
+	listEnds = 2 * listsMaxTTL
+)
+
+// listServer is a server that records lists of nodes.
+type listServer struct {
+	*memory.Backend
+
+	mu         sync.Mutex
+	names      []string
+	ends       map[string]time.Time
+	quarantine time.Time // its end
+}
+
+// listServers has a server for each letter.
+type listServers map[rune]*listServer
+
+// listLink is one process's way to a listServer.
+type listLink struct {
+	*listServer
+	address       string
+	delay         atomic.Int64
+	cut           atomic.Bool
+	registrations atomic.Int64
+}
+
+// listClient is a process.
+type listClient struct {
+	*quorum.Backend
+	t     *testing.T
+	links map[rune]*listLink
+}
+
+// start returns a process whose list has a node for each letter. Each address begins with network.
+func (all listServers) start(t *testing.T, network, letters string) *listClient {
+	c := &listClient{t: t, links: make(map[rune]*listLink)}
+	var nodes []backend.Backend
+	for _, letter := range letters {
+		if all[letter] == nil {
+			all[letter] = &listServer{Backend: memory.New(nil), ends: make(map[string]time.Time)}
+		}
+		c.links[letter] = &listLink{listServer: all[letter], address: network + string(letter)}
+		nodes = append(nodes, c.links[letter])
+	}
+	var err error
+	if c.Backend, err = quorum.New(nodes, nil); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.close)
+	return c
+}
+
+func (c *listClient) close() {
+	if err := c.Close(context.Background()); err != nil {
+		c.t.Error(err)
+	}
+}
+
+func (c *listClient) setCut(letters string, cut bool) {
+	for _, letter := range letters {
+		c.links[letter].cut.Store(cut)
+	}
+}
+
+var listOwners atomic.Int64
+
+func listLease() backend.Lease {
+	name := fmt.Sprint(listOwners.Add(1))
+	return backend.Lease{Key: name, Owner: name, TTL: 10 * time.Second, Start: time.Now()}
+}
+
+// want asks for a free key, and checks whether that succeeds.
+func (c *listClient) want(granted bool, when string) backend.Lease {
+	c.t.Helper()
+	got, err := c.Acquire(c.t.Context(), listLease())
+	if granted && err != nil || !granted && !isOlderList(err) {
+		c.t.Errorf("%s: got %v, want granted: %t", when, err, granted)
+	}
+	return got
+}
+
+// keepLocking takes free keys for the duration d.
+func (c *listClient) keepLocking(d time.Duration) {
+	c.t.Helper()
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Second) {
+		c.want(true, "the older list")
+	}
+}
+
+func isOlderList(err error) bool {
+	return errors.Is(err, backend.ErrUnavailable) && strings.Contains(err.Error(), "another list of nodes")
+}
+
+func (l *listLink) travel(ctx context.Context) error {
+	if l.cut.Load() {
+		return backend.Unavailable(errConnectionCut)
+	}
+	if delay := time.Duration(l.delay.Load()); delay > 0 {
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
+}
+
+func (l *listLink) MaxTTL() time.Duration        { return listsMaxTTL }
+func (l *listLink) Batches(backend.Backend) bool { return true }
+func (l *listLink) ListedAs() (string, bool)     { return l.address, true }
+
+func (l *listLink) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	if err := l.travel(ctx); err != nil {
+		return backend.Lease{}, err
+	}
+	return l.Backend.Acquire(ctx, want)
+}
+
+func (l *listLink) Renew(ctx context.Context, held backend.Lease) error {
+	if err := l.travel(ctx); err != nil {
+		return err
+	}
+	return l.Backend.Renew(ctx, held)
+}
+
+func (l *listLink) Quarantined(context.Context) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Now().Before(l.quarantine) {
+		return &quorum.UncountedError{Reason: quorum.Recovering}
+	}
+	return nil
+}
+
+func (l *listLink) Register(ctx context.Context, lives map[string]time.Duration) ([]string, error) {
+	l.registrations.Add(1)
+	if err := l.travel(ctx); err != nil {
+		return nil, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.names = slices.DeleteFunc(l.names, func(name string) bool { return !time.Now().Before(l.ends[name]) })
+	for name, life := range lives {
+		if !slices.Contains(l.names, name) {
+			l.names = append(l.names, name)
+		}
+		if ends := time.Now().Add(life); ends.After(l.ends[name]) {
+			l.ends[name] = ends
+		}
+	}
+	return slices.Clone(l.names), nil
+}
+
+func TestYoungerListMustMeetEveryOlderMajority(t *testing.T) {
+	for _, c := range []struct {
+		older, younger, dead string
+		granted              bool
+	}{
+		{"ABC", "CBA", "A", true},
+		{"ABC", "ABCD", "A", true},
+		{"ABCD", "ABC", "A", true},
+		{"ABC", "AB", "", true},
+		{"ABC", "ABD", "", true},
+		{"ABC", "ABD", "D", true},
+		{"ABC", "ABD", "A", false},
+		{"ABC", "ABCDE", "A", true},
+		{"ABC", "ABCDE", "AB", false},
+		{"ABCDE", "ABCDF", "A", true},
+		{"ABCDE", "ABCDF", "AB", false},
+		{"ABC", "ADE", "", false},
+		{"ABCDE", "ABC", "", false},
+	} {
+		for _, network := range []string{"", "other addresses "} {
+			t.Run(fmt.Sprint(network, c), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					servers := listServers{}
+					older, younger := servers.start(t, "", c.older), servers.start(t, network, c.younger)
+					older.want(true, "alone")
+					_, _ = younger.Acquire(t.Context(), listLease())
+					younger.setCut(c.dead, true)
+					older.keepLocking(listEnds)
+					younger.want(c.granted, "beside the older list")
+					results, _ := younger.AcquireBatch(t.Context(), []backend.Lease{listLease()})
+					if (results[0].Err == nil) != c.granted {
+						t.Errorf("a batch beside the older list: got %v, want granted: %t", results[0].Err, c.granted)
+					}
+
+					// An idle process gives way to a list that is in use, but not to one that it refuses.
+					if !c.granted && c.dead == "" {
+						older.close()
+					}
+					younger.setCut(c.dead, false)
+					time.Sleep(listEnds)
+					younger.setCut(c.younger[:(len(c.younger)-1)/2], true)
+					younger.want(true, "when the older list has ended")
+				})
+			})
+		}
+	}
+}
+
+func TestRenewalMustMeetEveryOlderMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		servers.start(t, "", "ABC").want(true, "alone")
+		younger := servers.start(t, "", "ABD")
+		held := younger.want(true, "beside the older list")
+		younger.setCut("A", true)
+		if err := younger.Renew(t.Context(), held); !isOlderList(err) {
+			t.Errorf("a renewal by B and D: got %v, want the error of an older list", err)
+		}
+	})
+}
+
+// The older list may live on through A and C.
+func TestOlderListDoesNotEndWithOneLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		older, younger := servers.start(t, "", "ABC"), servers.start(t, "", "ABD")
+		older.want(true, "alone")
+		younger.want(true, "beside the older list")
+		older.setCut("B", true)
+		younger.setCut("A", true)
+		older.keepLocking(2 * listEnds)
+		younger.want(false, "with B and D")
+	})
+}
+
+func TestOlderListDoesNotEndWithALossOfData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		older, younger := servers.start(t, "", "ABC"), servers.start(t, "", "ADE")
+		older.want(true, "alone")
+		younger.want(false, "beside the older list")
+		older.setCut("A", true)
+		a := servers['A']
+		a.mu.Lock()
+		a.names, a.quarantine = nil, time.Now().Add(listsMaxTTL)
+		a.mu.Unlock()
+		older.keepLocking(listsMaxTTL / 2)
+		younger.want(false, "during A's quarantine")
+	})
+}
+
+func TestParkKeepsItsListInUse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		older := servers.start(t, "", "ABC")
+		parked := older.want(true, "alone")
+		if err := older.Park(t.Context(), parked, time.Hour, backend.Holder{}); err != nil {
+			t.Fatal(err)
+		}
+		older.close()
+		time.Sleep(listEnds)
+
+		younger := servers.start(t, "", "ADE")
+		younger.links['A'].delay.Store(int64(20 * time.Millisecond))
+		rival := listLease()
+		rival.Key = parked.Key
+		if _, err := younger.Acquire(t.Context(), rival); err == nil {
+			t.Error("D and E have granted a key that is parked on A, B and C")
+		}
+		younger.want(true, "another key")
+		younger.setCut("A", true)
+		time.Sleep(10 * time.Second)
+		younger.want(true, "when A has died")
+	})
+}
+
+func TestRefusedListLeavesALeaseToItsOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		older := servers.start(t, "", "ABCDE")
+		held := older.want(true, "alone")
+		to := listLease()
+		to.Key = held.Key
+		if _, err := servers.start(t, "", "ABC").Transfer(t.Context(), held, to); !isOlderList(err) {
+			t.Errorf("transfer: got %v, want the error of an older list", err)
+		}
+		if err := older.Renew(t.Context(), held); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// On its one node, such a process looks like a list that shares only that node.
+func TestProcessWithoutAMajorityKeepsNobodyOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		sick := servers.start(t, "other addresses ", "ABC")
+		sick.setCut("BC", true)
+		for range listEnds / time.Second {
+			_, _ = sick.Acquire(t.Context(), listLease())
+			time.Sleep(time.Second)
+		}
+		servers.start(t, "", "ABC").want(true, "beside that process")
+	})
+}
+
+func TestOnlyTheFirstLockWaitsForASlowNode(t *testing.T) {
+	for _, delay := range []time.Duration{50 * time.Millisecond, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			c := listServers{}.start(t, "", "ABC")
+			c.links['C'].delay.Store(int64(delay))
+			for i, want := range []time.Duration{min(delay, time.Second/8), 0, 0} {
+				begun := time.Now()
+				c.want(true, "alone")
+				if took := time.Since(begun); took != want {
+					t.Errorf("with C %v away, lock %d takes %v, want %v", delay, i+1, took, want)
+				}
+				time.Sleep(time.Hour)
+			}
+		})
+	}
+}
+
+func TestRegistrationsEnd(t *testing.T) {
+	for name, end := range map[string]func(*listClient){
+		"with Close":                 (*listClient).close,
+		"when an idle quorum is cut": func(c *listClient) { c.setCut("ABC", true) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := listServers{}.start(t, "", "ABC")
+			c.want(true, "alone")
+			end(c)
+			time.Sleep(time.Hour)
+			if n := c.links['A'].registrations.Load(); n > 2 {
+				t.Errorf("%s: got %d registrations in an hour, want at most 2", name, n)
+			}
+		})
+	}
+}

@@ -1,0 +1,95 @@
+package redis_test
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+)
+
+const listsKey = "distmutex:1:lists\x00"
+
+// While A B C is in use, A B D gets no lock from B and D alone. Wrapped clients all have one name.
+func TestSwappedNodeDoesNotCountBesideTheOlderList(t *testing.T) {
+	t.Parallel()
+	for name, wrap := range map[string]func(*goredis.Client) goredis.UniversalClient{
+		"bare":    func(c *goredis.Client) goredis.UniversalClient { return c },
+		"wrapped": func(c *goredis.Client) goredis.UniversalClient { return wrappedClient{c} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			redistest.NeedsControl(t, redistest.Redis8)
+			s := redistest.Start(t, redistest.Redis8, 4)
+			newDeclaredQuorum(t, redistest.Addrs(s))
+			open := func(servers ...*redistest.Server) *redis.Quorum {
+				var clients []goredis.UniversalClient
+				for _, s := range servers {
+					clients = append(clients, wrap(s.Client()))
+				}
+				o := redis.Options{Logger: slog.New(slog.DiscardHandler), Quorum: quorum.Options{NodeTimeout: longTimeout}}
+				q, err := redis.NewQuorum(clients, &o)
+				if err != nil {
+					t.Fatal(err)
+				}
+				t.Cleanup(func() { mustClose(t, q) })
+				return q
+			}
+			older, younger := open(s[0], s[1], s[2]), open(s[0], s[1], s[3])
+			mustAcquire(t, older, newLease("older", 30*time.Second))
+			mustAcquire(t, younger, newLease("younger", 30*time.Second))
+
+			s[0].Kill()
+			mustAcquire(t, older, newLease("k", 30*time.Second))
+			_, err := younger.Acquire(t.Context(), newLease("free", 30*time.Second))
+			if !errors.Is(err, backend.ErrUnavailable) || !strings.Contains(err.Error(), "another database number") {
+				t.Errorf("got %v, want the error of an older list", err)
+			}
+		})
+	}
+}
+
+func TestRecordOfLists(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsControl(t, f)
+		s := redistest.StartClocked(t, f, 1)[0]
+		if err := s.FixedClock(); err != nil {
+			t.Skip("not checked:", err)
+		}
+		b, err := redis.New(s.Client(), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer mustClose(t, b)
+		register := func(when string, lives map[string]time.Duration, want ...string) {
+			t.Helper()
+			if got, err := b.Register(t.Context(), lives); err != nil || !slices.Equal(got, want) {
+				t.Fatalf("%s: got %q, %v, want %q", when, got, err, want)
+			}
+		}
+
+		// This is the stored format. Its time lies ahead, as after the clock was set back.
+		s.Look().Set(t.Context(), listsKey, "9999999999999\n0a,0b,0c 3600000\nparked:0a,0b,0c 10800000", 3*time.Hour)
+		register("a stored record", nil, "0a,0b,0c", "parked:0a,0b,0c")
+		register("a short life", map[string]time.Duration{"0a,0b,0c": 1, "new": 4 * time.Hour}, "0a,0b,0c", "parked:0a,0b,0c", "new")
+		s.MoveClock(30 * time.Minute)
+		register("within the longer life", nil, "0a,0b,0c", "parked:0a,0b,0c", "new")
+
+		s.MoveClock(time.Hour)
+		s.Look().ConfigSet(t.Context(), "maxmemory", "1")
+		register("a list that returns, on a full server", map[string]time.Duration{"0a,0b,0c": time.Hour}, "parked:0a,0b,0c", "new", "0a,0b,0c")
+
+		s.MoveClock(3 * time.Hour)
+		if s.Look().Exists(t.Context(), listsKey).Val() != 0 {
+			t.Error("the record outlasts its lists")
+		}
+	})
+}
