@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,6 +22,7 @@ type client struct {
 	id   int
 	plan *ClientPlan
 
+	list   []*node
 	nodes  *quorum.Backend
 	layers backend.Backend
 
@@ -35,6 +37,10 @@ func newClient(w *world, id int) (*client, error) {
 	c := &client{w: w, id: id, plan: &w.plan.Clients[id]}
 	var members []backend.Backend
 	for _, n := range w.nodes {
+		if c.plan.Nodes != nil && !slices.Contains(c.plan.Nodes, n.id) {
+			continue
+		}
+		c.list = append(c.list, n)
 		var b backend.Backend = newDriver(c, n)
 		if w.plan.Identify {
 			b = identifyingDriver{driver: b.(*driver)}
@@ -92,6 +98,8 @@ func (c *client) openSession() error {
 // ignoreReport discards the errors of background work, to keep the test's output clean. The
 // simulation's checks observe the underlying failures directly.
 func (c *client) ignoreReport(string, error) {}
+
+func (c *client) majority() int { return len(c.list)/2 + 1 }
 
 func (c *client) ttl() time.Duration { return cmp.Or(c.plan.TTL, c.w.plan.TTL) }
 

@@ -141,13 +141,13 @@ func (l *ledger) checkMajorityKeeps(o owner, until time.Duration) {
 		return
 	}
 	good := 0
-	for _, n := range l.w.nodes {
+	for _, n := range l.w.clients[o.client].list {
 		if kept, forgot := n.keepsUntil(o); forgot || kept >= until-2*time.Microsecond {
 			good++
 		}
 	}
-	if good < l.w.plan.majority() {
-		l.recordBreach(Validity, "%v is said to hold until %v, and %d of %d nodes keep it so long", o, roundToMicros(until), good, len(l.w.nodes))
+	if good < l.w.clients[o.client].majority() {
+		l.recordBreach(Validity, "%v is said to hold until %v, and %d of %d nodes keep it so long", o, roundToMicros(until), good, len(l.w.clients[o.client].list))
 	}
 }
 
@@ -186,8 +186,8 @@ func (l *ledger) checkRefusal(o owner, split bool) {
 	}
 	answered, refusals := l.attemptOf(o).answered, l.attemptOf(o).refusals
 	l.mu.Unlock()
-	if n := bits.OnesCount(answered); n < l.w.plan.majority() || refusals == 0 {
-		l.recordBreach(Truth, "%v is said to be refused: %d of %d nodes answered", o, n, len(l.w.nodes))
+	if n := bits.OnesCount(answered); n < l.w.clients[o.client].majority() || refusals == 0 {
+		l.recordBreach(Truth, "%v is said to be refused: %d of %d nodes answered", o, n, len(l.w.clients[o.client].list))
 	}
 }
 
@@ -197,8 +197,8 @@ func (l *ledger) checkLoss(o owner) {
 	l.mu.Lock()
 	losses := l.attemptOf(o).losses
 	l.mu.Unlock()
-	if n := bits.OnesCount(losses); n <= len(l.w.nodes)-l.w.plan.majority() {
-		l.recordBreach(Truth, "%v is said to be lost: %d of %d nodes say so", o, n, len(l.w.nodes))
+	if n := bits.OnesCount(losses); n <= len(l.w.clients[o.client].list)-l.w.clients[o.client].majority() {
+		l.recordBreach(Truth, "%v is said to be lost: %d of %d nodes say so", o, n, len(l.w.clients[o.client].list))
 	}
 }
 
@@ -208,13 +208,13 @@ func (l *ledger) checkRelease(o owner) {
 		return
 	}
 	left := 0
-	for _, n := range l.w.nodes {
+	for _, n := range l.w.clients[o.client].list {
 		if kept, forgot := n.keepsUntil(o); kept > 0 && !forgot {
 			left++
 		}
 	}
-	if left >= l.w.plan.majority() {
-		l.recordBreach(Truth, "%v is said to be released: %d of %d nodes keep it", o, left, len(l.w.nodes))
+	if left >= l.w.clients[o.client].majority() {
+		l.recordBreach(Truth, "%v is said to be released: %d of %d nodes keep it", o, left, len(l.w.clients[o.client].list))
 	}
 }
 

@@ -27,10 +27,11 @@ const (
 	opInspect
 	opBatch
 	opGuard
+	opRegister
 	numOps
 )
 
-var opNames = [...]string{"acquire", "renew", "release", "wait", "sweep", "identity", "draw", "app", "wake", "transfer", "revoke", "park", "inspect", "batch", "guard"}
+var opNames = [...]string{"acquire", "renew", "release", "wait", "sweep", "identity", "draw", "app", "wake", "transfer", "revoke", "park", "inspect", "batch", "guard", "register"}
 
 func (o op) String() string { return opNames[o] }
 

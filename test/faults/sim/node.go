@@ -27,6 +27,7 @@ type node struct {
 	releasedUntil   map[owner]time.Duration // until when each released owner must get no grant
 	waiting         []*listener
 	queues          [numLocks]queue
+	lists           []listInUse // oldest first
 }
 
 // nodeData is all that a node keeps. It is copied as a whole.
@@ -58,6 +59,7 @@ type reply struct {
 	queuePosition int
 	clock         time.Duration
 	quarantineEnd time.Duration // the end of the node's quarantine
+	lists         []string      // for a registration, the lists in use
 	parts         []reply       // for a batch, the reply for each key
 }
 

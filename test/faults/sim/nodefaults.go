@@ -104,6 +104,7 @@ func (n *node) replaceData(d nodeData) {
 		}
 	}
 	clear(n.releasedUntil)
+	n.lists = nil
 	n.data, n.dataLostAt = d, n.w.now()
 	n.save()
 }

@@ -118,6 +118,7 @@ type ClientPlan struct {
 	RenewEvery  time.Duration
 	HandOver    time.Duration
 	Linger      time.Duration
+	Nodes       []int    // the client's list; nil stands for all nodes, which then record no lists
 	Programs    [][]Step // one for each goroutine
 }
 

@@ -20,6 +20,7 @@ var (
 	printTally      = flag.Bool("tally", false, "print the sum of all runs as JSON")
 	onlyReaders     = flag.Bool("readers", false, "skip the seeds that have no readers")
 	useDuels        = flag.Bool("duels", false, "draw plans with sim.Duel")
+	useDeploys      = flag.Bool("deploys", false, "draw plans with sim.Deploy")
 	useReducedPlans = flag.Bool("former", false, "run plans as Plan.Former returns them: single locks, and no suspended machines")
 )
 
@@ -27,6 +28,9 @@ var (
 func planOf(seed int64) sim.Plan {
 	if *useDuels {
 		return sim.Duel(seed)
+	}
+	if *useDeploys {
+		return sim.Deploy(seed)
 	}
 	p := sim.Make(seed)
 	if *useReducedPlans {
@@ -202,8 +206,8 @@ func TestSeedsThatBrokeALaw(t *testing.T) {
 func wantNoBreaches(t *testing.T, all tally) {
 	t.Helper()
 	narrow := all.Stale == 0 || all.Turns == 0 || all.Together == 0
-	// Duels are allowed narrow coverage, since a duel has only one goroutine for each client.
-	if len(all.Faults) == 0 || narrow && !*useDuels {
+	// Duels and deploys are allowed narrow coverage, since they have only one goroutine for each client.
+	if len(all.Faults) == 0 || narrow && !*useDuels && !*useDeploys {
 		t.Errorf("the schedules show too little: %v", &all)
 	}
 	for _, b := range all.Broken {
