@@ -75,6 +75,25 @@ func TestLawsHoldWithFailoverOptions(t *testing.T) {
 	})
 }
 
+// Processes with the nodes A B C and A B D exclude each other, while each that is killed comes back
+// with the other list. Unguarded processes record no lists, and must show two holders.
+func TestDeploysThatSwapANode(t *testing.T) {
+	effort.Long(t, "chaos")
+	deploys := func(t *testing.T) config {
+		c := smallConfig(t, redistest.Redis8)
+		c.Nodes, c.Deploys, c.Long, c.Acquisitions, c.Least = 4, true, 2, 500, 30*time.Second
+		return c
+	}
+	t.Run(implOurs, func(t *testing.T) { wantLawsHold(t, deploys(t)) })
+	t.Run(implUnguarded, func(t *testing.T) {
+		c := deploys(t)
+		c.Make, c.Only, c.Least = implUnguarded, []string{"slow node", "node cut off", "client killed"}, 10*time.Second
+		if r := run(t, c); len(r.overlaps) == 0 {
+			t.Errorf("no two holders in %d acquisitions, so the other run shows nothing", r.granted)
+		}
+	})
+}
+
 func wantLawsHold(t *testing.T, c config) {
 	r := run(t, c)
 	for _, failure := range r.failures() {

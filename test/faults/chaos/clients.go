@@ -21,6 +21,7 @@ import (
 // restarted.
 type clientSlot struct {
 	number  int
+	deploys bool // see config.Deploys
 	config  clientConfig
 	proxies []*network.Proxy // one for each node
 	clock   history.Clock
@@ -60,6 +61,9 @@ func (s *clientSlot) start(dir string) error {
 	c.ID = s.idLocked()
 	c.Log = filepath.Join(dir, c.ID+".log")
 	c.Seed += uint64(s.incarnation)
+	if s.deploys {
+		c.Nodes = []string{c.Nodes[0], c.Nodes[1], c.Nodes[2+(s.number+s.incarnation)%2]}
+	}
 	text, err := json.Marshal(c)
 	if err != nil {
 		return err

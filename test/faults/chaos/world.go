@@ -26,6 +26,10 @@ type config struct {
 	// cluster, it is set when the servers are started.
 	Nodes int
 
+	// Deploys makes each process of four nodes leave out the third or the fourth, and the next process
+	// of its client the other.
+	Deploys bool
+
 	Make         string
 	Mode         string
 	Seed         uint64
@@ -108,7 +112,7 @@ func (w *world) declareNew() error {
 }
 
 func (w *world) newSlot(number int) *clientSlot {
-	s := &clientSlot{number: number, clock: w.clock, killedAt: make(map[string]int64)}
+	s := &clientSlot{number: number, deploys: w.Deploys, clock: w.clock, killedAt: make(map[string]int64)}
 	s.config = clientConfig{
 		Make: w.Make, Topology: w.Topology, Resource: w.resource.addr(), Keys: w.Keys, Workers: w.Workers, Long: w.Long, TTL: w.TTL,
 		Hold: w.Hold, Sleeps: isSuspendable(number), Seed: w.Seed*1000 + uint64(number)*100,
