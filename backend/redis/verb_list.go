@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 
 	goredis "github.com/redis/go-redis/v9"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
@@ -31,33 +31,28 @@ const (
 // List walks through the whole database with SCAN, on each primary of a cluster and each shard
 // of a Ring, so its cost grows with the number of all keys. The user needs the right +scan. With
 // Options.Plain, List returns errors.ErrUnsupported.
-func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
+func (b *Backend) List(ctx context.Context, prefix string) (held []backend.Listing, err error) {
 	prefix = strings.Clone(prefix)
 	if err := backend.ValidatePrefix(prefix); err != nil {
 		return nil, err
 	}
-	if !b.server.hasScripts {
-		return nil, b.wrapError(ctx, "list", prefix, errors.ErrUnsupported)
-	}
-	if err := b.server.Begin(); err != nil {
-		return nil, b.wrapError(ctx, "list", prefix, err)
-	}
-	defer b.server.Done()
-	keys, err := client.Await(ctx, b.server.Client, func(ctx context.Context) ([]string, error) { return b.describedKeys(ctx, prefix) })
-	if goredis.HasErrorPrefix(err, "NOPERM") {
-		err = fmt.Errorf("the user needs the right +scan to list locks: %w", err)
-	}
-	if err != nil {
-		return nil, b.wrapError(ctx, "list", prefix, err)
-	}
-	all, err := b.inspectAll(ctx, keys)
-	if goredis.HasErrorPrefix(err, "NOPERM") {
-		err = fmt.Errorf("the user may not read all of these locks, so try a longer prefix: %w", err)
-	}
-	if err != nil {
-		return nil, b.wrapError(ctx, "list", prefix, err)
-	}
-	return slices.DeleteFunc(all, func(l backend.Listing) bool { return !l.Held }), nil
+	err = b.call(ctx, "list", prefix, func() error {
+		if !b.server.hasScripts {
+			return errors.ErrUnsupported
+		}
+		keys, err := client.Await(ctx, b.server.Client, func(ctx context.Context) ([]string, error) { return b.describedKeys(ctx, prefix) })
+		if goredis.HasErrorPrefix(err, "NOPERM") {
+			return fmt.Errorf("the user needs the right +scan to list locks: %w", err)
+		} else if err != nil {
+			return err
+		}
+		held, err = b.heldAmong(ctx, keys)
+		if goredis.HasErrorPrefix(err, "NOPERM") {
+			return fmt.Errorf("the user may not read all of these locks, so try a longer prefix: %w", err)
+		}
+		return err
+	})
+	return held, err
 }
 
 // describedKeys returns the sorted keys with this prefix that have a description or a set of
@@ -102,33 +97,21 @@ func (b *Backend) scan(ctx context.Context, server goredis.Cmdable, prefix strin
 	return page.Result()
 }
 
-// inspectAll inspects keys concurrently, so that the requests share pipelines. It stops at the
-// first error.
-func (b *Backend) inspectAll(ctx context.Context, keys []string) ([]backend.Listing, error) {
+// heldAmong returns those keys that are held. It inspects them concurrently, so that the requests share
+// pipelines, and stops at the first error.
+func (b *Backend) heldAmong(ctx context.Context, keys []string) ([]backend.Listing, error) {
 	all := make([]backend.Listing, len(keys))
-	var (
-		taken  atomic.Int64
-		failed atomic.Pointer[error]
-		wg     sync.WaitGroup
-	)
-	for range min(len(keys), listConcurrency) {
-		wg.Go(func() {
-			for failed.Load() == nil {
-				i := int(taken.Add(1)) - 1
-				if i >= len(keys) {
-					return
-				}
-				seen, err := b.protocol.inspect(ctx, keys[i])
-				if err != nil {
-					failed.CompareAndSwap(nil, &err)
-				}
-				all[i] = backend.Listing{Key: keys[i], Inspection: seen}
-			}
+	group, running := errgroup.WithContext(context.Background())
+	group.SetLimit(listConcurrency)
+	for i := 0; i < len(keys) && running.Err() == nil; i++ {
+		group.Go(func() (err error) {
+			all[i].Key = keys[i]
+			all[i].Inspection, err = b.protocol.inspect(ctx, keys[i])
+			return err
 		})
 	}
-	wg.Wait()
-	if err := failed.Load(); err != nil {
-		return nil, *err
+	if err := group.Wait(); err != nil {
+		return nil, err
 	}
-	return all, nil
+	return slices.DeleteFunc(all, func(l backend.Listing) bool { return !l.Held }), nil
 }

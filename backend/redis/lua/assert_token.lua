@@ -7,16 +7,11 @@ local counterTerm = ARGV[3] -- how long the counter outlives this call at least,
 
 -- Returns  {1}
 
-local text = redis.call('GET', counterKey) or '0'
-local last = string.find(text, '^%d+$') and tonumber(text)
-if not last or last > 2 ^ 53 then
-  return redis.error_reply('ERR the token counter of this lock is not an integer up to 2^53')
-end
 --#include lib/counter
-counterTerm = counterTermOf(math.max(last, token + 0), redis.call('TIME')[1] * 1e6, counterTerm, counterTerm)
-local life = string.format('%.0f', math.max(redis.call('PTTL', counterKey), counterTerm + 0))
-redis.call('PEXPIRE', counterKey, life) -- first, as in renew.lua
-if last < tonumber(token) then
-  redis.call('SET', counterKey, token, 'PX', life)
+
+local term, left = counterTerm, redis.call('PTTL', counterKey)
+--#include lib/assert
+if left > counterTerm + 0 then -- the lock may outlast this term
+  redis.call('PEXPIRE', counterKey, string.format('%.0f', left))
 end
 return {1}

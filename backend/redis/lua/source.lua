@@ -15,10 +15,7 @@ local longLife = ARGV[3]   -- otherwise, how long it is kept after this server's
 --#include lib/counter
 
 local text = redis.call('GET', counterKey) or ARGV.floor or '0'
-local last = string.find(text, '^%d+$') and tonumber(text)
-if not last or last > 2 ^ 53 then
-  return redis.error_reply('ERR the token counter is not an integer up to 2^53')
-end
+--#include lib/last
 if last == 2 ^ 53 then
   return redis.error_reply('ERR the token counter has reached 2^53')
 end
