@@ -178,7 +178,8 @@ func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 func (c *slotCall) missID() missID { return missID{key: c.key} }
 
 // noteOutcome records whether the call succeeded or missed its deadline. If the caller retries in a
-// loop, the queue lock is kept for its next call.
+// loop, the queue lock is kept for its next call. That gives it 93 % of its fair share of turns,
+// instead of 57 %.
 func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
 	if c.hasEnough() {
 		c.s.misses.noteSuccess(c.missID())
@@ -188,20 +189,11 @@ func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
 		return
 	}
 	c.s.misses.noteMiss(c.missID(), back, 0)
-	if d := back.gracePeriod(ctx); d > 0 && c.queueHold != nil {
-		c.keepQueueLock(ctx, d)
+	if d, hold := back.gracePeriod(ctx), c.queueHold; d > 0 && hold != nil {
+		c.gathered.remove(hold)
+		// If no caller comes in time, the release runs in the background, since ctx has ended.
+		c.sizeWatch.queueLockGrace.Store(newGrace(hold, d, func() { _ = hold.Unlock(ctx) }))
 	}
-}
-
-// keepQueueLock keeps the queue lock for the next caller, and releases it if no caller comes within
-// d. That release runs in the background, since ctx has ended.
-//
-// This gives a caller that loops with short deadlines 93 % of its fair share of turns, instead of
-// 57 %.
-func (c *slotCall) keepQueueLock(ctx context.Context, d time.Duration) {
-	hold := c.queueHold
-	c.gathered.remove(hold)
-	c.sizeWatch.queueLockGrace.Store(newGrace(hold, d, func() { _ = hold.Unlock(ctx) }))
 }
 
 // mayKeepQueueLock reports whether this call, if it times out, could pass the queue lock on to a
@@ -397,10 +389,11 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 			slots = c.nextSlots(count)
 		}
 
-		refused, err := c.trySlots(ctx, slots)
-		if err != nil {
+		ifAllFree := len(c.heldSlots) + len(slots)
+		if err := c.lockAll(ctx, slots, waitModeUnlessTry(c.try, acquire.ForServer)); err != nil {
 			return err
 		}
+		refused := ifAllFree - len(c.heldSlots)
 		left -= len(slots)
 		refusals += refused
 		if probing && refused > 0 {
@@ -408,14 +401,6 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 		}
 	}
 	return nil
-}
-
-// trySlots tries the slots at the same time, and returns how many of them it did not get.
-func (c *slotCall) trySlots(ctx context.Context, slots []int) (refused int, err error) {
-	before := len(c.heldSlots)
-	err = c.lockAll(ctx, slots, waitModeUnlessTry(c.try, acquire.ForServer))
-	gained := len(c.heldSlots) - before
-	return len(slots) - gained, err
 }
 
 // probeNext probes the next count slots. It returns the slots that look free, and the number of

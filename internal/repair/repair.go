@@ -1,13 +1,8 @@
 // Package repair lets a backend ask a session to repeat a Park, or to release the parked lease.
 // (Park keeps a key locked without renewals.)
 //
-// A single server keeps a parked lease without help, so the session normally forgets the lease. But
-// a node of a quorum may restart without its data, and gets the lease back only from another Park.
-// The backend asks through the context, which passes every layer, even a layer that hides the
-// backend that it wraps.
-//
-// Backends use backend.RepeatPark and ReleaseAfterPark. Published modules import this package, so
-// its exported names must not change.
+// Backends use backend.RepeatPark and ReleaseAfterPark, which say why. Published modules import this
+// package, so its exported names must not change.
 package repair
 
 import (

@@ -112,7 +112,8 @@ func (m *Manager) unlockAndReport(h *Hold) {
 		}
 	}
 	m.longHolds = nil
-	if h != nil && h.shouldObserveEnd() {
+	announced := h != nil && h.linkCtx != nil
+	if announced && h.over && h.activeCalls == 0 && !h.endObserved {
 		h.endObserved = true
 		// Use defer, so that the arguments are read now, under mu, and the observer is called last,
 		// even if Report panics.
@@ -127,9 +128,4 @@ func (m *Manager) unlockAndReport(h *Hold) {
 	for _, err := range reports {
 		m.pool.cfg.Report(m.key, err)
 	}
-}
-
-func (h *Hold) shouldObserveEnd() bool {
-	announced := h.linkCtx != nil
-	return announced && h.over && h.activeCalls == 0 && !h.endObserved
 }
