@@ -9,6 +9,15 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
+// An unset variable leaves the host empty.
+func TestURLWithoutAHostIsRefused(t *testing.T) {
+	for _, u := range []string{"redis://", "redis:///0", "redis://:6379", "rediss://u:secret@:6379/0", "redis://u:secret@?db=1"} { // never dialled
+		if _, err := client.FromURL(u, nil); err == nil || !strings.Contains(err.Error(), "has no host") {
+			t.Errorf("%q: got %v, want that it has no host", u, err)
+		}
+	}
+}
+
 // Any URL gives either a client with settings that suit locks, or an error without the password.
 // The test skips min_idle_conns, which would make the client connect.
 func FuzzURL(f *testing.F) {
