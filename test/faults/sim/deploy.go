@@ -31,18 +31,23 @@ func Deploy(seed int64) Plan {
 		Parks:   r.percent(30),
 	}
 	p.drawPassiveNodes()
+	if p.Parks {
+		// A client dies, and leaves a job's lock parked for longer than its list stays on record.
+		p.Mode, p.Every = Rough, r.between(3*maxTTL, 4*maxTTL).Truncate(ms)
+		p.Faults = append(p.Faults, Fault{Kind: Die, Client: r.intN(2), At: r.below(maxTTL)})
+	}
 	lists := deployLists[r.intN(len(deployLists))]
 	for range slices.Max(lists[1]) + 1 {
 		p.Nodes = append(p.Nodes, NodePlan{Offset: r.between(-maxClockOffset, maxClockOffset), Rate: r.plusOrMinus(4000)})
 	}
 	for i, list := range lists {
 		c := ClientPlan{Nodes: list, Rate: r.plusOrMinus(4000), Retry: r.percent(50), Programs: [][]Step{nil}}
-		if p.Parks {
-			c.MinHold = r.between(2*maxTTL, 3*maxTTL)
-		}
 		for range 2 + r.intN(5) {
 			s := Step{Verb: []Verb{Hold, Lock, TryLock, Do}[r.intN(4)], Timeout: r.below(maxTTL), Writes: 2, Work: r.below(p.TTL)}
 			s.Pause = r.below([]time.Duration{ms, 50 * ms, 2 * maxTTL}[r.intN(3)])
+			if p.Parks {
+				s.Verb = Job
+			}
 			c.Programs[0] = append(c.Programs[0], s)
 		}
 		p.Clients = append(p.Clients, c)
