@@ -68,9 +68,6 @@ func (o *Options) validateQuarantine(topology client.Topology) error {
 // hasGuard reports whether the server has a guard of that mode.
 func (s *server) hasGuard(mode guard.Mode) bool { return s.guard != nil && s.guard.Mode == mode }
 
-// keepsLedger reports whether each lock needs guarded scripts of its own, since a server may evict.
-func (s *server) keepsLedger() bool { return s.guard != nil && s.guard.KeepsLedger() }
-
 // runGuarded runs a script under the server's guard, if it has one. If a quorum must not count the
 // reply, that is not an error of the request, so runGuarded sets the reply's quarantineErr.
 func (s *server) runGuarded(ctx context.Context, script *script, keys []string, owner *secretArg, args []any) (r reply, err error) {
@@ -96,20 +93,6 @@ func (s *server) withVerdict(r reply, err error) (reply, error) {
 		return reply{quarantineErr: err}, nil
 	}
 	return reply{}, err
-}
-
-// noteHeld tells the guard of a lease that was granted or renewed.
-func (s *server) noteHeld(l backend.Lease) {
-	if s.guard != nil {
-		s.guard.NoteHeld(l)
-	}
-}
-
-// noteEnded tells the guard of a lease on which its holder does not rely any more.
-func (s *server) noteEnded(l backend.Lease) {
-	if s.guard != nil {
-		s.guard.NoteEnded(l)
-	}
 }
 
 // waitForHolders sleeps if err says that a server which may be new is giving earlier holders time to
