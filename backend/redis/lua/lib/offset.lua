@@ -1,5 +1,5 @@
 -- A counter outlives its lock by whole steps of 30 s, and by an offset that depends on the owner. That
--- ties the counter to one hold, without a further command. See counterLifeOf in script_keys.go.
+-- ties the counter to one hold, without a further command. See counterTerm in script_keys.go.
 
 -- offsetOf returns the offset for an owner without the mark, in milliseconds.
 local function offsetOf(owner)
