@@ -11,6 +11,9 @@ import (
 // The names of the guard's keys are part of the stored format, so all clients must agree on them.
 // Like all side keys they contain a NUL, but they belong to no lock.
 const (
+	// ListsKey is the key of the lists of nodes that are in use, on a node of a quorum.
+	ListsKey = "distmutex:1:lists\x00"
+
 	// MarkerKey is the key of the record on a node of a quorum.
 	MarkerKey = "distmutex:1:node\x00"
 
