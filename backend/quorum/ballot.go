@@ -33,7 +33,6 @@ type ballot struct {
 
 // finish collects the votes, and returns the result of Acquire.
 func (b *ballot) finish() (backend.Lease, error) {
-	b.votes.uncounted = b.q.lists.await(b.ctx, b.want.Until(), time.Time{})
 	return b.end(b.votes.collect(b.ctx, b.advance))
 }
 
@@ -63,7 +62,24 @@ func (b *ballot) advance() bool {
 		}
 		b.breakTie(now)
 	}
+	if b.verdict() == agreed && !b.grantedBefore {
+		return b.checkOtherParks()
+	}
 	return b.verdict() != undecided
+}
+
+// checkOtherParks reports whether the nodes that may have parks of another list have answered. If one
+// has this key parked, the attempt is refused, since that list's majority may have the park. A park
+// that is about to end shows by its old token.
+func (b *ballot) checkOtherParks() (answered bool) {
+	answered = true
+	for _, i := range b.votes.parkedOn {
+		r := &b.replies[i]
+		isOld := r.has(isHeld) && r.value.TTL > 0 && r.value.Token < b.proposed-backend.Token(b.q.maxTTL.Microseconds())
+		b.parkedElsewhere = b.parkedElsewhere || isOld || b.refusalSuggestsPark(r)
+		answered = answered && (!mayYetGrant(r) || b.q.nodes[i].health.stateAt(time.Now()).aside)
+	}
+	return answered || b.parkedElsewhere
 }
 
 // raiseTokens repeats the Acquire on each node that granted less than the chosen token, with that

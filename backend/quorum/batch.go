@@ -61,10 +61,10 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 		}
 	}
 	if err == nil && slices.ContainsFunc(wants, isValid) {
-		uncounted := q.lists.await(ctx, time.Now().Add(q.maxTTL), time.Time{})
+		limits := q.lists.awaitRecord(ctx, time.Now().Add(q.maxTTL), time.Time{})
 		for _, b := range shared.ballots {
 			if b != nil {
-				b.votes.uncounted = uncounted
+				b.votes.restriction = limits
 			}
 		}
 	}

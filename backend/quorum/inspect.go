@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -62,11 +63,11 @@ func (q *Backend) inspect(ctx context.Context, key string) (*votes[backend.Inspe
 }
 
 // inspect returns the state of a key on the node. It fails if the key is free and the node is
-// quarantined.
+// quarantined, or does not count beside an older list of nodes.
 func (n *node) inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	seen, err := n.stack.Inspect(ctx, key)
 	if err == nil && !seen.Held {
-		err = n.checkNoLeaseLost(ctx)
+		err = cmp.Or(n.checkNoLeaseLost(ctx), n.q.lists.checkCounted(n))
 	}
 	return seen, err
 }

@@ -5,23 +5,14 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/hooks"
 )
-
-// registrar is implemented by the guarded nodes of redis.NewQuorum.
-type registrar interface {
-	// ListedAs returns the node's address, or "" if it is unknown. If ok is false, the node keeps no
-	// record of lists.
-	ListedAs() (address string, ok bool)
-
-	// Register records that each named list is in use for at least its life. It returns the names of
-	// all lists that are in use, oldest first.
-	Register(ctx context.Context, lives map[string]time.Duration) ([]string, error)
-}
 
 // maxRegisterInterval is the time between two registrations, unless MaxTTL is short.
 const maxRegisterInterval = 5 * time.Second
@@ -30,7 +21,7 @@ const maxRegisterInterval = 5 * time.Second
 // wanted, so that no lock has to wait for it. A nil *lists does nothing.
 type lists struct {
 	q          *Backend
-	registrars []registrar
+	registrars []hooks.Registrar
 	interval   time.Duration
 
 	mu       sync.Mutex
@@ -41,31 +32,20 @@ type lists struct {
 	// that on record.
 	parksEnd, parksRecorded time.Time
 
-	failure []error       // the nodes' errors, if the last registration has missed a majority
-	refused bool          // view.refused was still true at the end of the last registration
-	used    bool          // a call has needed the record since the last registration
-	active  bool          // a registration is running or scheduled
-	running chan struct{} // closed when the running registration ends; nil if there is none
+	failure *backend.QuorumError // nil unless the last registration has missed a majority
+	refused bool                 // view.refused was still true at the end of the last registration
+	used    bool                 // a call has needed the record since the last registration
+	active  bool                 // a registration is running or scheduled
+	running chan struct{}        // closed when the running registration ends; nil if there is none
 	timer   *time.Timer
 }
 
-// newLists returns nil unless all nodes keep a record of lists.
-func newLists(q *Backend) *lists {
-	l := &lists{q: q, interval: min(max(q.maxTTL/6, 2*q.silenceLimit()), maxRegisterInterval)}
-	var addresses []string
-	for _, n := range q.nodes {
-		r, found := backend.As[registrar](n.backend)
-		if !found {
-			return nil
-		}
-		address, ok := r.ListedAs()
-		if !ok {
-			return nil
-		}
-		l.registrars, addresses = append(l.registrars, r), append(addresses, address)
+func init() {
+	hooks.RecordLists = func(quorum any, nodes []hooks.Registrar) {
+		q := quorum.(*Backend)
+		interval := min(max(q.maxTTL/6, 2*q.silenceLimit()), maxRegisterInterval)
+		q.lists = &lists{q: q, registrars: nodes, interval: interval, view: newListsView(nodes)}
 	}
-	l.view = newListsView(addresses)
-	return l
 }
 
 // prepare begins a registration if none is scheduled, and does not wait for it. It returns an error
@@ -85,12 +65,14 @@ func (l *lists) prepare() error {
 	return nil
 }
 
-// await waits until the list is on record for a lease's term, and for a park that ends at parkEnds.
-// Either time may be zero. The result has an error for each node whose vote must not count, and is
-// nil if all count.
-func (l *lists) await(ctx context.Context, termEnds, parkEnds time.Time) []error {
+// awaitRecord waits until the list is on record for a lease's term, and for a park that ends at parkEnds.
+// Either time may be zero.
+func (l *lists) awaitRecord(ctx context.Context, termEnds, parkEnds time.Time) restriction {
 	if l == nil {
-		return nil
+		return restriction{}
+	}
+	noneCounts := func(why error) restriction {
+		return restriction{uncounted: slices.Repeat([]error{why}, len(l.registrars))}
 	}
 	// Count from a new reading of the clock, so that a suspension since the registration shows.
 	now := time.Now()
@@ -104,7 +86,7 @@ func (l *lists) await(ctx context.Context, termEnds, parkEnds time.Time) []error
 	}
 	for !termEnds.IsZero() && !l.recorded.isValidAt(needed) || l.parksRecorded.Before(parkEnds) {
 		if l.refused && l.active {
-			return slices.Repeat([]error{errOlderList}, len(l.registrars))
+			return noneCounts(errOlderList)
 		}
 		done := l.startLocked()
 		l.mu.Unlock()
@@ -114,16 +96,26 @@ func (l *lists) await(ctx context.Context, termEnds, parkEnds time.Time) []error
 		}
 		l.mu.Lock()
 		if err := ctx.Err(); err != nil {
-			return slices.Repeat([]error{err}, len(l.registrars))
+			return noneCounts(err)
 		}
 		if l.failure != nil {
-			return l.failure
+			return restriction{uncounted: l.failure.Nodes}
 		}
 	}
 	if !l.active {
 		l.startLocked()
 	}
-	return l.view.uncounted
+	return l.view.restriction
+}
+
+// checkCounted returns an error if the node's vote is known not to count.
+func (l *lists) checkCounted(n *node) error {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.view.check(n.index)
 }
 
 // startLocked begins a registration unless one is running, and returns the channel that its end
@@ -139,9 +131,9 @@ func (l *lists) startLocked() <-chan struct{} {
 	return l.running
 }
 
-// run is one registration, and schedules the next. An idle quorum stops registering if its nodes
-// don't answer, or if its record restricts a younger list. It never stops while it knows an older
-// list, whose end it could not see once a node has died.
+// run is one registration, and schedules the next. An idle quorum stops registering if its record
+// restricts a younger list, unless it knows an older list, whose end it could not see once a node has
+// died. Closing the nodes' clients stops it too.
 func (l *lists) run() {
 	for range 3 { // enough to be refused, to find that this was too early, and to register
 		if !l.askNodes() {
@@ -151,7 +143,8 @@ func (l *lists) run() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	close(l.running)
-	l.active = l.used || len(l.view.older) > 0 || l.failure == nil && !l.view.restrictsOthers
+	isClosed := l.failure != nil && errors.Is(l.failure, backend.ErrClientClosed)
+	l.active = !isClosed && (l.used || len(l.view.older) > 0 || !l.view.restrictsOthers)
 	l.running, l.used, l.refused = nil, false, l.view.refused
 	if l.active {
 		l.timer = time.AfterFunc(l.interval, l.runAgain)
@@ -176,7 +169,10 @@ func (l *lists) askNodes() (again bool) {
 
 	l.mu.Lock()
 	writes, knowsOlder := l.failure == nil && !l.view.refused, len(l.view.older) > 0
-	wasRecorded := l.recorded.isValidAt(begun)
+	wasRecorded, oldest := l.recorded.isValidAt(begun), ""
+	if wasRecorded && !knowsOlder {
+		oldest = l.view.name // so that it stays the oldest on a node that has lost the record
+	}
 	if writes {
 		lives[l.view.name] = life
 	}
@@ -187,20 +183,22 @@ func (l *lists) askNodes() (again bool) {
 	l.mu.Unlock()
 
 	s := newSurvey[listing](q, "check", "")
+	patience := q.silenceLimit()
 	for i, n := range q.nodes {
+		patience = max(patience, 4*l.registrars[i].Latency()) // it may have to open a connection
 		s.ask(ctx, n, q.opts.NodeTimeout, func(ctx context.Context, n *node) (listing, error) {
-			names, err := l.registrars[i].Register(ctx, lives)
+			names, err := l.registrars[i].Register(ctx, lives, oldest)
 			return listing{names: names, intact: knowsOlder && err == nil && n.checkNoLeaseLost(ctx) == nil}, err
 		})
 	}
 	_ = s.collect(ctx, func() bool { return s.verdict() != undecided }) // ctx never ends
 	switch {
 	case !s.agreed():
-	case wasRecorded:
+	case wasRecorded || !writes:
 		s.collectRest(ctx, q.silenceLimit(), waitForAllVotes)
 	default:
 		// Another list may be on record with none but the slowest node.
-		s.collectFor(ctx, q.silenceLimit(), waitForAllVotes)
+		s.collectFor(ctx, patience, waitForAllVotes)
 	}
 
 	l.mu.Lock()
@@ -208,7 +206,7 @@ func (l *lists) askNodes() (again bool) {
 	l.failure = nil
 	switch {
 	case !s.agreed():
-		l.failure = s.failure().Nodes
+		l.failure = s.failure()
 	case writes && !l.view.refused:
 		l.recorded = promise{begun, begun.Add(life - backend.Drift(life))}
 		l.parksRecorded = begun.Add(parkLife)

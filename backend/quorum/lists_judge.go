@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/hooks"
 )
 
 // A list's name has an ID for each of its nodes, sorted and separated by commas. With parkedPrefix
@@ -31,6 +32,19 @@ type listing struct {
 	asked  time.Time // when the request began
 }
 
+// restriction is what other lists demand of a vote.
+type restriction struct {
+	uncounted []error // by node, why its success does not count; nil if all count
+	parkedOn  []int   // the nodes that may have parks of another list: see ballot.checkOtherParks
+}
+
+func (r restriction) check(node int) error {
+	if r.uncounted == nil {
+		return nil
+	}
+	return r.uncounted[node]
+}
+
 // listsView is what a quorum knows of the lists on its nodes.
 type listsView struct {
 	name  string    // of the quorum's own list
@@ -40,19 +54,22 @@ type listsView struct {
 	// older has the older lists that may be in use, and for each the nodes that have had its record.
 	older map[string][]int
 
-	uncounted       []error // errOlderList for each node whose vote does not count; nil if all count
-	refused         bool    // too few nodes count for a majority
-	restrictsOthers bool    // a younger list can't count all of its nodes because of this one
+	restriction
+	refused         bool // too few nodes count for a majority
+	restrictsOthers bool // a younger list can't count all of its nodes because of this one
 }
 
 // newListsView makes the nodes' IDs from their addresses. A node without an address of its own gets
 // a random ID, so that no other list passes for this one.
-func newListsView(addresses []string) listsView {
-	v := listsView{heard: slices.Repeat([]listing{{silent: true}}, len(addresses)), older: make(map[string][]int)}
-	for i, address := range addresses {
-		if address == "" || slices.Contains(addresses[:i], address) {
+func newListsView(nodes []hooks.Registrar) listsView {
+	v := listsView{heard: slices.Repeat([]listing{{silent: true}}, len(nodes)), older: make(map[string][]int)}
+	taken := map[string]bool{"": true}
+	for _, n := range nodes {
+		address := n.Address()
+		if taken[address] {
 			address = rand.Text()
 		}
+		taken[address] = true
 		hash := sha256.Sum256([]byte(address))
 		v.ids = append(v.ids, fmt.Sprintf("%x", hash[:6]))
 	}
@@ -71,77 +88,68 @@ func (v *listsView) update(replies []reply[listing], asked time.Time) {
 	}
 	slices.Sort(names)
 
-	var uncounted []error
 	counted := len(v.ids)
-	v.restrictsOthers = false
+	v.restriction, v.restrictsOthers = restriction{}, false
 	for _, name := range slices.Compact(names) {
 		for _, i := range v.judge(name) {
-			if uncounted == nil {
-				uncounted = make([]error, len(v.ids))
+			if v.uncounted == nil {
+				v.uncounted = make([]error, len(v.ids))
 			}
-			if uncounted[i] == nil {
-				uncounted[i] = errOlderList
+			if v.uncounted[i] == nil {
+				v.uncounted[i] = errOlderList
 				counted--
 			}
 		}
 	}
-	v.uncounted, v.refused = uncounted, counted <= len(v.ids)/2
+	v.refused = counted <= len(v.ids)/2
 }
 
-// judge returns the nodes whose votes must not count because of the named list.
+// judge notes what the named list means for this one, and returns the nodes whose votes must not
+// count because of it.
 func (v *listsView) judge(name string) []int {
 	ids, parked := strings.CutPrefix(name, parkedPrefix)
 	theirs := strings.Split(ids, ",")
 	half := (len(theirs) + 1) / 2 // so many of their nodes meet each of their majorities
-	majority := len(v.ids)/2 + 1
 
-	seenOn, isOlder := v.older[name]
-	var members, others, silent []int
-	isAhead, ended, answering := false, 0, 0
+	seenBefore, isOlder := v.older[name]
+	var seenOn, others, silentOthers []int
+	isAhead, intact := false, 0
 	for i, h := range v.heard {
 		at := slices.Index(h.names, name)
 		isAhead = isAhead || at >= 0 && !slices.Contains(h.names[:at+1], v.name)
-		hasHadRecord := at >= 0 || slices.Contains(seenOn, i)
-		if hasHadRecord {
-			members = append(members, i)
-		}
-		if hasHadRecord && h.intact {
-			ended++
-		}
-		switch isTheirs := hasHadRecord || slices.Contains(theirs, v.ids[i]); {
-		case isTheirs && !h.silent:
-			answering++
-		case isTheirs:
+		switch {
+		case at >= 0 || slices.Contains(seenBefore, i):
+			seenOn = append(seenOn, i)
+			if h.intact {
+				intact++
+			}
+		case slices.Contains(theirs, v.ids[i]):
 		case h.silent:
-			silent = append(silent, i)
+			silentOthers = append(silentOthers, i)
 		default:
 			others = append(others, i)
 		}
 	}
 
-	restricts := true
-	switch {
-	case parked:
-		// Parks last for days, and a dead node must not stop all locks for so long. So only those of
-		// their nodes are needed that answer.
-		half = min(half, answering, majority)
-	case isAhead || isOlder && ended < min(half, len(members)):
-		// The list may have lost its link to some nodes, so it has ended only when half lack it.
-		v.older[name] = members
-	default:
-		delete(v.older, name)
-		restricts = false
+	// Only the rest of a majority may come from nodes that are not theirs.
+	surplus := indexes(len(v.ids))
+	if rest := len(v.ids)/2 + 1 - half; rest >= 0 {
+		others = append(others, silentOthers...)
+		surplus = others[min(rest, len(others)):]
 	}
 
-	// Only the rest of a majority may come from nodes that are not theirs.
-	others = append(others, silent...)
-	surplus := others[min(max(majority-half, 0), len(others)):]
-	if half > majority {
-		surplus = indexes(len(v.ids))
-	}
-	if restricts {
+	switch {
+	case parked && len(surplus) > 0:
+		v.parkedOn = append(v.parkedOn, seenOn...)
+	case parked:
+	case isAhead || isOlder && intact < min(half, len(seenOn)):
+		// The list may have lost its link to some nodes, so it has ended only when half lack it.
+		v.older[name] = seenOn
 		return surplus
+	case isOlder:
+		delete(v.older, name)
+	case len(surplus) > 0:
+		v.restrictsOthers = true
 	}
-	v.restrictsOthers = v.restrictsOthers || !isOlder && len(surplus) > 0
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/hooks"
 )
 
 const (
@@ -34,6 +35,12 @@ type listServer struct {
 	quarantine time.Time // its end
 }
 
+func (s *listServer) loseRecord() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.names, s.quarantine = nil, time.Now().Add(listsMaxTTL)
+}
+
 // listServers has a server for each letter.
 type listServers map[rune]*listServer
 
@@ -41,6 +48,8 @@ type listServers map[rune]*listServer
 type listLink struct {
 	*listServer
 	address       string
+	latency       time.Duration // what the process knows of delay
+	closed        atomic.Bool
 	delay         atomic.Int64
 	cut           atomic.Bool
 	registrations atomic.Int64
@@ -57,17 +66,19 @@ type listClient struct {
 func (all listServers) start(t *testing.T, network, letters string) *listClient {
 	c := &listClient{t: t, links: make(map[rune]*listLink)}
 	var nodes []backend.Backend
+	var registrars []hooks.Registrar
 	for _, letter := range letters {
 		if all[letter] == nil {
 			all[letter] = &listServer{Backend: memory.New(nil), ends: make(map[string]time.Time)}
 		}
 		c.links[letter] = &listLink{listServer: all[letter], address: network + string(letter)}
-		nodes = append(nodes, c.links[letter])
+		nodes, registrars = append(nodes, c.links[letter]), append(registrars, c.links[letter])
 	}
 	var err error
 	if c.Backend, err = quorum.New(nodes, nil); err != nil {
 		t.Fatal(err)
 	}
+	hooks.RecordLists(c.Backend, registrars)
 	t.Cleanup(c.close)
 	return c
 }
@@ -114,6 +125,9 @@ func isOlderList(err error) bool {
 }
 
 func (l *listLink) travel(ctx context.Context) error {
+	if l.closed.Load() {
+		return backend.ClientClosed(errConnectionCut)
+	}
 	if l.cut.Load() {
 		return backend.Unavailable(errConnectionCut)
 	}
@@ -128,7 +142,8 @@ func (l *listLink) travel(ctx context.Context) error {
 
 func (l *listLink) MaxTTL() time.Duration        { return listsMaxTTL }
 func (l *listLink) Batches(backend.Backend) bool { return true }
-func (l *listLink) ListedAs() (string, bool)     { return l.address, true }
+func (l *listLink) Address() string              { return l.address }
+func (l *listLink) Latency() time.Duration       { return l.latency }
 
 func (l *listLink) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := l.travel(ctx); err != nil {
@@ -153,7 +168,7 @@ func (l *listLink) Quarantined(context.Context) error {
 	return nil
 }
 
-func (l *listLink) Register(ctx context.Context, lives map[string]time.Duration) ([]string, error) {
+func (l *listLink) Register(ctx context.Context, lives map[string]time.Duration, oldest string) ([]string, error) {
 	l.registrations.Add(1)
 	if err := l.travel(ctx); err != nil {
 		return nil, err
@@ -162,7 +177,11 @@ func (l *listLink) Register(ctx context.Context, lives map[string]time.Duration)
 	defer l.mu.Unlock()
 	l.names = slices.DeleteFunc(l.names, func(name string) bool { return !time.Now().Before(l.ends[name]) })
 	for name, life := range lives {
-		if !slices.Contains(l.names, name) {
+		switch {
+		case slices.Contains(l.names, name):
+		case name == oldest:
+			l.names = slices.Insert(l.names, 0, name)
+		default:
 			l.names = append(l.names, name)
 		}
 		if ends := time.Now().Add(life); ends.After(l.ends[name]) {
@@ -254,38 +273,75 @@ func TestOlderListDoesNotEndWithALossOfData(t *testing.T) {
 		older.want(true, "alone")
 		younger.want(false, "beside the older list")
 		older.setCut("A", true)
-		a := servers['A']
-		a.mu.Lock()
-		a.names, a.quarantine = nil, time.Now().Add(listsMaxTTL)
-		a.mu.Unlock()
+		servers['A'].loseRecord()
 		older.keepLocking(listsMaxTTL / 2)
 		younger.want(false, "during A's quarantine")
 	})
 }
 
-func TestParkKeepsItsListInUse(t *testing.T) {
+func TestOlderListStaysOlderAfterALossOfData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		servers := listServers{}
 		older := servers.start(t, "", "ABC")
-		parked := older.want(true, "alone")
-		if err := older.Park(t.Context(), parked, time.Hour, backend.Holder{}); err != nil {
-			t.Fatal(err)
-		}
-		older.close()
-		time.Sleep(listEnds)
-
+		older.want(true, "alone")
+		servers['A'].loseRecord()
 		younger := servers.start(t, "", "ADE")
-		younger.links['A'].delay.Store(int64(20 * time.Millisecond))
-		rival := listLease()
-		rival.Key = parked.Key
-		if _, err := younger.Acquire(t.Context(), rival); err == nil {
-			t.Error("D and E have granted a key that is parked on A, B and C")
-		}
-		younger.want(true, "another key")
-		younger.setCut("A", true)
-		time.Sleep(10 * time.Second)
-		younger.want(true, "when A has died")
+		_, _ = younger.Acquire(t.Context(), listLease())
+		older.keepLocking(listEnds)
+		younger.want(false, "after it has registered first")
 	})
+}
+
+func TestFirstLockWaitsForANodeThatIsKnownToBeFar(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		servers.start(t, "", "ABC").want(true, "alone")
+		younger := servers.start(t, "", "ADE")
+		younger.links['A'].latency = 300 * time.Millisecond
+		younger.links['A'].delay.Store(int64(300 * time.Millisecond))
+		younger.want(false, "beside the older list")
+	})
+}
+
+func TestInspectTrustsNoFreeNodeThatDoesNotCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		older, younger := servers.start(t, "", "ABC"), servers.start(t, "", "ABD")
+		older.want(true, "alone")
+		younger.want(true, "beside the older list")
+		older.setCut("B", true)
+		held := older.want(true, "on A and C")
+		if seen, err := younger.Inspect(t.Context(), held.Key); err == nil && !seen.Held {
+			t.Error("the key is said to be free")
+		}
+	})
+}
+
+// The park outlasts the process and the record of its list. It costs other keys no node.
+func TestParkOfAnotherListRefusesItsKey(t *testing.T) {
+	for _, left := range []time.Duration{time.Hour, time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			servers := listServers{}
+			older := servers.start(t, "", "ABC")
+			parked := older.want(true, "alone")
+			if err := older.Park(t.Context(), parked, listEnds+left, backend.Holder{}); err != nil {
+				t.Fatal(err)
+			}
+			older.close()
+			time.Sleep(listEnds)
+
+			younger := servers.start(t, "", "ADE")
+			younger.links['A'].delay.Store(int64(20 * time.Millisecond))
+			rival := listLease()
+			rival.Key = parked.Key
+			if _, err := younger.Acquire(t.Context(), rival); !errors.Is(err, backend.ErrHeld) {
+				t.Errorf("a key that is parked on A, B and C for another %v: got %v, want ErrHeld", left, err)
+			}
+			younger.want(true, "another key")
+			younger.setCut("A", true)
+			younger.want(true, "when A has died")
+		})
+	}
 }
 
 func TestRefusedListLeavesALeaseToItsOwner(t *testing.T) {
@@ -329,6 +385,9 @@ func TestOnlyTheFirstLockWaitsForASlowNode(t *testing.T) {
 				if took := time.Since(begun); took != want {
 					t.Errorf("with C %v away, lock %d takes %v, want %v", delay, i+1, took, want)
 				}
+				c.setCut("AB", true) // an outage while the process is idle
+				time.Sleep(listEnds)
+				c.setCut("AB", false)
 				time.Sleep(time.Hour)
 			}
 		})
@@ -337,8 +396,12 @@ func TestOnlyTheFirstLockWaitsForASlowNode(t *testing.T) {
 
 func TestRegistrationsEnd(t *testing.T) {
 	for name, end := range map[string]func(*listClient){
-		"with Close":                 (*listClient).close,
-		"when an idle quorum is cut": func(c *listClient) { c.setCut("ABC", true) },
+		"with Close": (*listClient).close,
+		"when its nodes' clients are closed": func(c *listClient) {
+			for _, l := range c.links {
+				l.closed.Store(true)
+			}
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := listServers{}.start(t, "", "ABC")

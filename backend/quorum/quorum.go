@@ -87,7 +87,7 @@ type Backend struct {
 
 	order    requestOrder
 	repairs  repairScheduler
-	lists    *lists
+	lists    *lists                    // nil unless the nodes record lists
 	inFlight inflight.Counter          // calls other than Wait, and requests to nodes
 	closedAt atomic.Pointer[time.Time] // when Close was first called; nil before that
 
@@ -138,7 +138,6 @@ func New(nodes []backend.Backend, o *Options) (*Backend, error) {
 		q.nodes = append(q.nodes, newNode(q, i, b))
 	}
 	q.maxTTL = q.majorityMaxTTL()
-	q.lists = newLists(q)
 	q.breaksTies = len(q.nodesWhere(func(n *node) bool { return isPassiveBackend(n.backend) })) == len(nodes)
 	return q, nil
 }

@@ -90,7 +90,7 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, termEnds, park
 			}
 		})
 	}
-	v.uncounted = q.lists.await(ctx, termEnds, parkEnds)
+	v.restriction = q.lists.awaitRecord(ctx, termEnds, parkEnds)
 	return v.awaitVerdict(ctx)
 }
 

@@ -34,7 +34,7 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	defer q.inFlight.End()
 	to = to.Started()
 	// Don't take the lease from its owner if this list of nodes can't hold it.
-	q.lists.await(ctx, to.Until(), time.Time{})
+	limits := q.lists.awaitRecord(ctx, to.Until(), time.Time{})
 	if err := q.lists.prepare(); err != nil {
 		return backend.Lease{}, q.wrap("transfer", to.Key, err)
 	}
@@ -72,7 +72,9 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	if granted > 0 {
 		to.Token = granted
 	}
-	got, err := q.startBallot(ctx, to, nil).finish()
+	b := q.startBallot(ctx, to, nil)
+	b.votes.uncounted = limits.uncounted // a node may still have the park that this call ends
+	got, err := b.finish()
 	if failure, ok := errors.AsType[*backend.QuorumError](err); ok && failure.Verdict != nil {
 		failure.Op = "transfer"
 		failure.Verdict = backend.ErrLost // the key was revoked or has expired meanwhile
@@ -164,11 +166,12 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 }
 
 // transfer makes the new owner the holder on one node, and returns the node's token. The stored
-// owner ends with the node's index, and the old owner's quorum may list the nodes in another order.
-// So transfer tries the old owner with every index.
+// owner ends with the node's index, and the old owner's quorum may list the nodes in another order,
+// or have had two more. So transfer tries the old owner with every index.
 func (nr nodeRequest) transfer(ctx context.Context, c *call, from, to backend.Lease) (token backend.Token, err error) {
-	for i := range nr.q.nodes {
-		old := nr.withOwnerSuffixAt(from, (nr.index+i)%len(nr.q.nodes))
+	size := len(nr.q.nodes) + 2
+	for i := range size {
+		old := nr.withOwnerSuffixAt(from, (nr.index+i)%size)
 		c.noteRequestSent(nr.index)
 		err = nr.runAndNoteOutcome(ctx, c, func(ctx context.Context) error {
 			got, err := nr.stack.Transfer(ctx, old, nr.withOwnerSuffix(to))

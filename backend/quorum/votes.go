@@ -19,8 +19,7 @@ type votes[T any] struct {
 	op, key string
 	unread  []reply[T] // guarded by round.mu
 
-	// uncounted has, for each node whose success must not count, the reason. See lists.await.
-	uncounted []error
+	restriction // see lists.awaitRecord
 }
 
 // round coordinates one call with its requests: it wakes the goroutine that collects the votes, and
@@ -92,8 +91,8 @@ func (v *votes[T]) drain(enough func() bool) bool {
 		v.unread = v.unread[1:]
 		v.replies[next.node] = next
 		v.mu.Unlock()
-		if v.uncounted != nil && v.uncounted[next.node] != nil && next.has(isOK) {
-			v.replies[next.node].discard(v.q.nodes[next.node].wrap(v.op, v.key, v.uncounted[next.node]))
+		if why := v.check(next.node); why != nil && next.has(isOK) {
+			v.replies[next.node].discard(v.q.nodes[next.node].wrap(v.op, v.key, why))
 		}
 	}
 	return true

@@ -18,7 +18,8 @@ import (
 
 const listsKey = "distmutex:1:lists\x00"
 
-// While A B C is in use, A B D gets no lock from B and D alone. Wrapped clients all have one name.
+// While A B C is in use, A B D gets no lock from B and D alone. Wrapped clients all have one name,
+// and a hand-written layer hides the methods of its node.
 func TestSwappedNodeDoesNotCountBesideTheOlderList(t *testing.T) {
 	t.Parallel()
 	for name, wrap := range map[string]func(*goredis.Client) goredis.UniversalClient{
@@ -35,6 +36,7 @@ func TestSwappedNodeDoesNotCountBesideTheOlderList(t *testing.T) {
 					clients = append(clients, wrap(s.Client()))
 				}
 				o := redis.Options{Logger: slog.New(slog.DiscardHandler), Quorum: quorum.Options{NodeTimeout: longTimeout}}
+				o.Node = func(b backend.Backend) backend.Backend { return struct{ backend.Backend }{b} }
 				q, err := redis.NewQuorum(clients, &o)
 				if err != nil {
 					t.Fatal(err)
@@ -56,6 +58,31 @@ func TestSwappedNodeDoesNotCountBesideTheOlderList(t *testing.T) {
 	}
 }
 
+// The owner on C ends in an index that a list of two nodes does not have.
+func TestTransferAfterANodeWasRemoved(t *testing.T) {
+	t.Parallel()
+	addrs := redistest.Addrs(redistest.Start(t, redistest.Redis8, 3))
+	before := newDeclaredQuorum(t, addrs)
+	held := mustAcquire(t, before, newLease("k", 30*time.Second))
+	if err := before.Park(t.Context(), held, time.Hour, backend.Holder{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := newDeclaredQuorum(t, addrs[1:]).Transfer(t.Context(), held, newLease("k", 30*time.Second)); err != nil {
+		t.Error(err)
+	}
+}
+
+// An idle client writes that record again after a flush.
+func TestDeclareNewIgnoresTheRecordOfLists(t *testing.T) {
+	t.Parallel()
+	redistest.NeedsControl(t, redistest.Redis8)
+	s := redistest.Start(t, redistest.Redis8, 1)
+	s[0].Look().Set(t.Context(), listsKey, "1", time.Hour)
+	if err := newUndeclaredQuorum(t, redistest.Addrs(s), &redis.Options{}).DeclareNew(t.Context()); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestRecordOfLists(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -71,7 +98,7 @@ func TestRecordOfLists(t *testing.T) {
 		defer mustClose(t, b)
 		register := func(when string, lives map[string]time.Duration, want ...string) {
 			t.Helper()
-			if got, err := b.Register(t.Context(), lives); err != nil || !slices.Equal(got, want) {
+			if got, err := redis.RegistrarOf(b).Register(t.Context(), lives, "oldest"); err != nil || !slices.Equal(got, want) {
 				t.Fatalf("%s: got %q, %v, want %q", when, got, err, want)
 			}
 		}
@@ -86,6 +113,8 @@ func TestRecordOfLists(t *testing.T) {
 		s.MoveClock(time.Hour)
 		s.Look().ConfigSet(t.Context(), "maxmemory", "1")
 		register("a list that returns, on a full server", map[string]time.Duration{"0a,0b,0c": time.Hour}, "parked:0a,0b,0c", "new", "0a,0b,0c")
+
+		register("the oldest list", map[string]time.Duration{"oldest": time.Hour}, "oldest", "parked:0a,0b,0c", "new", "0a,0b,0c")
 
 		s.MoveClock(3 * time.Hour)
 		if s.Look().Exists(t.Context(), listsKey).Val() != 0 {

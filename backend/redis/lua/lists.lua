@@ -1,7 +1,8 @@
--- Records which lists of nodes are in use on a node of a quorum. The first argument is not used. The
--- others are pairs of a list's name and its life in milliseconds.
+-- Records which lists of nodes are in use on a node of a quorum. The first argument is not used. From
+-- the third on, they are pairs of a list's name and its life in milliseconds.
 
 local listsKey = KEYS[1]
+local oldest = ARGV[2] -- the list that comes first if it is not on record; may be empty
 
 -- Returns  {0, names}  of the lists in use, oldest first, separated by spaces
 --
@@ -12,10 +13,10 @@ local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local names, lives, longest = {}, {}, 0
 
-local function keep(name, life)
+local function keep(name, life, isOldest)
   if life > 0 then
     if not lives[name] then
-      names[#names + 1] = name
+      table.insert(names, isOldest and 1 or #names + 1, name)
     end
     lives[name] = math.max(lives[name] or 0, life)
     longest = math.max(longest, life)
@@ -27,8 +28,8 @@ local elapsed = math.max(now - (string.match(stored, '^%d+') or now), 0)
 for name, life in string.gmatch(stored, '\n(%S+) (%d+)') do
   keep(name, life - elapsed)
 end
-for i = 2, #ARGV, 2 do
-  keep(ARGV[i], tonumber(ARGV[i + 1]))
+for i = 3, #ARGV, 2 do
+  keep(ARGV[i], tonumber(ARGV[i + 1]), ARGV[i] == oldest)
 end
 
 if longest > 0 then

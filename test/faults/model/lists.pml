@@ -33,6 +33,7 @@ typedef Client {
 	bool parked;    /* the other list may have parks */
 
 	byte valid;     /* of the hold; 0 if there is none */
+	bool parks;     /* the hold is parked */
 	byte votes      /* the shared nodes in its majority */
 }
 
@@ -74,8 +75,11 @@ bool exclusion = true, noHoldBesideOlderList = true;
 #ifdef ANY_MAJORITY
 #define COUNTS(s) true
 #else
-#define COUNTS(s) ((!me.seenOn || SIZE(s) >= 2) && (!me.parked || (s) == ALL))
+#define COUNTS(s) (!me.seenOn || SIZE(s) >= 2)
 #endif
+
+/* A client that knows of parks waits for all shared nodes, of which one refuses a parked key. */
+#define MEETS_PARK (me.parked && rival.parks)
 
 #ifdef OUTLASTS_RECORD
 #define TERM LIFE
@@ -93,10 +97,10 @@ inline beginRegistration(write) {
 	me.asking = true; me.writes = write
 }
 
-/* A request may arrive although its reply is lost. */
+/* A request may arrive although its reply is lost. A list that knows no older one stays the oldest. */
 inline arrive() {
 	if
-	:: here.life[c] == 0 -> here.first = (here.life[1 - c] -> 1 - c : c)
+	:: here.life[c] == 0 -> here.first = (here.life[1 - c] && !(me.recorded && !me.seenOn) -> 1 - c : c)
 	:: else
 	fi;
 	here.life[c] = LIFE
@@ -134,7 +138,7 @@ inline endRegistration() {
 }
 
 inline hold(term) {
-	me.valid = term; me.votes = set;
+	me.valid = term; me.votes = set; me.parks = term == PARK;
 	CHECK(exclusion, !rival.valid || me.votes & rival.votes);
 #ifdef CHECK_PROGRESS
 	CHECK(noHoldBesideOlderList, !me.seenOn)
@@ -164,13 +168,14 @@ inline tick() {
 	for (i : 0 .. 1) {
 		forget(i);
 		COUNT_DOWN(client[i].recorded); COUNT_DOWN(client[i].valid);
-		client[i].votes = (client[i].valid -> client[i].votes : 0)
+		client[i].votes = (client[i].valid -> client[i].votes : 0);
+		client[i].parks = client[i].parks && client[i].valid
 	}
 }
 
 active [4 * SHARED] proctype majority() {
 	do
-	STEP(IS_MAJORITY(set) && COUNTS(set) && me.recorded >= TTL, hold(TERM))
+	STEP(IS_MAJORITY(set) && COUNTS(set) && !MEETS_PARK && me.recorded >= TTL, hold(TERM))
 #ifdef PARKS
 	STEP(c == 0 && IS_MAJORITY(set) && COUNTS(set) && me.valid && me.valid <= TTL && me.recorded, park())
 #endif

@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/hooks"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/retry"
 )
@@ -36,14 +37,17 @@ type client struct {
 func newClient(w *world, id int) (*client, error) {
 	c := &client{w: w, id: id, plan: &w.plan.Clients[id]}
 	var members []backend.Backend
+	var registrars []hooks.Registrar
 	for _, n := range w.nodes {
 		if c.plan.Nodes != nil && !slices.Contains(c.plan.Nodes, n.id) {
 			continue
 		}
 		c.list = append(c.list, n)
-		var b backend.Backend = newDriver(c, n)
+		d := newDriver(c, n)
+		registrars = append(registrars, d)
+		var b backend.Backend = d
 		if w.plan.Identify {
-			b = identifyingDriver{driver: b.(*driver)}
+			b = identifyingDriver{driver: d}
 		}
 		if w.plan.Waiters {
 			b = waitingDriver{Backend: b}
@@ -53,6 +57,9 @@ func newClient(w *world, id int) (*client, error) {
 	var err error
 	if c.nodes, err = quorum.New(members, &quorum.Options{NodeTimeout: c.nodeTimeout(), OnNode: c.onNode}); err != nil {
 		return nil, err
+	}
+	if c.plan.Nodes != nil {
+		hooks.RecordLists(c.nodes, registrars)
 	}
 	c.staggerBatchRequests()
 	layers := []backend.Middleware{func(b backend.Backend) backend.Backend { return newTap(c, b) }}

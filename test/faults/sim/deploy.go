@@ -73,18 +73,23 @@ type listInUse struct {
 	ends time.Duration
 }
 
-// ListedAs tells package quorum the node's address, and whether it records lists.
-func (d *driver) ListedAs() (address string, ok bool) { return d.Name(), d.c.plan.Nodes != nil }
+// Address and the next two methods implement hooks.Registrar.
+func (d *driver) Address() string { return d.Name() }
+
+func (d *driver) Latency() time.Duration { return 0 }
 
 // Register does what lists.lua of package redis does.
-func (d *driver) Register(ctx context.Context, lives map[string]time.Duration) ([]string, error) {
+func (d *driver) Register(ctx context.Context, lives map[string]time.Duration, oldest string) ([]string, error) {
 	n := d.n
 	r, _, err := d.roundTrip(ctx, opRegister, noOwner, func() (r reply) {
 		n.lists = slices.DeleteFunc(n.lists, func(l listInUse) bool { return l.ends <= n.clock() })
 		for _, name := range slices.Sorted(maps.Keys(lives)) {
 			i := slices.IndexFunc(n.lists, func(l listInUse) bool { return l.name == name })
 			if i < 0 {
-				i, n.lists = len(n.lists), append(n.lists, listInUse{name: name})
+				if i = len(n.lists); name == oldest {
+					i = 0
+				}
+				n.lists = slices.Insert(n.lists, i, listInUse{name: name})
 			}
 			n.lists[i].ends = max(n.lists[i].ends, n.clock()+d.termOnNode(lives[name]))
 		}

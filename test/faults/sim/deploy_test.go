@@ -13,10 +13,10 @@ const deploysAtFullEffort = 200
 // faultsForDeploys are deliberate bugs in how lists of nodes keep each other out.
 var faultsForDeploys = []plantedFault{
 	{"a younger list counts any majority", sim.Exclusion, deploysAtFullEffort, []edit{
-		{quorumPkg.in("judge"), "restricts := true", "restricts := parked"},
+		{quorumPkg.in("judge"), "return surplus", "return nil"},
 	}},
 	{"a registration waits only for a majority", sim.Exclusion, 10 * deploysAtFullEffort, []edit{
-		{quorumPkg.in("askNodes"), "s.collectFor(ctx, q.silenceLimit(), waitForAllVotes)", ""},
+		{quorumPkg.in("askNodes"), "s.collectFor(ctx, patience, waitForAllVotes)", ""},
 	}},
 	{"a park is not recorded", sim.Exclusion, 10 * deploysAtFullEffort, []edit{
 		{quorumPkg.in("askNodes"), "lives[parkedPrefix+l.view.name] = parkLife", ""},

@@ -39,7 +39,7 @@ var namedSchedules = []namedSchedule{
 		{quorumPkg, "own = before.Token", "_ = before.Token"},
 	}},
 	{"a quarantined node's free counts", "backend/quorum", "TestInspectTrustsQuarantinedNodeOnlyIfKeyIsHeld", "a valid hold", []edit{
-		{quorumPkg.in("inspect"), "err = n.checkNoLeaseLost(ctx)", ""},
+		{quorumPkg.in("inspect"), "n.checkNoLeaseLost(ctx)", "nil"},
 	}},
 	{"a counter that was lost", "backend/quorum", "TestTokensIncreaseAfterNodeLosesData", "token ", []edit{
 		{quorumPkg, "got, err := nr.acquire(b.ctx, l, b.call)", "l.Start = time.Time{}\ngot, err := nr.acquire(b.ctx, l, b.call)"},
