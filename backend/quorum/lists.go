@@ -132,8 +132,8 @@ func (l *lists) startLocked() <-chan struct{} {
 }
 
 // run is one registration, and schedules the next. An idle quorum stops registering if its record
-// restricts a younger list, unless it knows an older list, whose end it could not see once a node has
-// died. Closing the nodes' clients stops it too.
+// restricts a younger list, unless an older list restricts it: it could not see that list's end once a
+// node has died. Closing the nodes' clients stops it too.
 func (l *lists) run() {
 	for range 3 { // enough to be refused, to find that this was too early, and to register
 		if !l.askNodes() {
@@ -144,7 +144,7 @@ func (l *lists) run() {
 	defer l.mu.Unlock()
 	close(l.running)
 	isClosed := l.failure != nil && errors.Is(l.failure, backend.ErrClientClosed)
-	l.active = !isClosed && (l.used || len(l.view.older) > 0 || !l.view.restrictsOthers)
+	l.active = !isClosed && (l.used || l.view.uncounted != nil || !l.view.restrictsOthers)
 	l.running, l.used, l.refused = nil, false, l.view.refused
 	if l.active {
 		l.timer = time.AfterFunc(l.interval, l.runAgain)

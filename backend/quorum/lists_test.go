@@ -239,6 +239,19 @@ func TestYoungerListMustMeetEveryOlderMajority(t *testing.T) {
 	}
 }
 
+// Neither idle list may keep the other on record.
+func TestIdleListsGiveWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		servers.start(t, "", "ABCD").want(true, "alone")
+		servers.start(t, "", "ABC").want(true, "beside a list that it always meets")
+		youngest := servers.start(t, "", "AEF")
+		youngest.want(false, "at first")
+		time.Sleep(listEnds)
+		youngest.want(true, "when the others have been idle")
+	})
+}
+
 func TestRenewalMustMeetEveryOlderMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		servers := listServers{}

@@ -15,9 +15,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The test follows the steps of doc/stores/quorum.md. In each deploy, a process with the old list
+// The test changes nodes as doc/stores/quorum.md allows. In each deploy, a process with the old list
 // of nodes competes with a process that has the new list.
-func TestChangingOneNodeInEachDeployKeepsExclusion(t *testing.T) {
+func TestChangingNodesKeepsExclusion(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		servers := letteredServers(redistest.Start(t, f, 6))
@@ -42,10 +42,10 @@ func TestChangingOneNodeInEachDeployKeepsExclusion(t *testing.T) {
 		}
 		deploy("AB", "ABC") // from one server to three
 		servers.named('C').Kill()
-		deploy("AB", "ABD")     // replace a dead node
-		deploy("ABDE", "ABDEF") // grow
-		deploy("BDEF", "DEF")   // shrink
-		deploy("DEFA", "EFA")   // replace a healthy node
+		deploy("ABD")         // swap a dead node
+		deploy("EBA", "ABD")  // swap a healthy node, and roll back
+		deploy("ABDF", "ABF") // add a node, and remove one
+		deploy("ABDEF")       // add two
 	})
 }
 
