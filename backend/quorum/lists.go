@@ -76,7 +76,7 @@ func (l *lists) awaitRecord(ctx context.Context, termEnds, parkEnds time.Time) r
 	}
 	// Count from a new reading of the clock, so that a suspension since the registration shows.
 	now := time.Now()
-	needed := now.Add(min(termEnds.Sub(now), l.q.maxTTL))
+	needed := now.Add(min(termEnds.Sub(now), l.q.maxTTL-backend.Drift(l.q.maxTTL)))
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -28,11 +28,16 @@ const (
 // listServer is a server that records lists of nodes.
 type listServer struct {
 	*memory.Backend
+	maxTTL time.Duration
 
 	mu         sync.Mutex
 	names      []string
 	ends       map[string]time.Time
 	quarantine time.Time // its end
+}
+
+func newListServer(maxTTL time.Duration) *listServer {
+	return &listServer{Backend: memory.New(nil), maxTTL: maxTTL, ends: make(map[string]time.Time)}
 }
 
 func (s *listServer) loseRecord() {
@@ -69,7 +74,7 @@ func (all listServers) start(t *testing.T, network, letters string) *listClient 
 	var registrars []hooks.Registrar
 	for _, letter := range letters {
 		if all[letter] == nil {
-			all[letter] = &listServer{Backend: memory.New(nil), ends: make(map[string]time.Time)}
+			all[letter] = newListServer(listsMaxTTL)
 		}
 		c.links[letter] = &listLink{listServer: all[letter], address: network + string(letter)}
 		nodes, registrars = append(nodes, c.links[letter]), append(registrars, c.links[letter])
@@ -140,7 +145,7 @@ func (l *listLink) travel(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (l *listLink) MaxTTL() time.Duration        { return listsMaxTTL }
+func (l *listLink) MaxTTL() time.Duration        { return l.maxTTL }
 func (l *listLink) Batches(backend.Backend) bool { return true }
 func (l *listLink) Address() string              { return l.address }
 func (l *listLink) Latency() time.Duration       { return l.latency }
@@ -405,6 +410,21 @@ func TestOnlyTheFirstLockWaitsForASlowNode(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The drift of a long MaxTTL is more than the margin of the record.
+func TestOneRegistrationCoversALongMaxTTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := listServers{'A': newListServer(time.Hour)}.start(t, "", "A")
+		c.links['A'].delay.Store(int64(time.Millisecond))
+		long := listLease()
+		long.TTL = time.Hour
+		_, err := c.Acquire(t.Context(), long)
+		results, _ := c.AcquireBatch(t.Context(), []backend.Lease{listLease()})
+		if n := c.links['A'].registrations.Load(); n != 1 || err != nil || results[0].Err != nil {
+			t.Errorf("got %d registrations, %v and %v, want one and no error", n, err, results[0].Err)
+		}
+	})
 }
 
 func TestRegistrationsEnd(t *testing.T) {
