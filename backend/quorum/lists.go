@@ -169,10 +169,11 @@ func (l *lists) askNodes() (again bool) {
 
 	l.mu.Lock()
 	writes, knowsOlder := l.failure == nil && !l.view.refused, len(l.view.older) > 0
-	wasRecorded, oldest := l.recorded.isValidAt(begun), ""
-	if wasRecorded && !knowsOlder {
-		oldest = l.view.name // so that it stays the oldest on a node that has lost the record
+	wasRecorded := l.recorded.isValidAt(begun)
+	if !wasRecorded || knowsOlder {
+		clear(l.view.oldestOn)
 	}
+	oldestOn := slices.Clone(l.view.oldestOn)
 	if writes {
 		lives[l.view.name] = life
 	}
@@ -187,7 +188,7 @@ func (l *lists) askNodes() (again bool) {
 	for i, n := range q.nodes {
 		patience = max(patience, 4*l.registrars[i].Latency()) // it may have to open a connection
 		s.ask(ctx, n, q.opts.NodeTimeout, func(ctx context.Context, n *node) (listing, error) {
-			names, err := l.registrars[i].Register(ctx, lives, oldest)
+			names, err := l.registrars[i].Register(ctx, lives, oldestOn[i])
 			return listing{names: names, intact: knowsOlder && err == nil && n.checkNoLeaseLost(ctx) == nil}, err
 		})
 	}

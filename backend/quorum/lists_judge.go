@@ -51,6 +51,10 @@ type listsView struct {
 	ids   []string  // by node
 	heard []listing // the latest of each node
 
+	// oldestOn has the quorum's name for each node on which it was seen to be the oldest list. It takes
+	// that place again if the node loses the record.
+	oldestOn []string
+
 	// older has the older lists that may be in use, and for each the nodes that have had its record.
 	older map[string][]int
 
@@ -63,6 +67,7 @@ type listsView struct {
 // a random ID, so that no other list passes for this one.
 func newListsView(nodes []hooks.Registrar) listsView {
 	v := listsView{heard: slices.Repeat([]listing{{silent: true}}, len(nodes)), older: make(map[string][]int)}
+	v.oldestOn = make([]string, len(nodes))
 	taken := map[string]bool{"": true}
 	for _, n := range nodes {
 		address := n.Address()
@@ -85,6 +90,9 @@ func (v *listsView) update(replies []reply[listing], asked time.Time) {
 			v.heard[i] = listing{r.value.names, r.value.intact, r.has(isFailed), asked}
 		}
 		names = append(names, v.heard[i].names...)
+		if slices.Contains(v.heard[i].names, v.name) {
+			v.oldestOn[i] = v.name // askNodes clears this if it knows an older list
+		}
 	}
 	slices.Sort(names)
 

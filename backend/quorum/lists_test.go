@@ -310,6 +310,19 @@ func TestOlderListStaysOlderAfterALossOfData(t *testing.T) {
 	})
 }
 
+func TestYoungerListStaysYoungerOnANodeThatItReachesLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		older, younger := servers.start(t, "", "ABC"), servers.start(t, "", "ADE")
+		older.want(true, "alone")
+		younger.setCut("A", true)
+		younger.want(true, "without a common node")
+		younger.setCut("A", false)
+		older.keepLocking(listEnds)
+		younger.want(false, "when it has reached A")
+	})
+}
+
 func TestFirstLockWaitsForANodeThatIsKnownToBeFar(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		servers := listServers{}

@@ -97,10 +97,10 @@ inline beginRegistration(write) {
 	me.asking = true; me.writes = write
 }
 
-/* A request may arrive although its reply is lost. A list that knows no older one stays the oldest. */
-inline arrive() {
+/* A request may arrive although its reply is lost. A list that knows no older one may stay the oldest. */
+inline arrive(staysOldest) {
 	if
-	:: here.life[c] == 0 -> here.first = (here.life[1 - c] && !(me.recorded && !me.seenOn) -> 1 - c : c)
+	:: here.life[c] == 0 -> here.first = (here.life[1 - c] && !(staysOldest && me.recorded && !me.seenOn) -> 1 - c : c)
 	:: else
 	fi;
 	here.life[c] = LIFE
@@ -108,7 +108,7 @@ inline arrive() {
 
 inline answer() {
 	if
-	:: me.writes -> arrive()
+	:: me.writes -> arrive(true)
 	:: else
 	fi;
 	PUT(me.answered, true);
@@ -185,7 +185,7 @@ active [4 * SHARED] proctype majority() {
 active [2 * SHARED] proctype link() {
 	do
 	STEP(me.asking && !(me.answered >> n & 1), answer())
-	STEP(me.writes, arrive())
+	STEP(me.writes, arrive(false))
 #ifdef RESTARTS
 	STEP(c == 0, restart())
 #endif
