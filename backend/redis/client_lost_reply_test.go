@@ -34,6 +34,7 @@ func warmUp(t *testing.T, b backend.Backend) {
 	held := mustAcquireRetrying(t, b, newLease("warm", 20*time.Second))
 	if one, ok := b.(*redis.Backend); ok {
 		one.IdentifyServers(t.Context())
+		held = mustAcquireRetrying(t, b, held) // a simulated server gets other scripts from now on
 	}
 	for _, call := range []func(context.Context, backend.Lease) error{b.Renew, b.Release} {
 		if err := retryWhileUnknown(t, func() error { return call(t.Context(), held) }); err != nil && !errors.Is(err, backend.ErrLost) {

@@ -150,6 +150,8 @@ func TestBatchesWorkOnAClusterBehindOneAddress(t *testing.T) {
 	onCluster(t, 1, 0, func(t *testing.T, c *redistest.Cluster) {
 		server, ctx := c.Masters[0], t.Context()
 		b, admin := newBackend(t, server.Client()), server.Client()
+		warmUp(t, b) // the guard learns of the cluster by refusals of its own
+		admin.ConfigResetStat(ctx)
 		for range 3 {
 			if _, err := b.Probe(ctx, []string{"a", "b"}); !errors.Is(err, errors.ErrUnsupported) {
 				t.Errorf("probe: got %v, want ErrUnsupported", err)
