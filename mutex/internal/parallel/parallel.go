@@ -12,6 +12,11 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
+// Limit bounds the concurrent calls of one Each, or of one kind of background work. It is far more
+// than is needed with a healthy server. With a dead server, it prevents ten thousand holds from each
+// blocking a goroutine.
+const Limit = 256
+
 var errGoexit = errors.New("runtime.Goexit was called")
 
 // Each calls f for 0 to n-1, at most Limit at a time, and waits for all of them.
