@@ -2,7 +2,6 @@ package lease
 
 import (
 	"context"
-	"sync"
 
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
@@ -13,53 +12,36 @@ const maxAsyncReleases = parallel.Limit
 
 // Releasing reports whether a lease of key is being released in the background. A pool keeps track
 // of that only with Config.AsyncUnlock.
-func (p *Pool) Releasing(key string) bool { return p.async.find(key) != nil }
+func (p *Pool) Releasing(key string) bool { return p.findAsync(key) != nil }
 
 // FinishRelease waits for the background release of key, if Releasing reports such a release, and
 // sends the release once more if necessary. If FinishRelease returns nil, the old lease is gone and
 // can't block the next Acquire.
 func (p *Pool) FinishRelease(ctx context.Context, key string) error {
-	m := p.async.find(key)
+	m := p.findAsync(key)
 	if m == nil {
 		return nil
 	}
 	return m.Release(ctx)
 }
 
-// asyncReleases has the leases that a pool with Config.AsyncUnlock releases in the background.
-type asyncReleases struct {
-	mu    sync.Mutex          // lock order: a manager's mutex first, then mu
-	byKey map[string]*Manager // nil without AsyncUnlock; add then always reports false
-}
-
-// add records the pending release of m's lease, and reports whether it did so. It refuses if
-// maxAsyncReleases are pending, or if a release of the same key is pending.
-func (a *asyncReleases) add(m *Manager) bool {
-	if a.byKey == nil {
+// addAsync records the pending release of m's lease, and reports whether it did so. It refuses
+// without Config.AsyncUnlock, if maxAsyncReleases are pending, or if a release of the same key is.
+func (p *Pool) addAsync(m *Manager) bool {
+	if !p.cfg.AsyncUnlock {
 		return false
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if len(a.byKey) == maxAsyncReleases || a.byKey[m.key] != nil {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.async) == maxAsyncReleases || p.async[m.key] != nil {
 		return false
 	}
-	a.byKey[m.key] = m
+	p.async[m.key] = m
 	return true
 }
 
-func (a *asyncReleases) remove(m *Manager) {
-	if a.byKey == nil {
-		return
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.byKey[m.key] == m {
-		delete(a.byKey, m.key)
-	}
-}
-
-func (a *asyncReleases) find(key string) *Manager {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.byKey[key]
+func (p *Pool) findAsync(key string) *Manager {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.async[key]
 }
