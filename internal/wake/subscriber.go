@@ -38,8 +38,7 @@ type Subscriber struct {
 	channels  map[string]*channel
 	addresses map[string]*Waiter // the recipients of inbox messages, by address
 	running   bool
-	starts    int    // how often the Subscriber has begun to run
-	lastCalls uint64 // the result of Calls at the last heartbeat
+	starts    int // how often the Subscriber has begun to run
 }
 
 // Config configures a Subscriber. It must not change after the first Listen.
@@ -68,13 +67,9 @@ type Config struct {
 	Heartbeat time.Duration
 
 	// SpareBeats is the number of heartbeats for which a healthy connection stays open after its
-	// last channel was dropped. In the Subscriber's first run, it applies only while the owner
-	// keeps making calls. Otherwise a backend that is used once and never closed would keep an idle
-	// connection open for that long.
+	// last channel was dropped. It does not apply in the Subscriber's first run, or a backend that
+	// is used once and never closed would keep an idle connection open for that long.
 	SpareBeats int
-
-	// Calls returns how many calls the owner has begun. It may be nil if SpareBeats is zero.
-	Calls func() uint64
 }
 
 // channel is a Pub/Sub channel that has, or had, waiters.
@@ -316,18 +311,11 @@ func (s *Subscriber) dropIdle() (idle []string, inUse bool) {
 	return idle, len(s.channels) > 0
 }
 
-// maxIdleHeartbeats returns SpareBeats, or zero if the owner may have been dropped without Close.
-// It is called once for each heartbeat.
+// maxIdleHeartbeats returns SpareBeats, or zero in the first run.
 func (s *Subscriber) maxIdleHeartbeats() int {
-	if s.SpareBeats == 0 {
-		return 0
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	calls := s.Calls()
-	ownerIsIdle := calls == s.lastCalls
-	s.lastCalls = calls
-	if ownerIsIdle && s.starts < 2 {
+	if s.starts < 2 {
 		return 0
 	}
 	return s.SpareBeats

@@ -16,12 +16,8 @@ func (c *Client) Begin() error {
 	if !c.calls.Begin() {
 		return goredis.ErrClosed
 	}
-	c.begunCalls.Add(1)
 	return nil
 }
-
-// BegunCalls returns how often Begin has succeeded.
-func (c *Client) BegunCalls() uint64 { return c.begunCalls.Load() }
 
 // Done ends a call that Begin has counted.
 func (c *Client) Done() { c.calls.End() }
