@@ -26,7 +26,8 @@ func (l *layer) startOperationSpan(ctx context.Context, o *operation, e mutex.Ev
 		// keys share. Otherwise an outage would produce a span for each key.
 		ctx = spanbudget.With(ctx, muted.budget)
 	}
-	ctx, o.budget = spanbudget.Of(ctx)
+	ctx = spanbudget.Share(ctx)
+	o.budget = spanbudget.From(ctx)
 	if muted != nil || l.followsUnsampledLock(ctx, e) || !o.budget.TakeKey() {
 		o.lateSpan = &lateSpan{name, options}
 		return spanbudget.With(ctx, spanbudget.Empty)

@@ -156,9 +156,8 @@ func (l *layer) beginBackendCall(ctx context.Context, v *callKind, of backend.Ca
 	// Count the span against the budget, except for a Lock's Acquire or Wait, whose span beginCall
 	// has counted already.
 	if !c.asksForLock() {
-		var budget *spanbudget.Budget
-		ctx, budget = spanbudget.Of(ctx)
-		if !budget.TakeCall() {
+		ctx = spanbudget.Share(ctx)
+		if !spanbudget.From(ctx).TakeCall() {
 			return ctx, c
 		}
 	}

@@ -108,13 +108,12 @@ func (p *pendingReleases) add(ctx context.Context, l backend.Lease, c *call) {
 	if p.closed || noRoom {
 		return // drop the release; the lease will expire by itself
 	}
-	_, budget := spanbudget.Of(ctx)
 	r := &pendingRelease{
 		lease:  l,
 		call:   p.node.q.order.begin(l.Key, l.Owner),
 		ends:   time.Now().Add(l.TTL),
 		since:  owner.askedAt,
-		budget: budget,
+		budget: spanbudget.From(spanbudget.Share(ctx)),
 	}
 	if old != nil {
 		p.removeLocked(old)

@@ -57,18 +57,11 @@ func With(ctx context.Context, b *Budget) context.Context {
 	return context.WithValue(ctx, contextKey{}, b)
 }
 
-// Of returns the Budget of ctx. If ctx has none, it makes one, and returns a context that has it.
-func Of(ctx context.Context) (context.Context, *Budget) {
-	if b := From(ctx); b != nil {
-		return ctx, b
-	}
-	b := new(Budget)
-	return With(ctx, b), b
-}
-
 // Share returns a context that has a Budget, so that all work under it shares that Budget. It keeps
 // ctx's Budget if there is one, and otherwise adds a new Budget.
 func Share(ctx context.Context) context.Context {
-	ctx, _ = Of(ctx)
-	return ctx
+	if From(ctx) != nil {
+		return ctx
+	}
+	return With(ctx, new(Budget))
 }
