@@ -92,11 +92,9 @@ func (w *Waiter) Live() bool {
 // be empty: Wait also returns when d has passed, and when messages may have been lost. After Close
 // it fails with goredis.ErrClosed.
 func (w *Waiter) Wait(ctx context.Context, d time.Duration) ([]Message, error) {
-	timer := time.NewTimer(sleep.Later(d))
-	defer timer.Stop()
 	select {
 	case <-w.woken:
-	case <-timer.C:
+	case <-time.After(sleep.Later(d)):
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
