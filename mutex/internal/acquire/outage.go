@@ -45,11 +45,7 @@ func (o *Outage) noteWaitUntil(t time.Duration) {
 }
 
 // end notes that the backend has answered.
-func (o *Outage) end() {
-	if o.lastErr.Load() != nil { // read first: mostly there is no outage, and a write costs more
-		o.lastErr.Store(nil)
-	}
-}
+func (o *Outage) end() { o.lastErr.Store(nil) }
 
 // startedAt returns the time at which the current outage began, or now if there is none. Time in
 // which nobody was waiting does not count, since the backend may have been healthy then.

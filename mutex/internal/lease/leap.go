@@ -36,8 +36,7 @@ func (w *clockJumpWatcher) holdBegins() {
 func (w *clockJumpWatcher) holdEnds() { w.liveHolds.Add(-1) }
 
 func (w *clockJumpWatcher) startTimer() {
-	// Read first: the timer is usually set, and a write costs more.
-	if !w.timerSet.Load() && w.timerSet.CompareAndSwap(false, true) {
+	if w.timerSet.CompareAndSwap(false, true) {
 		time.AfterFunc(w.interval, w.check)
 	}
 }
