@@ -1,16 +1,11 @@
 package redis_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"hash/crc32"
-	"io"
-	"log/slog"
-	"net"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -165,77 +160,4 @@ func TestBatchesWorkOnAClusterBehindOneAddress(t *testing.T) {
 		// The server refuses a shared script, so setting Unsharded by mistake costs only time here.
 		mustAcquireBatch(t, newQuietBackend(t, server.Client(), redis.Options{Unsharded: true}), newLeases("second", 10))
 	})
-}
-
-// noHelloProxy closes a connection at HELLO, and gives all other commands the same reply.
-type noHelloProxy struct {
-	reply string // if empty, the proxy closes the connection instead
-
-	// restartOnHello imitates a restart at each HELLO, which closes the other connections too.
-	restartOnHello bool
-
-	hellos atomic.Int64
-}
-
-func (f *noHelloProxy) listen(t *testing.T) (addr string) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { l.Close() })
-	go func() {
-		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
-			go f.serve(c)
-		}
-	}()
-	return l.Addr().String()
-}
-
-func (f *noHelloProxy) serve(c net.Conn) {
-	defer c.Close()
-	run := f.hellos.Load()
-	command := make([]byte, 4096)
-	for f.reply != "" {
-		n, err := c.Read(command)
-		if err != nil || f.restartOnHello && f.hellos.Load() != run {
-			return
-		}
-		if bytes.Contains(bytes.ToUpper(command[:n]), []byte("HELLO")) {
-			f.hellos.Add(1)
-			return
-		}
-		io.WriteString(c, f.reply+"\r\n")
-	}
-}
-
-func TestProxyRejectingHELLOIsNotReportedAsOutage(t *testing.T) {
-	for name, test := range map[string]struct {
-		front  *noHelloProxy
-		outage bool
-	}{
-		"a proxy":                     {front: &noHelloProxy{reply: ":-2"}, outage: false},
-		"a proxy with a password":     {front: &noHelloProxy{reply: "-NOAUTH Authentication required"}, outage: false},
-		"a proxy without a server":    {front: &noHelloProxy{reply: "-ERR Connection refused"}, outage: true},
-		"a balancer without a server": {front: &noHelloProxy{}, outage: true},
-		"a restart":                   {front: &noHelloProxy{reply: ":-2", restartOnHello: true}, outage: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			addr := test.front.listen(t)
-			namesHello := func(err error) bool { return err != nil && strings.Contains(err.Error(), "HELLO") }
-			opened, err := redis.Open(t.Context(), &redis.Options{Logger: slog.New(slog.DiscardHandler)}, "redis://"+addr+"?dial_timeout=1m&read_timeout=1m")
-			if err == nil {
-				defer opened.Close(t.Context())
-			}
-			if (err == nil) != test.outage || namesHello(err) == test.outage {
-				t.Errorf("Open: got %v; an outage: %v", err, test.outage)
-			}
-
-			own := goredis.NewClient(&goredis.Options{Addr: addr, MaxRetries: -1, DialTimeout: time.Minute, ReadTimeout: time.Minute})
-			t.Cleanup(func() { own.Close() })
-			_, err = newQuietBackend(t, own, redis.Options{}).Acquire(t.Context(), newLease("k", time.Second))
-			if errors.Is(err, backend.ErrUnavailable) != test.outage || namesHello(err) == test.outage {
-				t.Errorf("Acquire: got %v; an outage: %v", err, test.outage)
-			}
-		})
-	}
 }

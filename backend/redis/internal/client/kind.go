@@ -1,10 +1,12 @@
 package client
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"time"
@@ -30,9 +32,6 @@ var (
 // its URL says, ExplainKind returns err with an explanation added. Otherwise it returns nil.
 func (c *Client) ExplainKind(ctx context.Context, err error) error {
 	kind := c.kindMismatch(ctx, err)
-	if kind == nil && c.RefusesHello(ctx, err) {
-		kind = ErrNoHello
-	}
 	if kind == nil {
 		return nil
 	}
@@ -88,7 +87,8 @@ func transportMismatch(ctx context.Context, err error, addr string, timeout time
 	defer context.AfterFunc(ctx, func() { _ = nc.Close() })()
 	if secured {
 		// Even an error shows that the server reads commands without TLS.
-		if reply, err := exchange(nc, "PING\r\n"); err == nil && (reply[0] == '+' || reply[0] == '-') {
+		_, _ = io.WriteString(nc, "PING\r\n") // if this fails, so does the read
+		if reply, err := bufio.NewReader(nc).ReadSlice('\n'); err == nil && (reply[0] == '+' || reply[0] == '-') {
 			return errNoTLS
 		}
 		return nil

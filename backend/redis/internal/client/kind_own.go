@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	errTLSMayBeRequired    = errors.New("the server hangs up (if it speaks TLS, set the client's TLSConfig; if not, check its maxclients and protected mode)")
+	errTLSMayBeRequired    = errors.New("the server hangs up (if it speaks TLS, set the client's TLSConfig; if not, check the password, maxclients, protected mode, and that any proxy answers HELLO)")
 	errTLSMayBeUnsupported = errors.New("the server does not answer (if it has no TLS, leave the client's TLSConfig nil)")
 	errRemoveTLSConfig     = errors.New("the server does not speak TLS: leave the client's TLSConfig nil")
 	errSetCertificate      = errors.New("the server wants a client certificate: set one in the client's TLSConfig")
@@ -91,7 +91,7 @@ func (c *Client) detectSentinelMismatch(ctx context.Context) error {
 func (c *Client) transportHint(err error) error {
 	var config *tls.Config
 	switch {
-	case c.credentialsAccepted.Load() || c.helloProbeAnswered.Load():
+	case c.credentialsAccepted.Load():
 		return nil
 	case c.Topology == Direct && c.single.Options().Network == "tcp":
 		config = c.single.Options().TLSConfig
