@@ -21,7 +21,7 @@ var _ backend.Batcher = (*Backend)(nil)
 // Batches implements [backend.Batcher]. There are no batches with Options.Plain, nor on a Ring,
 // which would send the MGET of Probe to the server of its first key.
 func (b *Backend) Batches(self backend.Backend) bool {
-	return self == backend.Backend(b) && b.server.hasScripts && b.server.Routing() != client.OneKey
+	return self == backend.Backend(b) && b.server.hasScripts && b.server.Topology != client.Ring && b.server.Topology != client.Opaque
 }
 
 // AcquireBatch makes one attempt for each lease, in one round trip. Each attempt is a script of its
@@ -76,7 +76,7 @@ func (s *server) mayProbe(keys []string) bool {
 		return false
 	}
 	inOtherSlot := func(key string) bool { return keySlot(key) != keySlot(keys[0]) }
-	return s.Routing() != client.OneSlot || !slices.ContainsFunc(keys, inOtherSlot)
+	return s.Topology != client.Cluster || !slices.ContainsFunc(keys, inOtherSlot)
 }
 
 func (b *Backend) probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
