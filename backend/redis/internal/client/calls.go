@@ -72,12 +72,10 @@ func Await[T any](ctx context.Context, c *Client, f func(ctx context.Context) (T
 		defer close(done)
 		got.v, got.err = f(withoutDeadline{ctx})
 	})
-	select {
-	case <-done:
-		return got.v, got.err
-	case <-ctx.Done():
-		return v, &abandonedError{done, ctx.Err()}
+	if err := WaitFor(ctx, done); err != nil {
+		return v, err
 	}
+	return got.v, got.err
 }
 
 type withoutDeadline struct{ context.Context }
