@@ -40,7 +40,7 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	shared := &batch{
 		ballots: make([]*ballot, len(wants)),
 		parts:   make([][]batchPart, len(q.nodes)),
-		round:   newRound(0),
+		round:   newRound(),
 	}
 	defer shared.close(true)
 	for i, want := range wants {

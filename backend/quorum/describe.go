@@ -26,7 +26,7 @@ func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	defer c.end()
 
 	d := &description{held, by}
-	s := newSurvey[struct{}](q, "describe", held.Key)
+	s := newVotes[struct{}](q, "describe", held.Key)
 	s.askActiveNodes(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (struct{}, error) {
 		return struct{}{}, n.describe(ctx, c, d)
 	})

@@ -140,7 +140,7 @@ func (q *Backend) checkServers(ctx context.Context) error {
 }
 
 func (q *Backend) verifyAll(ctx context.Context) error {
-	s := newSurvey[struct{}](q, "check", "")
+	s := newVotes[struct{}](q, "check", "")
 	for _, n := range q.nodes {
 		q.spawn(func() {
 			err := n.forceAdmit("check", "").verifyIdentity(ctx)

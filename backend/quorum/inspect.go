@@ -48,7 +48,7 @@ func (q *Backend) inspect(ctx context.Context, key string) (*votes[backend.Inspe
 		return nil, err
 	}
 	defer q.inFlight.End()
-	s := newSurvey[backend.Inspection](q, "inspect", key)
+	s := newVotes[backend.Inspection](q, "inspect", key)
 	s.askActiveNodes(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
 		return n.inspect(ctx, key)
 	})

@@ -75,7 +75,7 @@ func (b *ballot) mayHaveLeftover(r *acquireReply) bool {
 
 // inspectForLeftovers inspects the key on each node that may have a leftover.
 func (b *ballot) inspectForLeftovers() *votes[backend.Inspection] {
-	s := newSurvey[backend.Inspection](b.q, "acquire", b.want.Key)
+	s := newVotes[backend.Inspection](b.q, "acquire", b.want.Key)
 	for i, n := range b.q.nodes {
 		switch r := &b.replies[i]; {
 		case !b.mayHaveLeftover(r):

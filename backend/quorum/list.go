@@ -67,7 +67,7 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyV
 	scans, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	begun := time.Now()
-	s := newSurvey[[]backend.Listing](q, "list", prefix)
+	s := newVotes[[]backend.Listing](q, "list", prefix)
 	s.askActiveNodes(scans, listTimeoutFactor*q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Listing, error) {
 		all, err := n.stack.List(ctx, prefix)
 		if err != nil {

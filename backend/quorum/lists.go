@@ -183,7 +183,7 @@ func (l *lists) askNodes() (again bool) {
 	}
 	l.mu.Unlock()
 
-	s := newSurvey[listing](q, "check", "")
+	s := newVotes[listing](q, "check", "")
 	patience := q.silenceLimit()
 	for i, n := range q.nodes {
 		patience = max(patience, 4*l.registrars[i].Latency()) // it may have to open a connection

@@ -25,7 +25,7 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	for i, key := range keys {
 		keys[i] = strings.Clone(key)
 	}
-	s := newSurvey[[]backend.Stamp](q, "probe", keys[0])
+	s := newVotes[[]backend.Stamp](q, "probe", keys[0])
 	s.askActiveNodes(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Stamp, error) {
 		return n.probe(ctx, keys)
 	})

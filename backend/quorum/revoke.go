@@ -34,12 +34,12 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		return 0, err
 	}
 	defer q.inFlight.End()
-	s := newSurvey[revocation](q, "revoke", key)
+	s := newVotes[revocation](q, "revoke", key)
 
 	// Inspect the key on each node first. A single node can't tell whether the token belongs to the
 	// current readers, so on a node with readers the revocation waits until the inspections have
 	// been compared.
-	inspections := newSurvey[backend.Inspection](q, "revoke", key)
+	inspections := newVotes[backend.Inspection](q, "revoke", key)
 	compared := make(chan struct{}) // closed when checkReadersToken has returned
 	var mismatch error
 	q.spawn(func() {

@@ -6,15 +6,6 @@ import (
 	"time"
 )
 
-// newSurvey returns a vote collector that wakes its goroutine for every reply. It is for calls that
-// are so rare that the cost of the extra wake-ups does not matter: Inspect, Describe, Revoke,
-// Transfer, List and Probe.
-func newSurvey[T any](q *Backend, op, key string) *votes[T] {
-	v := newVotes[T](q, op, key)
-	v.votesBeforeWakeUp = 0 // any reply may decide
-	return v
-}
-
 // ask runs f in a goroutine, with a context that ends with ctx or after timeout, and casts the
 // result as the node's vote. The outcome does not affect the node's health, since a user who lacks
 // permission to inspect may still be able to lock.

@@ -87,7 +87,7 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 // value is that node's token.
 func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend.Lease) (*votes[backend.Token], error) {
 	begun := time.Now()
-	s := newSurvey[backend.Token](q, "transfer", to.Key)
+	s := newVotes[backend.Token](q, "transfer", to.Key)
 	ask := func(n *node) {
 		// Queue the request under the new owner, so that a Release by that owner runs after the
 		// transfer, and frees the key on the node.
@@ -129,7 +129,7 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 // choose the same arbiter.
 func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	begun := time.Now()
-	s := newSurvey[bool](q, "transfer", from.Key)
+	s := newVotes[bool](q, "transfer", from.Key)
 	s.askActiveNodes(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (bool, error) {
 		if err := n.forceAdmit("transfer", from.Key).verifyIdentity(ctx); err != nil {
 			return false, err

@@ -15,27 +15,24 @@ import (
 type votes[T any] struct {
 	round
 	tally[T]
-	q       *Backend
-	op, key string
-	unread  []reply[T] // guarded by round.mu
-
+	q           *Backend
+	op, key     string
 	restriction // see lists.awaitRecord
+
+	mu     sync.Mutex // guards unread
+	unread []reply[T]
 }
 
 // round coordinates one call with its requests: it wakes the goroutine that collects the votes, and
-// tells the requests whether the call has ended. It wakes that goroutine only for a vote that can
-// decide something. While all nodes agree, that is the vote which completes a majority.
+// tells the requests whether the call has ended.
 type round struct {
-	mu                sync.Mutex
-	votesBeforeWakeUp int // how many more successful votes may arrive without a wake-up
-	wakeUp            chan struct{}
-
+	wakeUp chan struct{}
 	closed chan struct{} // closed when the call has ended
 	won    atomic.Bool   // the call has succeeded; set before the channel is closed
 }
 
-func newRound(need int) round {
-	return round{votesBeforeWakeUp: need - 1, wakeUp: make(chan struct{}, 1), closed: make(chan struct{})}
+func newRound() round {
+	return round{wakeUp: make(chan struct{}, 1), closed: make(chan struct{})}
 }
 
 func newVotes[T any](q *Backend, op, key string) *votes[T] {
@@ -43,7 +40,7 @@ func newVotes[T any](q *Backend, op, key string) *votes[T] {
 	// The slices replies and unread share one allocation.
 	both := slices.Repeat([]reply[T]{{replyKind: isAwaited}}, 2*n)
 	return &votes[T]{
-		round:  newRound(q.majority),
+		round:  newRound(),
 		tally:  tally[T]{need: q.majority, replies: both[:n]},
 		q:      q,
 		op:     op,
@@ -54,22 +51,14 @@ func newVotes[T any](q *Backend, op, key string) *votes[T] {
 
 // cast delivers a node's reply. It does not block.
 func (v *votes[T]) cast(node int, value T, err error) {
-	if v.castWithoutWaking(node, value, err) {
-		v.wake()
-	}
+	v.castWithoutWaking(node, value, err)
+	v.wake()
 }
 
-// castWithoutWaking delivers a node's reply without waking the collecting goroutine. It reports
-// whether that goroutine needs to be woken.
-func (v *votes[T]) castWithoutWaking(node int, value T, err error) bool {
+func (v *votes[T]) castWithoutWaking(node int, value T, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.unread = append(v.unread, reply[T]{kindOf(err), node, value, err})
-	v.votesBeforeWakeUp--
-	if err != nil {
-		v.votesBeforeWakeUp = -1 // after a failure any vote may decide, so wake on every vote
-	}
-	return v.votesBeforeWakeUp < 0
 }
 
 // collect counts votes until the function enough returns true, or all nodes have answered. It
