@@ -356,6 +356,13 @@ func (v ownerView) mayHoldUntil(termEnds time.Time) time.Time {
 	return latest(v.parkEnds, termEnds)
 }
 
+// update changes the owner's state under the order's mutex.
+func (c *call) update(change func(*ownerState)) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	change(c.owner)
+}
+
 // trySend reports whether the node may be asked to grant or extend the lease, which is true until
 // the owner is released. If so, trySend counts the request.
 func (c *call) trySend(node int) bool {
@@ -388,15 +395,6 @@ func (c *call) adoptRepair(r *repair) bool {
 	return true
 }
 
-// setRepairTimer arranges for f to be called after d, unless r is cancelled first.
-func (c *call) setRepairTimer(r *repair, d time.Duration, f func()) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	if c.owner.repair == r {
-		r.timer = time.AfterFunc(d, f)
-	}
-}
-
 // noteRepairTry increments each given node's count of repair attempts (early renewals), and returns
 // the smallest of those counts.
 func (c *call) noteRepairTry(nodes []int) (least int) {
@@ -411,15 +409,6 @@ func (c *call) noteRepairTry(nodes []int) (least int) {
 	return least
 }
 
-// endRepair removes r from its owner, so that another repair can be planned.
-func (c *call) endRepair(r *repair) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	if c.owner.repair == r {
-		c.owner.repair = nil
-	}
-}
-
 // cancelRepairs stops the owner's background repair, and prevents new ones. The caller's own
 // renewals still restore the lease on nodes that lack it.
 func (o *requestOrder) cancelRepairs(owner string) {
@@ -432,14 +421,8 @@ func (o *requestOrder) cancelRepairs(owner string) {
 
 func (s *ownerState) cancelRepairs() {
 	s.repairsCancelled = true
-	r := s.repair
-	if r == nil {
-		return
-	}
-	s.repair = nil
-	r.cancel()
-	if r.timer != nil {
-		r.timer.Stop()
+	if s.repair != nil {
+		s.repair.cancel()
 	}
 }
 
