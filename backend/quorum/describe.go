@@ -36,14 +36,14 @@ func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	if !s.agreed() {
 		return s.failure()
 	}
-	c.noteDescription(d)
+	c.update(func(s *ownerState) { s.description = d })
 	return nil
 }
 
 func (n *node) describe(ctx context.Context, c *call, d *description) error {
 	err := n.stack.Describe(ctx, n.withOwnerSuffix(d.held), d.by)
 	if err == nil {
-		c.noteDescribed(n.index, d)
+		c.updateOn(n.index, func(o *ownerOnNode) { o.described = d })
 	}
 	return err
 }

@@ -60,10 +60,13 @@ type ownerState struct {
 // ownerOnNode is the state of an owner on one node. Unless ownerState.hasFullHistory is set, the
 // node may have granted the lease in an earlier call that these fields don't cover.
 type ownerOnNode struct {
-	requests   int  // how many requests, other than releases, may have reached the node
-	waits      int  // how many of those requests were Waits
-	unanswered int  // the number of requests sent since the node's last answer
-	holds      bool // the node's last answer was that the owner has the lease
+	requests int  // how many requests, other than releases, may have reached the node
+	waits    int  // how many of those requests were Waits
+	holds    bool // the node's last answer was that the owner has the lease
+
+	// unanswered is the number of requests sent since the node's last answer. An answer shows that
+	// earlier requests have taken effect, or never will.
+	unanswered int
 
 	// refusedCall is the call whose Acquire the node refused, if that Acquire was the last request
 	// to the node. Otherwise it is nil.
@@ -192,14 +195,6 @@ func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, a
 	return before, again
 }
 
-// noteRenewal records the expiry that a renewal asks for. Call it before queueing the renewal's
-// requests.
-func (c *call) noteRenewal(held backend.Lease) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.requestedExpiry = latest(c.owner.requestedExpiry, time.Now().Add(held.TTL))
-}
-
 // noteGrant records that the lease was reported to the caller as granted. It keeps the largest
 // token so far, since a renewal may carry a smaller token than the caller was granted, or no token.
 func (c *call) noteGrant(l backend.Lease) {
@@ -226,13 +221,6 @@ func (c *call) notePromise(node int, p promise) {
 	}
 }
 
-// dropPromise forgets the node's promise, when its grant turns out not to count after all.
-func (c *call) dropPromise(node int) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.nodes[node].promise = promise{}
-}
-
 // noteTransfer records that the lease is requested by a Transfer. It returns the token that the
 // caller was granted by an earlier call, or zero.
 func (c *call) noteTransfer(to backend.Lease) backend.Token {
@@ -246,20 +234,6 @@ func (c *call) noteTransfer(to backend.Lease) backend.Token {
 		return s.token
 	}
 	return 0
-}
-
-// noteDescription records that a majority has stored the description.
-func (c *call) noteDescription(d *description) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.description = d
-}
-
-// noteDescribed records which description a node has.
-func (c *call) noteDescribed(node int, d *description) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.nodes[node].described = d
 }
 
 // missingDescription returns the description that the node should get, or nil.
@@ -283,20 +257,6 @@ func (c *call) notePark(held backend.Lease, d time.Duration) (repeated bool) {
 	s.askedAt = cmp.Or(s.askedAt, held.Start)
 	s.keepParked(held.Start.Add(d))
 	return repeated
-}
-
-// keepParked records that the key may stay parked on some node until the given time.
-func (c *call) keepParked(until time.Time) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.keepParked(until)
-}
-
-// noteParkedLeaseLost records that too few nodes had the lease to park it again.
-func (c *call) noteParkedLeaseLost() {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.parkedLeaseLost = true
 }
 
 // markReleasedIfStillLost marks the owner as released after its parked lease was lost, so that the
@@ -363,6 +323,11 @@ func (c *call) update(change func(*ownerState)) {
 	change(c.owner)
 }
 
+// updateOn is like update, for the owner's state on one node.
+func (c *call) updateOn(node int, change func(*ownerOnNode)) {
+	c.update(func(s *ownerState) { change(&s.nodes[node]) })
+}
+
 // trySend reports whether the node may be asked to grant or extend the lease, which is true until
 // the owner is released. If so, trySend counts the request.
 func (c *call) trySend(node int) bool {
@@ -373,13 +338,6 @@ func (c *call) trySend(node int) bool {
 	}
 	c.owner.nodes[node].countRequest()
 	return true
-}
-
-// noteRefusal records that the node has refused an Acquire of this call.
-func (c *call) noteRefusal(node int) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.nodes[node].refusedCall = c
 }
 
 // adoptRepair makes r the owner's repair. It reports false if the owner has a repair already, or if
@@ -435,14 +393,6 @@ func (c *call) undoSend(node int) {
 	n.unanswered = max(n.unanswered-1, 0) // noteAnswer may have reset the count
 }
 
-// noteRequestSent counts a Transfer request to the node. Unlike trySend, it does not check whether
-// the owner was released.
-func (c *call) noteRequestSent(node int) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.nodes[node].countRequest()
-}
-
 // noteWaitSent counts a Wait request to the node. The request may queue the owner or grant it the
 // lease, so a Release has to go to that node too.
 func (c *call) noteWaitSent(node int) {
@@ -463,28 +413,6 @@ func (c *call) releaseEndsOnlyWaits(node int) bool {
 	// A release drops the owner's queued requests, except for transfers and other releases.
 	dropsAllQueued := s.releases == 1 && !s.transferred
 	return dropsAllQueued && n.requests == n.waits && !s.isUntouched(node)
-}
-
-// noteAnswer records that the node has answered. Earlier requests have then taken effect, or never
-// will.
-func (c *call) noteAnswer(node int) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.nodes[node].unanswered = 0
-}
-
-// setHoldsLease records whether the owner has the lease on the node, by the node's own answer.
-func (c *call) setHoldsLease(node int, holds bool) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.nodes[node].holds = holds
-}
-
-// noteReleaseOn records that the owner is released on a node although its hold goes on.
-func (c *call) noteReleaseOn(node int) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.nodes[node].released = true
 }
 
 // noteRelease records that Release was called, so that the owner's queued requests are not sent. It

@@ -67,7 +67,7 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 // the owner asks for the lease again meanwhile.
 func (q *Backend) releaseLater(ctx context.Context, held backend.Lease) {
 	c := q.order.begin(held.Key, held.Owner)
-	c.noteParkedLeaseLost()
+	c.update(func(s *ownerState) { s.parkedLeaseLost = true })
 	time.AfterFunc(q.opts.NodeTimeout, func() {
 		defer c.end()
 		if c.markReleasedIfStillLost() {
@@ -101,11 +101,11 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 		return err
 	})
 	if unsupported != nil {
-		c.setHoldsLease(nr.index, before.holds) // this answer says nothing about the lease
+		c.updateOn(nr.index, func(o *ownerOnNode) { o.holds = before.holds }) // this answer says nothing about the lease
 		return nr.wrap(unsupported)
 	}
 	// Record the park even after an error, since the request may have arrived.
-	c.keepParked(time.Now().Add(d))
+	c.update(func(s *ownerState) { s.keepParked(time.Now().Add(d)) })
 	return err
 }
 

@@ -187,7 +187,7 @@ func (b *ballot) dropSkewedGrants() {
 		}
 		// Forget the term that this node has promised, even if its vote is not read yet or the term
 		// was granted in an earlier call.
-		b.call.dropPromise(i)
+		b.call.updateOn(i, func(o *ownerOnNode) { o.promise = promise{} })
 		if b.replies[i].has(isOK) {
 			n.setQuarantine(err)
 			b.replies[i].discard(n.wrap("acquire", b.want.Key, err))

@@ -144,7 +144,7 @@ func (nr nodeRequest) release(ctx context.Context, l backend.Lease, c *call) err
 	if !isAnswer(err) {
 		return nr.handleMissedRelease(ctx, l, c, err)
 	}
-	c.noteAnswer(nr.index)
+	c.updateOn(nr.index, func(o *ownerOnNode) { o.unanswered = 0 })
 	return err
 }
 

@@ -21,7 +21,8 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	held = held.Started()
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
-	c.noteRenewal(held)
+	// Record the requested expiry before any request is queued: see restOfTerm.
+	c.update(func(s *ownerState) { s.requestedExpiry = latest(s.requestedExpiry, time.Now().Add(held.TTL)) })
 	ask := func(nr nodeRequest) error { return nr.renew(ctx, c, held) }
 	restore := func(nr nodeRequest) { nr.restore(ctx, c, held) }
 	err := q.extend(ctx, "renew", c, held.Until(), time.Time{}, ask, restore)
@@ -53,7 +54,7 @@ func (nr nodeRequest) renew(ctx context.Context, c *call, held backend.Lease) er
 
 // restore gives a node the lease and its description again.
 func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) {
-	c.noteDescribed(nr.index, nil)
+	c.updateOn(nr.index, func(o *ownerOnNode) { o.described = nil })
 	if !nr.reacquire(ctx, held, held.Until(), c, nr.round) {
 		return
 	}
@@ -146,7 +147,7 @@ func (n *node) reacquire(ctx context.Context, held backend.Lease, until time.Tim
 
 	// This node may have granted the lease after it had expired on the majority. So release the
 	// lease on this node, and send the node no further requests for this owner.
-	c.noteReleaseOn(n.index)
+	c.updateOn(n.index, func(o *ownerOnNode) { o.released = true })
 	_ = nr.release(ctx, held, c)
 	return false
 }

@@ -172,7 +172,7 @@ func (nr nodeRequest) transfer(ctx context.Context, c *call, from, to backend.Le
 	size := len(nr.q.nodes) + 2
 	for i := range size {
 		old := nr.withOwnerSuffixAt(from, (nr.index+i)%size)
-		c.noteRequestSent(nr.index)
+		c.updateOn(nr.index, (*ownerOnNode).countRequest) // a release does not drop a Transfer
 		err = nr.runAndNoteOutcome(ctx, c, func(ctx context.Context) error {
 			got, err := nr.stack.Transfer(ctx, old, nr.withOwnerSuffix(to))
 			token = got.Token
