@@ -22,18 +22,7 @@ const maxPingInterval = time.Second
 // other requests fail without being sent. So a frozen node costs no time, goroutines or
 // connections.
 type health struct {
-	name string
-
-	// minSilence is the shortest silence after which the node is set aside. It is also the shortest
-	// time between two pings.
-	minSilence time.Duration
-
-	// maxSilence is the silence after which even a distant node is set aside.
-	maxSilence time.Duration
-
-	onNode       func(backend.NodeState)
-	isGuard      bool
-	isIdentifier bool
+	node *node
 
 	mu           sync.Mutex
 	inFlight     int
@@ -78,11 +67,12 @@ func (h *health) isSetAsideLocked(now time.Time) bool {
 // result is negative once that time is over. A distant node is allowed four times its latency,
 // since a request may first have to open a connection and load a script.
 func (h *health) silenceLeftLocked(now time.Time) time.Duration {
-	limit := min(max(h.minSilence, 4*h.latency), h.maxSilence)
-	if h.isIdentifier && h.answeredAt.IsZero() {
+	q := h.node.q
+	limit := min(max(q.silenceLimit(), 4*h.latency), q.opts.NodeTimeout)
+	if h.node.server.identifier != nil && h.answeredAt.IsZero() {
 		// The first votes begin while checkServers still asks this node. They may need it, so don't
 		// take it for silent before its distance is known.
-		limit = h.maxSilence
+		limit = q.opts.NodeTimeout
 	}
 	if h.silentSince.IsZero() {
 		return limit
@@ -131,7 +121,7 @@ func (h *health) unlockAndReport(out bool) {
 	if h.reportedAside && h.needsRecheck {
 		out = true
 	}
-	state := backend.NodeState{Name: h.name, Aside: out, Err: h.lastErr}
+	state := backend.NodeState{Name: h.node.name, Aside: out, Err: h.lastErr}
 	quarantined := false
 	if out && state.Err == nil {
 		state.Err = cmp.Or(h.quarantine, h.identityErr)
@@ -143,17 +133,18 @@ func (h *health) unlockAndReport(out bool) {
 	h.reportedQuarantine = out && (quarantined || h.reportedQuarantine)
 	h.mu.Unlock()
 
-	if h.onNode == nil {
+	onNode := h.node.q.opts.OnNode
+	if onNode == nil {
 		return
 	}
 	// If a node that is already out of use now has a different reason, first report it as back, and
 	// then as out of use again. Observers count the transitions, so Aside has to alternate between
 	// true and false.
 	if newReason {
-		h.onNode(backend.NodeState{Name: h.name, Err: state.Err})
+		onNode(backend.NodeState{Name: h.node.name, Err: state.Err})
 	}
 	if changed || newReason {
-		h.onNode(state)
+		onNode(state)
 	}
 }
 
@@ -183,7 +174,7 @@ func (h *health) startPing(now time.Time) bool {
 // is a quarter of how long the node had been failing when it was last pinged. So a quick restart is
 // noticed soon, and a long outage causes few pings.
 func (h *health) untilPingLocked(now time.Time) time.Duration {
-	pause := h.minSilence
+	pause := h.node.q.silenceLimit()
 	if h.failures > 0 {
 		failing := h.pingedAt.Sub(h.failingSince)
 		pause = max(pause, min(failing/4, maxPingInterval))
@@ -262,7 +253,7 @@ func (h *health) noteFailure(err error, timedOut bool) {
 	}
 	h.failures++
 	h.lastErr = err
-	h.needsRecheck = h.isGuard
+	h.needsRecheck = h.node.guard != nil
 	if !timedOut {
 		h.endSilenceLocked(time.Now())
 	}
@@ -301,7 +292,7 @@ func (h *health) startRecheck() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	mayBeQuarantined := h.reportedAside && (h.needsRecheck || h.quarantine != nil)
-	if !mayBeQuarantined || time.Since(h.checkedAt) < h.maxSilence {
+	if !mayBeQuarantined || time.Since(h.checkedAt) < h.node.q.opts.NodeTimeout {
 		return false
 	}
 	h.checkedAt = time.Now()

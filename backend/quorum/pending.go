@@ -120,7 +120,7 @@ func (p *pendingReleases) add(ctx context.Context, l backend.Lease, c *call) {
 		old.call.end()
 	}
 	p.pushLocked(r)
-	p.armTimerLocked(p.node.health.minSilence)
+	p.armTimerLocked(p.node.q.silenceLimit())
 }
 
 func (p *pendingReleases) pushLocked(r *pendingRelease) {
@@ -260,7 +260,7 @@ func (p *pendingReleases) deliver(r *pendingRelease) bool {
 func (p *pendingReleases) pause(batch []*pendingRelease) {
 	after := p.node.q.opts.NodeTimeout
 	if slices.ContainsFunc(batch, func(r *pendingRelease) bool { return time.Now().Before(r.ends) }) {
-		after = p.node.health.minSilence
+		after = p.node.q.silenceLimit()
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

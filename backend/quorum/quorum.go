@@ -244,8 +244,8 @@ func (q *Backend) tooFewUsable() bool {
 }
 
 // silenceLimit returns how long a node that usually answers quickly may be silent before it is set
-// aside. It is also how long a call that should reach all nodes waits for the remaining nodes, once
-// its result is decided.
+// aside, and the shortest time between two pings. It is also how long a call that should reach all
+// nodes waits for the remaining nodes, once its result is decided.
 func (q *Backend) silenceLimit() time.Duration { return q.opts.NodeTimeout / 8 }
 
 // nodesWhere returns the indexes of the nodes that satisfy the predicate.
