@@ -106,7 +106,7 @@ func (h *health) stateAt(now time.Time) healthState {
 	return healthState{
 		aside:       aside,
 		silenceLeft: h.silenceLeftLocked(now),
-		usable:      !aside && h.votesCountLocked(),
+		usable:      h.usableLocked(now),
 		answering:   !aside && h.failures == 0,
 		answeredAt:  h.answeredAt,
 		lastErr:     h.lastErr,

@@ -72,9 +72,7 @@ func (nr nodeRequest) verifyIdentity(ctx context.Context) error {
 func (q *Backend) identify(n *node, server string) error {
 	q.identityMu.Lock()
 	defer q.identityMu.Unlock()
-	// Mark the server as unverified for now. If it is a duplicate, it stays unverified, so the node
-	// is asked for its identity again.
-	n.server.set(server, false)
+	n.server.set(server, false) // a duplicate stays unverified, so it is asked again
 	if err := q.checkDuplicate(n); err != nil {
 		return err
 	}

@@ -81,9 +81,7 @@ func (l *lists) awaitRecord(ctx context.Context, termEnds, parkEnds time.Time) r
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.used = true
-	if parkEnds.After(l.parksEnd) {
-		l.parksEnd = parkEnds
-	}
+	l.parksEnd = latest(parkEnds, l.parksEnd)
 	for !termEnds.IsZero() && !l.recorded.isValidAt(needed) || l.parksRecorded.Before(parkEnds) {
 		if l.refused && l.active {
 			return noneCounts(errOlderList)

@@ -38,7 +38,9 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	// it. That is pointless if a majority needs every node, since losing one node then ends the
 	// park.
 	if len(q.nodes) > q.majority {
-		backend.RepeatPark(ctx, q.parkRepeatInterval())
+		// A restarted node is quarantined for longer than MaxTTL, so it gets three chances to
+		// receive the park before its votes count again.
+		backend.RepeatPark(ctx, (q.maxTTL-backend.Drift(q.maxTTL))/3)
 	}
 	repeated := c.notePark(held, d)
 
@@ -74,14 +76,6 @@ func (q *Backend) releaseLater(ctx context.Context, held backend.Lease) {
 			_ = q.Release(ctx, held) // the release is resent to any node that misses it
 		}
 	})
-}
-
-// parkRepeatInterval returns how often a session should repeat a Park: about three times per
-// MaxTTL. A restarted node is quarantined for longer than MaxTTL, so it gets several chances to
-// receive the park before its votes count again.
-func (q *Backend) parkRepeatInterval() time.Duration {
-	longest := q.MaxTTL()
-	return (longest - backend.Drift(longest)) / 3
 }
 
 // park parks the lease on one node. If the owner was released there, it sends nothing and returns

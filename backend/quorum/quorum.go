@@ -134,10 +134,12 @@ func New(nodes []backend.Backend, o *Options) (*Backend, error) {
 	q := &Backend{majority: len(nodes)/2 + 1, createdAt: time.Now(), opts: opts}
 	q.order = requestOrder{nodes: len(nodes), keys: make(map[string]*keyOrder), owners: make(map[string]*ownerState)}
 	q.repairs.q = q
+	var maxTTLs []time.Duration
 	for i, b := range nodes {
 		q.nodes = append(q.nodes, newNode(q, i, b))
+		maxTTLs = append(maxTTLs, backend.MaxTTLOf(b))
 	}
-	q.maxTTL = q.majorityMaxTTL()
+	q.maxTTL = reachedByMajority(maxTTLs, q.majority)
 	q.breaksTies = len(q.nodesWhere(func(n *node) bool { return isPassiveBackend(n.backend) })) == len(nodes)
 	return q, nil
 }
@@ -209,14 +211,6 @@ func (q *Backend) spawn(f func()) {
 // MaxTTL returns the largest term that a majority of the nodes accept.
 func (q *Backend) MaxTTL() time.Duration { return q.maxTTL }
 
-func (q *Backend) majorityMaxTTL() time.Duration {
-	all := make([]time.Duration, len(q.nodes))
-	for i, n := range q.nodes {
-		all[i] = backend.MaxTTLOf(n.backend)
-	}
-	return reachedByMajority(all, q.majority)
-}
-
 // validate refuses a lease that is invalid, or whose TTL is too long for a majority of the nodes.
 // If the nodes refused the lease instead, their errors would look like an outage, and the caller
 // would try again.
@@ -234,12 +228,7 @@ func (q *Backend) validate(l backend.Lease) error {
 // The nodes that are set aside are then asked as well.
 func (q *Backend) tooFewUsable() bool {
 	now := time.Now()
-	used := 0
-	for _, n := range q.nodes {
-		if n.health.stateAt(now).usable {
-			used++
-		}
-	}
+	used := len(q.nodesWhere(func(n *node) bool { return n.health.stateAt(now).usable }))
 	return used < q.majority
 }
 

@@ -26,12 +26,9 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	ask := func(nr nodeRequest) error { return nr.renew(ctx, c, held) }
 	restore := func(nr nodeRequest) { nr.restore(ctx, c, held) }
 	err := q.extend(ctx, "renew", c, held.Until(), time.Time{}, ask, restore)
-	switch {
-	case err == nil:
+	if err == nil {
 		c.noteGrant(held)
 		q.repairs.plan(ctx, c, held)
-	case errors.Is(err, backend.ErrLost):
-		q.order.cancelRepairs(held.Owner)
 	}
 	return err
 }
@@ -92,7 +89,11 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, termEnds, park
 		})
 	}
 	v.restriction = q.lists.awaitRecord(ctx, termEnds, parkEnds)
-	return v.awaitVerdict(ctx)
+	err := v.awaitVerdict(ctx)
+	if errors.Is(err, backend.ErrLost) {
+		c.update((*ownerState).cancelRepairs)
+	}
+	return err
 }
 
 // admitHolder returns a request that extends a lease on the node, or an error if the node is to be
