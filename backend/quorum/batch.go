@@ -54,7 +54,6 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 		}
 	}
 
-	// Send each node the requests that the ballots have added to the batch.
 	for _, parts := range shared.parts {
 		if len(parts) > 0 {
 			q.spawn(func() { shared.send(ctx, parts) })
@@ -102,8 +101,7 @@ func (s *batch) collect(ctx context.Context, results []backend.Result) {
 		return !slices.ContainsFunc(s.ballots, func(b *ballot) bool { return b != nil })
 	})
 
-	// End the remaining ballots with the context's error. A ballot remains only if the context has
-	// ended.
+	// A ballot remains only if the context has ended.
 	for i, b := range s.ballots {
 		if b != nil {
 			_, results[i].Err = b.end(b.q.wrap("acquire", b.want.Key, ended))

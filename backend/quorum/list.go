@@ -73,8 +73,6 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyV
 		if err != nil {
 			return nil, err
 		}
-		// Don't count the answer of a quarantined node, which may have lost keys that belong in the
-		// list.
 		return all, n.checkNoLeaseLost(ctx)
 	})
 	if err := s.collect(ctx, s.agreed); err != nil {
@@ -83,8 +81,7 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyV
 	if !s.agreed() {
 		return nil, s.failure()
 	}
-	// Wait for the remaining nodes too, since they may have stale parks (leftovers) that the
-	// majority lacks.
+	// Wait for the remaining nodes too, since they may have leftovers that the majority lacks.
 	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), waitForAllVotes)
 	views := make(map[string]keyView)
 	for _, r := range s.replies {
@@ -111,7 +108,6 @@ func (q *Backend) inspectListed(ctx context.Context, key string) (backend.Inspec
 		return backend.Inspection{}, s.failure()
 	}
 	// A majority answered, and the key is not known to be free, so at least one node has the key.
-	// Report the hold with the most time left.
 	held := v.filterNodes(func(n backend.Inspection) bool { return n.Held })
 	return slices.MaxFunc(held, func(a, b backend.Inspection) int { return cmp.Compare(a.Left, b.Left) }), nil
 }

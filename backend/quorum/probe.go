@@ -89,9 +89,7 @@ func stampOf(s *tally[[]backend.Stamp], key int) (stamp backend.Stamp, decided b
 	nodesWith := func(stamp backend.Stamp) int {
 		return s.countFunc(func(r *reply[[]backend.Stamp]) bool {
 			reportsIt := r.value != nil && r.value[key] == stamp
-			// Count a report that the key is free only if it came without an error. A node that
-			// also returned an error may have lost the lease. See node.probe.
-			credible := stamp != 0 || r.has(isOK)
+			credible := stamp != 0 || r.has(isOK) // see node.probe
 			return reportsIt && credible
 		})
 	}

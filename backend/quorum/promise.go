@@ -34,8 +34,7 @@ func (p promise) isValidAt(now time.Time) bool {
 }
 
 // checkRenewal returns nil if the node's successful renewal counts toward a majority, and otherwise
-// why not. The renewal counts if the node's previous counted term (its promise) has not expired, or
-// if the node is not quarantined.
+// why not. The renewal counts if the node's promise has not expired, or if it is not quarantined.
 func (nr nodeRequest) checkRenewal(ctx context.Context, c *call, held backend.Lease) error {
 	if !c.ownerStateOn(nr.index).promise.isValidAt(time.Now()) {
 		if err := nr.checkQuarantine(ctx); err != nil {

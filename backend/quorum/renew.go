@@ -55,9 +55,8 @@ func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) 
 	if !nr.reacquire(ctx, held, held.Until(), c, nr.round) {
 		return
 	}
-	// If the node is quarantined but its last counted term (its promise) has not expired, renew the
-	// lease there at once. During a quarantine only a renewal extends that term, and the caller's
-	// next renewal may come too late.
+	// If the node is quarantined but its promise has not expired, renew the lease there at once.
+	// Only a renewal extends the promise then, and the caller's next renewal may come too late.
 	_, quarantine := nr.health.lastQuarantine()
 	if quarantine != nil && c.ownerStateOn(nr.index).promise.isValidAt(time.Now()) {
 		_ = nr.renew(ctx, c, held) // if this fails, the caller's next renewal tries again
@@ -97,10 +96,9 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, termEnds, park
 }
 
 // admitHolder returns a request that extends a lease on the node, or an error if the node is to be
-// skipped. Unlike admit, it accepts a node that may be restarting, as long as the node's promise
-// (its last term that counted toward a majority) is valid. If the promise expired, the node's
-// renewals would not count until its quarantine ended. A silent node is still skipped, since
-// requests would pile up.
+// skipped. Unlike admit, it accepts a node that may be restarting, as long as the node's promise is
+// valid. If the promise expired, the node's renewals would not count until its quarantine ended. A
+// silent node is still skipped, since requests would pile up.
 func (n *node) admitHolder(op string, c *call, r *round) (nodeRequest, error) {
 	nr, err := n.admit(op, c.key.key, r)
 	if err == nil || n.guard == nil {
