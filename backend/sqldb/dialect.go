@@ -49,9 +49,6 @@ type dialectSpec struct {
 	ifAbsentClause string
 
 	classify func(error) errorClass
-
-	// remedy returns advice for a refused statement, or "" if it knows none.
-	remedy func(error) string
 }
 
 var dialects = map[Dialect]dialectSpec{
@@ -62,7 +59,7 @@ var dialects = map[Dialect]dialectSpec{
 		clockSQL: "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint - 1", tick: 3 * time.Microsecond,
 		asyncCommitSQL: "CASE current_setting('synchronous_commit') WHEN 'off' THEN has_function_privilege('set_config(text,text,boolean)', 'EXECUTE') ELSE false END",
 		autocommitSQL:  "1", hexNameSQL: "encode(l.name, 'hex')", readOnlySQL: "0", ifAbsentClause: " ON CONFLICT DO NOTHING",
-		classify: classifyPostgreSQL, remedy: remedyPostgreSQL,
+		classify: classifyPostgreSQL,
 	},
 	// MySQL has no ifAbsentClause. INSERT IGNORE would hide other errors, and with the flag
 	// clientFoundRows, ON DUPLICATE KEY would count a duplicate as written.
@@ -71,14 +68,14 @@ var dialects = map[Dialect]dialectSpec{
 		columns:  "(name varbinary(1024) PRIMARY KEY, version varbinary(32) NOT NULL, record blob NOT NULL) ENGINE=InnoDB ROW_FORMAT=DYNAMIC",
 		clockSQL: "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))", tick: time.Microsecond,
 		autocommitSQL: "@@autocommit", asyncCommitSQL: "0", hexNameSQL: "hex(l.name)", readOnlySQL: "@@global.read_only",
-		classify: classifyMySQL, remedy: remedyMySQL,
+		classify: classifyMySQL,
 	},
 	SQLite: {
 		name: "SQLite", quote: `"`,
 		columns:  "(name blob PRIMARY KEY, version text NOT NULL, record text NOT NULL) WITHOUT ROWID",
 		clockSQL: "CAST(round((julianday('now') - 2440587.5) * 86400000) AS integer) * 1000", tick: time.Millisecond,
 		autocommitSQL: "1", asyncCommitSQL: "0", hexNameSQL: "hex(l.name)", readOnlySQL: "0", ifAbsentClause: " ON CONFLICT DO NOTHING",
-		classify: classifySQLite, remedy: remedySQLite,
+		classify: classifySQLite,
 	},
 }
 

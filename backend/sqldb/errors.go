@@ -49,7 +49,7 @@ func (d Dialect) classify(err error) errorClass {
 func (c errorClass) wrap(err error) error {
 	switch c {
 	case classRefused:
-		return refusalError{err}
+		return refusalError{withAdvice(err)}
 	case classUnavailable, classReadOnly, classTxnConflict:
 		return backend.Unavailable(err)
 	case classFull:
@@ -60,6 +60,25 @@ func (c errorClass) wrap(err error) error {
 		return fmt.Errorf("%w: %w; create the table with the statement of sqldb.Schema", ErrNoTable, err)
 	case classUnprepared:
 		return fmt.Errorf("%w; set max_prepared_statements in the pooler, or have the driver prepare no statements", err)
+	}
+	return err
+}
+
+// withAdvice adds a remedy to the refusal of a misconfigured database. The database's own messages
+// refer to our SQL statements, which the user has never seen.
+func withAdvice(err error) error {
+	state := sqlState(err)
+	number, _ := mysqlErrorNumber(err)
+	switch {
+	// PostgreSQL uses the code 42501 for the rights to functions too, so check the message.
+	case state == "42501" && containsAny(err, "for table"), number == 1142:
+		return fmt.Errorf("%w; the user needs SELECT, INSERT, UPDATE and DELETE on the table of locks, and the right to create it if it is missing", err)
+	case state == "42703", number == 1054, containsAny(err, "no such column"):
+		return fmt.Errorf("%w; the table lacks the columns of a table of locks, so choose another name for that", err)
+	case number == 1046: // no database selected
+		return fmt.Errorf("%w; name one in the DSN, or before the name of the table", err)
+	case containsAny(err, "unable to open database file"):
+		return fmt.Errorf("%w; check that the file's folder exists, and that this user may write there", err)
 	}
 	return err
 }
@@ -112,12 +131,17 @@ type postgresError interface {
 	SQLState() string
 }
 
+// sqlState returns the code of an error that PostgreSQL has sent, or "" for any other error.
+func sqlState(err error) string {
+	if reply, ok := errors.AsType[postgresError](err); ok {
+		return reply.SQLState()
+	}
+	return ""
+}
+
 // isInaccessible reports whether a PostgreSQL statement failed because an object that it names does
 // not exist, or because the user may not access that object.
-func isInaccessible(err error) bool {
-	reply, ok := errors.AsType[postgresError](err)
-	return ok && strings.HasPrefix(reply.SQLState(), "42")
-}
+func isInaccessible(err error) bool { return strings.HasPrefix(sqlState(err), "42") }
 
 func classifyPostgreSQL(err error) errorClass {
 	var reply postgresError

@@ -141,7 +141,7 @@ func runStatement[T any](ctx context.Context, s *store, statement func(context.C
 			return result, backend.Unavailable(collided)
 		}
 		if c := s.dialect.classify(err); c != classTxnConflict {
-			return result, c.wrap(s.dialect.addAdvice(c, err))
+			return result, c.wrap(err)
 		}
 		collided = err
 		if !sleep.For(ctx, rand.N(200*time.Microsecond<<min(attempt, 6))) {

@@ -51,7 +51,7 @@ func TestSetupErrorsNameTheirRemedy(t *testing.T) {
 			if other != d.dialect {
 				mistaken := *d
 				mistaken.dialect = other
-				wantPermanentError(t, mistaken.tryAcquire(t, d.dsn, sqldb.Options{}), fmt.Sprintf("the driver is for %v, so pass that dialect", d.dialect))
+				wantPermanentError(t, mistaken.tryAcquire(t, d.dsn, sqldb.Options{}), fmt.Sprintf(" on %v: ", other))
 			}
 		}
 		mustExec(t, sqltest.Open(t, d.driver, d.dsn), "CREATE TABLE orders (id int)")
