@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"database/sql"
 	"errors"
 	"slices"
 	"sync"
@@ -147,14 +146,7 @@ func (l *listeningStore) verifyListener(ctx context.Context, test string, heard 
 	limited, cancel := context.WithTimeout(ctx, testNotificationTimeout)
 	defer cancel()
 	for pause := 10 * time.Millisecond; ; pause *= 2 {
-		_, err := withConn(limited, l.pool, func(ctx context.Context, conn *sql.Conn, _ statementTag) (sql.Result, error) {
-			r, err := l.routeOf(ctx, conn)
-			if err != nil {
-				return nil, err
-			}
-			text, args := r.render("SELECT pg_notify('"+notifyChannel+"', ?)", "", []any{test})
-			return conn.ExecContext(ctx, text, args...)
-		})
+		_, err := l.execOnTable(limited, "", "SELECT pg_notify('"+notifyChannel+"', ?)", []any{test})
 		if err != nil && ctx.Err() == nil {
 			return err
 		}

@@ -3,6 +3,10 @@ package sqldb
 import (
 	"context"
 	"database/sql"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
 )
 
 // route describes how statements reach the database: through which driver, and whether through a
@@ -18,13 +22,56 @@ type route struct {
 	options []any // arguments for the driver, before the parameters
 }
 
-// render returns the SQL and the arguments of a statement, as argBinding.render does.
+// argBinding is a way to send the arguments of a statement.
+type argBinding int
+
+const (
+	bindPositional argBinding = iota // parameters written as ?
+	bindNumbered                     // parameters written as $1, $2 and so on
+	bindInline                       // hex literals in the statement's text, for PostgreSQL
+)
+
+// tablePlaceholder stands for the table in the text of a statement.
+const tablePlaceholder = "{table}"
+
+// render returns the SQL and the driver's arguments for a statement. text has tablePlaceholder for
+// the table, and ? for each argument: a []byte, a string or an int64.
 func (r *route) render(text, table string, args []any) (string, []any) {
-	text, args = r.binding.render(text, table, args)
-	if len(r.options) > 0 {
-		args = append(r.options[:len(r.options):len(r.options)], args...)
+	var out strings.Builder
+	for i, arg := range args {
+		before, after, _ := strings.Cut(text, "?")
+		out.WriteString(before)
+		text = after
+		switch r.binding {
+		case bindPositional:
+			out.WriteByte('?')
+		case bindNumbered:
+			out.WriteString("$" + strconv.Itoa(i+1))
+		case bindInline:
+			out.WriteString(postgresLiteral(arg))
+		}
 	}
-	return text, args
+	if r.binding == bindInline {
+		args = nil
+	} else if len(r.options) > 0 {
+		args = slices.Concat(r.options, args)
+	}
+	// Insert the table's name after binding the arguments, since the schema's name may contain any
+	// character, including a question mark.
+	return strings.ReplaceAll(out.String()+text, tablePlaceholder, table), args
+}
+
+// postgresLiteral returns a PostgreSQL expression for the value of arg, to use in place of a
+// parameter. It writes bytes and strings in hex, which needs no escapes, so no setting or encoding
+// can allow an SQL injection.
+func postgresLiteral(arg any) string {
+	switch arg := arg.(type) {
+	case []byte:
+		return fmt.Sprintf("decode('%x', 'hex')", arg)
+	case string:
+		return fmt.Sprintf("convert_from(decode('%x', 'hex'), pg_client_encoding())", arg)
+	}
+	return fmt.Sprintf("(%d)", arg.(int64))
 }
 
 // routeOf returns the store's route, which it detects on the first connection.

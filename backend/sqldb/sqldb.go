@@ -108,7 +108,6 @@ func New(db *sql.DB, d Dialect, o *Options) (*cas.Backend, error) {
 	opts := *cmp.Or(o, &Options{})
 	opts.Name = cmp.Or(strings.Clone(opts.Name), d.String())
 	opts.Table = strings.Clone(opts.Table)
-	opts.Timeout = cmp.Or(opts.Timeout, 5*time.Second)
 	s, err := newStore(db, d, opts)
 	if err != nil {
 		return nil, err
@@ -156,6 +155,5 @@ func Schema(d Dialect, table string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	create, _ := bindPositional.render(dialects[d].createTableSQL(), t.quoted, nil)
-	return create, nil
+	return strings.Replace(dialects[d].createTableSQL(), tablePlaceholder, t.quoted, 1), nil
 }

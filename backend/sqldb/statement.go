@@ -5,65 +5,12 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-	"fmt"
 	"math/rand/v2"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
-
-// argBinding is a way to send the arguments of a statement.
-type argBinding int
-
-const (
-	bindPositional argBinding = iota // parameters written as ?
-	bindNumbered                     // parameters written as $1, $2 and so on
-	bindInline                       // hex literals in the statement's text, for PostgreSQL
-)
-
-// tablePlaceholder stands for the table in the text of a statement.
-const tablePlaceholder = "{table}"
-
-// render returns the SQL and the parameters of a statement. text has tablePlaceholder for the
-// table, and ? for each argument: a []byte, a string or an int64.
-func (b argBinding) render(text, table string, args []any) (string, []any) {
-	var out strings.Builder
-	for i, arg := range args {
-		before, after, _ := strings.Cut(text, "?")
-		out.WriteString(before)
-		text = after
-		switch b {
-		case bindPositional:
-			out.WriteByte('?')
-		case bindNumbered:
-			out.WriteString("$" + strconv.Itoa(i+1))
-		case bindInline:
-			out.WriteString(postgresLiteral(arg))
-		}
-	}
-	if b == bindInline {
-		args = nil
-	}
-	// Insert the table's name after binding the arguments, since the schema's name may contain any
-	// character, including a question mark.
-	return strings.ReplaceAll(out.String()+text, tablePlaceholder, table), args
-}
-
-// postgresLiteral returns a PostgreSQL expression for the value of arg, to use in place of a
-// parameter. It writes bytes and strings in hex, which needs no escapes, so no setting or encoding
-// can allow an SQL injection.
-func postgresLiteral(arg any) string {
-	switch arg := arg.(type) {
-	case []byte:
-		return fmt.Sprintf("decode('%x', 'hex')", arg)
-	case string:
-		return fmt.Sprintf("convert_from(decode('%x', 'hex'), pg_client_encoding())", arg)
-	}
-	return fmt.Sprintf("(%d)", arg.(int64))
-}
 
 // execResult is the result of a statement that writes.
 type execResult struct {
