@@ -48,14 +48,18 @@ func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err e
 	db := dialects[s.dialect]
 	where := "l.name >= ? AND l.name < ?"
 	if q.Owned {
-		beyond, err := query(ctx, s, readName, fmt.Sprintf("SELECT %s FROM {table} l WHERE %s ORDER BY l.name LIMIT 1 OFFSET %d", db.hexNameSQL, where, maxFilteredRows),
+		beyond, err := query(ctx, s, firstColumn, fmt.Sprintf("SELECT %s FROM {table} l WHERE %s ORDER BY l.name LIMIT 1 OFFSET %d", db.hexNameSQL, where, maxFilteredRows),
 			[]byte(start), []byte(end))
 		if err != nil {
 			return cas.Page{}, err
 		}
 		if len(beyond) > 0 {
-			end = beyond[0]
-			page.Next = beyond[0]
+			name, err := hex.DecodeString(string(beyond[0]))
+			if err != nil {
+				return cas.Page{}, err
+			}
+			end = string(name)
+			page.Next = end
 		}
 		where += " AND " + mayBeOwnedSQL
 	}
@@ -74,25 +78,6 @@ func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err e
 	return page, nil
 }
 
-// hexName decodes the column that dialectSpec.hexNameSQL selects.
-type hexName string
-
-func (n *hexName) Scan(value any) error {
-	var digits sql.NullString
-	if err := digits.Scan(value); err != nil {
-		return err
-	}
-	name, err := hex.DecodeString(digits.String)
-	*n = hexName(name)
-	return err
-}
-
-func readName(rows *sql.Rows) (string, error) {
-	var name hexName
-	err := rows.Scan(&name)
-	return string(name), err
-}
-
 type namedEntry struct {
 	key string
 	cas.Entry
@@ -100,10 +85,12 @@ type namedEntry struct {
 
 func (s *store) scanNamedEntry(rows *sql.Rows) (namedEntry, error) {
 	var now int64
-	var key hexName
-	var version string
+	var hexName, version string
 	var record []byte
-	err := rows.Scan(&now, &key, &version, &record)
+	if err := rows.Scan(&now, &hexName, &version, &record); err != nil {
+		return namedEntry{}, err
+	}
+	key, err := hex.DecodeString(hexName)
 	return namedEntry{string(key), s.entry(now, version, record)}, err
 }
 
