@@ -34,7 +34,7 @@ const (
 	digestPrefix = "distmutex."
 )
 
-var nonNameChars = regexp.MustCompile(`[^a-z0-9]+`)
+var nonNameChars = regexp.MustCompile(`[^a-zA-Z0-9]+`)
 
 // LeaseName returns the name of the Lease that holds the lock of key. That is the key itself, if it
 // is a valid name (at most 253 lower-case letters, digits, dashes and dots, as in DNS) and does not
@@ -44,14 +44,9 @@ func LeaseName(key string) string {
 	if !strings.HasPrefix(key, digestPrefix) && len(validation.IsDNS1123Subdomain(key)) == 0 {
 		return key
 	}
-	// Convert only ASCII letters to lower case. Unicode's case tables change between versions of
-	// Go, so clients could otherwise disagree on the name.
-	readable := nonNameChars.ReplaceAllString(strings.Map(func(r rune) rune {
-		if 'A' <= r && r <= 'Z' {
-			return r + 'a' - 'A'
-		}
-		return r
-	}, key), "-")
+	// Drop all but ASCII before converting to lower case. Unicode's case tables change between
+	// versions of Go, so clients could otherwise disagree on the name.
+	readable := strings.ToLower(nonNameChars.ReplaceAllString(key, "-"))
 	readable = strings.Trim(fmt.Sprintf("%.30s", strings.TrimPrefix(readable, "-")), "-")
 	sum := sha256.Sum256([]byte(key))
 	return digestPrefix + strings.TrimPrefix(readable+"-", "-") + strings.ToLower(base32.StdEncoding.EncodeToString(sum[:20]))
