@@ -185,7 +185,7 @@ func (s *store) classifyError(err error) error {
 		return fmt.Errorf("%w: %w", backend.ErrFull, err)
 	case r.status == http.StatusNotImplemented && r.operation == "PutObject":
 		return fmt.Errorf("%w: it does not implement conditional writes: %w", cas.ErrUnsafe, err)
-	case r.code == "AccessDenied" && r.operation == "PutObject" && s.encryption == "":
+	case r.code == "AccessDenied" && r.operation == "PutObject" && s.opts.Encryption == "":
 		return fmt.Errorf("%w; locks need s3:PutObject on their objects, and Options.Encryption if the bucket's policy demands that header", err)
 	case r.code == "AccessDenied":
 		// Recommend s3:ListBucket too. Without that right, Amazon S3 answers AccessDenied for an

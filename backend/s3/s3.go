@@ -21,7 +21,6 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
-	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
@@ -107,21 +106,16 @@ func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) 
 	case opts.KMSKeyID != "" && !strings.HasPrefix(opts.Encryption, "aws:kms"):
 		return nil, &backend.InvalidError{Field: "KMSKeyID", Reason: `needs the Encryption "aws:kms"`}
 	}
+	opts.Name = cmp.Or(strings.Clone(opts.Name), strings.TrimSuffix("s3://"+bucket+"/"+opts.Prefix, "/"))
+	opts.Timeout = cmp.Or(opts.Timeout, 5*time.Second)
+	opts.Skew = cmp.Or(opts.Skew, 2*time.Second)
+	opts.Encryption = strings.Clone(opts.Encryption)
+	opts.KMSKeyID = strings.Clone(opts.KMSKeyID)
 	s := &store{
-		client: client, bucket: strings.Clone(bucket), folder: folder,
-		name:    cmp.Or(strings.Clone(opts.Name), strings.TrimSuffix("s3://"+bucket+"/"+opts.Prefix, "/")),
-		timeout: cmp.Or(opts.Timeout, 5*time.Second),
-		skew:    cmp.Or(opts.Skew, 2*time.Second),
-		report:  opts.Report,
-		retryer: newRetryer(),
-		conns:   connectionGuard{inFlight: limit.Fixed(maxInFlight), overdue: make(chan struct{}, maxOverdue)},
-
-		encryption: types.ServerSideEncryption(strings.Clone(opts.Encryption)),
+		client: client, bucket: strings.Clone(bucket), folder: folder, opts: opts, retryer: newRetryer(),
+		conns: connectionGuard{inFlight: limit.Fixed(maxInFlight), overdue: make(chan struct{}, maxOverdue)},
 	}
-	if opts.KMSKeyID != "" {
-		s.kmsKeyID = new(strings.Clone(opts.KMSKeyID))
-	}
-	return cas.New(s, &cas.Options{Name: s.name, Timeout: s.timeout, Poll: cmp.Or(opts.Poll, 50*time.Millisecond), Retain: -1})
+	return cas.New(s, &cas.Options{Name: opts.Name, Timeout: opts.Timeout, Poll: cmp.Or(opts.Poll, 50*time.Millisecond), Retain: -1})
 }
 
 // errorsWouldShowPassword reports whether endpoint has an @, but no user that a URL's parser finds.

@@ -14,7 +14,6 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
-	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
@@ -27,20 +26,11 @@ import (
 // It does not implement cas.Deleter. Some servers ignore If-Match on a DELETE, a sweep would pay
 // for a GET of every object, and a lifecycle rule does the same job for free.
 type store struct {
-	client *awss3.Client
-	bucket string
-	folder folder
-	name   string
-
-	// timeout limits each request of a Scan. Package cas limits the other requests.
-	timeout time.Duration
-
-	skew    time.Duration
-	report  func(error)
+	client  *awss3.Client
+	bucket  string
+	folder  folder
+	opts    Options
 	retryer aws.RetryerV2
-
-	encryption types.ServerSideEncryption
-	kmsKeyID   *string
 
 	conns                 connectionGuard
 	etagForm              atomic.Int32
@@ -132,7 +122,7 @@ func (s *store) entryWithClock(h http.Header) (cas.Entry, error) {
 	// Package cas adds the missing microsecond, so a TTL of whole seconds expires exactly at the
 	// start of a second. If Latest were any later, the Date header would show the expiry a full
 	// second later.
-	return cas.Entry{Earliest: date, Latest: date.Add(time.Second - time.Microsecond + s.skew)}, nil
+	return cas.Entry{Earliest: date, Latest: date.Add(time.Second - time.Microsecond + s.opts.Skew)}, nil
 }
 
 func dateOf(h http.Header) (time.Time, bool) {
@@ -155,7 +145,7 @@ func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.
 		in.Prefix = new(string(s.folder))
 	}
 	for pages := awss3.NewListObjectsV2Paginator(s.client, in); pages.HasMorePages(); {
-		limited, cancel := context.WithTimeout(ctx, s.timeout)
+		limited, cancel := context.WithTimeout(ctx, s.opts.Timeout)
 		page, err := pages.NextPage(limited, s.configure)
 		cancel()
 		if err != nil {
@@ -195,7 +185,7 @@ type listedObject struct {
 
 // readAll reads the objects at the same time.
 func (s *store) readAll(ctx context.Context, names []string) []listedObject {
-	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	ctx, cancel := context.WithTimeout(ctx, s.opts.Timeout)
 	defer cancel()
 	all := make([]listedObject, len(names))
 	var wg sync.WaitGroup

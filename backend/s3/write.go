@@ -18,6 +18,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/distmutex/distmutex/backend"
@@ -74,7 +75,10 @@ func (s *store) put(ctx context.Context, key, etag string, data []byte) (string,
 	in := &awss3.PutObjectInput{
 		Bucket: &s.bucket, Key: new(s.folder.objectName(key)), Metadata: metadataOf(key),
 		Body: bytes.NewReader(data), ContentType: new("application/json"), CacheControl: new("no-store"),
-		ServerSideEncryption: s.encryption, SSEKMSKeyId: s.kmsKeyID,
+		ServerSideEncryption: types.ServerSideEncryption(s.opts.Encryption),
+	}
+	if s.opts.KMSKeyID != "" {
+		in.SSEKMSKeyId = &s.opts.KMSKeyID
 	}
 	if etag == "" {
 		in.IfNoneMatch = new("*")
@@ -118,13 +122,13 @@ var expiryDatePattern = regexp.MustCompile(`expiry-date="([^"]+)"`)
 // or permission.
 func (s *store) warnOfShortLifecycleRule(key string, out *awss3.PutObjectOutput) {
 	m := expiryDatePattern.FindStringSubmatch(aws.ToString(out.Expiration))
-	if m == nil || s.report == nil {
+	if m == nil || s.opts.Report == nil {
 		return
 	}
 	expires, err := smithyhttp.ParseTime(m[1])
 	now, ok := dateOf(headerOf(out.ResultMetadata))
 	if left := expires.Sub(now); err == nil && ok && left < backend.MaxPark && !s.warnedOfExpiry.Swap(true) {
-		s.report(&backend.Error{Op: "write", Key: key, Node: s.name, Err: fmt.Errorf(
+		s.opts.Report(&backend.Error{Op: "write", Key: key, Node: s.opts.Name, Err: fmt.Errorf(
 			"a lifecycle rule deletes the lock's object in %d hours, which ends a longer MinHold or Export early; let the rule keep %q for 35 days",
 			max(0, left/time.Hour), s.folder)})
 	}
