@@ -34,7 +34,7 @@ const (
 	slowRoundMargin = 250 * time.Millisecond
 )
 
-var errTakenOver = errors.New("another client has taken over the sweep")
+var errTakenOver = fmt.Errorf("%w: another client has taken over the sweep", ErrConflict)
 
 // sweepShift is one client's part of a sweep pass, which scans all records and deletes the unused
 // ones.
@@ -161,9 +161,6 @@ func (sh *sweepShift) end(ctx context.Context, err error, stopped bool) error {
 		}
 	}
 	saveErr := sh.save(ctx, until)
-	if saveErr == errTakenOver {
-		saveErr = nil
-	}
 	return cmp.Or(err, sh.firstSkipErr, ignoreConflict(saveErr))
 }
 
