@@ -38,11 +38,8 @@ type cluster struct {
 	// deadlines.
 	overdueSlots chan struct{}
 
-	// proxySeenAt is when a keep-alive last failed in the way that is typical of etcd's gRPC proxy.
-	proxySeenAt atomic.Pointer[time.Time]
-
-	stall     leaderStall
-	roundTrip atomic.Int64 // the time.Duration of the last try that was answered
+	keepAlives keepAliveBreaker
+	roundTrip  atomic.Int64 // the time.Duration of the last try that was answered
 }
 
 func newCluster(client *clientv3.Client, timeout time.Duration) *cluster {
@@ -54,7 +51,7 @@ func newCluster(client *clientv3.Client, timeout time.Duration) *cluster {
 		logins:       newLoginCoordinator(),
 		watcher:      newWatcher(links, timeout),
 		overdueSlots: make(chan struct{}, maxOverdueRequests),
-		stall:        leaderStall{timeout: timeout},
+		keepAlives:   keepAliveBreaker{timeout: timeout},
 	}
 }
 
@@ -75,22 +72,24 @@ func (c *cluster) ask(ctx context.Context, send requestFunc) error {
 }
 
 // askLeader is like ask, but for a keep-alive, which only the leader answers. It returns
-// errNoKeepAlive if the leader is stalled.
+// errNoKeepAlive behind etcd's gRPC proxy, or if the leader is stalled.
 func (c *cluster) askLeader(ctx context.Context, send requestFunc) error {
 	return withLimiterSlot(ctx, func() error {
-		if !c.stall.admit() {
+		if !c.keepAlives.admit() {
 			return errNoKeepAlive
 		}
 		roundTrip := time.Duration(c.roundTrip.Load())
-		stalledAt := time.Now().Add(c.stall.silenceLimit(ctx, roundTrip))
+		stalledAt := time.Now().Add(c.keepAlives.silenceLimit(ctx, roundTrip))
 		limited, cancel := sleep.WithYieldingDeadline(ctx, stalledAt)
 		defer cancel()
 		err := c.askMembers(limited, onlyLeader, send)
 		switch {
 		case err == nil || isLeaseGone(err):
-			c.stall.reset()
+			c.keepAlives.reset()
+		case errors.Is(err, errNoKeepAlive):
+			c.keepAlives.blockFor(proxyBlockTime)
 		case !time.Now().Before(stalledAt):
-			c.stall.noteSilence()
+			c.keepAlives.blockFor(c.timeout)
 			return errNoKeepAlive
 		}
 		return err
@@ -222,7 +221,7 @@ func (c *cluster) grantLease(ctx context.Context, ttl seconds) (id leaseID, err 
 	if errors.Is(err, backend.ErrFull) {
 		// A full cluster grants no new etcd leases, so keep-alives are the only way to renew. Stop
 		// blocking them.
-		c.stall.reset()
+		c.keepAlives.reset()
 	}
 	return id, err
 }
@@ -270,15 +269,12 @@ func (c *cluster) timeToLive(ctx context.Context, id leaseID, raftTerm uint64) (
 // The proxy ends such a stream at once, without an answer. An open stream would be no better: the
 // proxy would keep the lease alive by itself, and answer up to a third of the term later.
 func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (answered uint64, err error) {
-	if !c.canKeepAlive() {
+	if c.keepAlives.blocks() {
 		return 0, errNoKeepAlive
 	}
 	err = c.askLeader(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		resp := new(pb.LeaseKeepAliveResponse)
 		err := conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: int64(id)}, resp)
-		if errors.Is(err, errNoKeepAlive) {
-			c.proxySeenAt.Store(new(time.Now()))
-		}
 		if err != nil {
 			return err
 		}
@@ -312,14 +308,4 @@ func (c keepAliveConn) Invoke(ctx context.Context, method string, req, reply any
 		return errNoKeepAlive
 	}
 	return err
-}
-
-// canKeepAlive reports whether a keep-alive is likely to work. Callers check it first, since the
-// client logs each keep-alive that fails. It returns false while the leader is stalled, and for a
-// minute after an answer that is typical of etcd's gRPC proxy. That answer counts for only a minute
-// because a member that is shutting down can answer in the same way.
-func (c *cluster) canKeepAlive() bool {
-	seen := c.proxySeenAt.Load()
-	behindProxy := seen != nil && time.Since(*seen) <= time.Minute
-	return !behindProxy && !c.stall.blocks()
 }

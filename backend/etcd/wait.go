@@ -188,7 +188,7 @@ func (w *waiter) step(ctx context.Context) error {
 // gets the lock. It does not if keep-alives don't work, since each renewal then needs writes.
 func (w *waiter) renewInterval() time.Duration {
 	every := min(w.ttl/3, 5*time.Second)
-	if w.position.atFront() && w.b.cluster.canKeepAlive() {
+	if w.position.atFront() && !w.b.cluster.keepAlives.blocks() {
 		every = min(w.ttl/10, 3*time.Second)
 	}
 	return max(every, 500*time.Millisecond) // no lease is shorter than a second
