@@ -51,20 +51,12 @@ func classifyError(err error) error {
 	if e, ok := errors.AsType[rpctypes.EtcdError](known); ok { // a failed login has no status
 		code = e.Code()
 	}
-	switch code {
-	case codes.Unavailable:
-		if isTLSFailure(s.Message()) {
-			return err
-		}
-		return backend.Unavailable(known)
-	case codes.DeadlineExceeded, codes.Canceled:
-		return backend.Unavailable(known)
-	case codes.Internal:
-		if isBrokenStream(s.Message()) {
-			return backend.Unavailable(known)
-		}
-	}
-	if errors.Is(err, io.EOF) || temporaryErrorTexts[s.Message()] {
+	switch {
+	case code == codes.Unavailable && isTLSFailure(s.Message()):
+		return err
+	case code == codes.Unavailable, code == codes.DeadlineExceeded, code == codes.Canceled,
+		code == codes.Internal && isBrokenStream(s.Message()),
+		errors.Is(err, io.EOF), temporaryErrorTexts[s.Message()]:
 		return backend.Unavailable(known)
 	}
 	return known

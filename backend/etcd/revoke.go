@@ -51,9 +51,6 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 		if isLeaseGone(err) { // the term is over, and only a park has kept the entry
 			out, err = l.write(ctx, e, deleteKey(e.key), mark)
 		}
-		if isLeaseGone(err) {
-			err = errEntryKeepsChanging
-		}
 		if err != nil {
 			return 0, err
 		}
@@ -109,9 +106,6 @@ func (l lock) markReadersRevoked(ctx context.Context, readers queue) (marked boo
 	}
 	for some := range slices.Chunk(readers, revokeBatchSize) {
 		resp, inFlight, err := l.b.cluster.txn(ctx, l.revokeReadersTxn(some, spent))
-		if isLeaseGone(err) {
-			err = errEntryKeepsChanging
-		}
 		if err != nil {
 			return false, err
 		}

@@ -54,9 +54,6 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 			a.markLeaseForRevocation()
 			a.lastWriteErr = err
 		}
-		if isLeaseGone(err) {
-			err = errEntryKeepsChanging
-		}
 		if err != nil {
 			return nil, err
 		}
