@@ -2,7 +2,6 @@ package etcd
 
 import (
 	"crypto/rand"
-	"strconv"
 	"sync"
 )
 
@@ -14,13 +13,11 @@ type slot string
 // empty.
 const firstSlot slot = "first"
 
-// slotPool hands out the slots of one backend's waiters and readers. No other backend has the same
-// ones.
+// slotPool hands out the slots of one backend's waiters and readers. Their names are random, so no
+// other backend has the same ones.
 type slotPool struct {
-	mu     sync.Mutex
-	prefix string
-	made   int
-	free   []slot
+	mu   sync.Mutex
+	free []slot
 }
 
 func (s *slotPool) take() slot {
@@ -31,11 +28,7 @@ func (s *slotPool) take() slot {
 		s.free = s.free[:last]
 		return taken
 	}
-	s.made++
-	if s.prefix == "" {
-		s.prefix = rand.Text() + "-"
-	}
-	return slot(s.prefix + strconv.Itoa(s.made))
+	return slot(rand.Text())
 }
 
 // giveBack returns a slot to the pool. The slot must have no entry, and no late request may be able
