@@ -53,7 +53,7 @@ func (k lockKeys) queue() string       { return string(k) + "queue/" }
 func (k lockKeys) entry(s slot) string { return k.queue() + string(s) }
 
 // readerSlotPrefix marks an entry's key as a reader's, and includes the version of the rules for
-// readers. It is part of the stored format, so all clients must agree on it.
+// readers.
 //
 // Keys with this prefix sort after all other entry keys, so a single range covers the entries that
 // a reader has to wait for.

@@ -154,7 +154,6 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 // of 4 MiB, even with the longest keys and descriptions.
 const pageSize = 256
 
-// scanResult is the result of scan.
 type scanResult struct {
 	queues   map[string]queue // keyed by the name of the lock
 	revision int64            // the revision at which the first page was read

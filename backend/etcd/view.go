@@ -3,7 +3,6 @@ package etcd
 import (
 	"cmp"
 	"context"
-	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
@@ -48,11 +47,6 @@ func (l lock) slotKey() string {
 	}
 	return l.keys.entry(l.slot)
 }
-
-// lastOffset caches the shared token offset, which is added to revisions to make tokens. A new
-// entry is written with the cached value. If that was stale, the entry has to be rewritten before
-// its grant.
-type lastOffset struct{ atomic.Int64 }
 
 // view is the state of a lock at one revision.
 type view struct {
