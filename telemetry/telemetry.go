@@ -76,7 +76,6 @@ func New(o *Options) (*Instrumentation, error) {
 	} else {
 		_, t.noTraces = opts.TracerProvider.(noop.TracerProvider)
 	}
-	explicit := opts.MeterProvider != nil
 	opts.MeterProvider = cmp.Or(opts.MeterProvider, otel.GetMeterProvider())
 	_, t.noMetrics = opts.MeterProvider.(metricnoop.MeterProvider)
 	t.tracer = opts.TracerProvider.Tracer(ScopeName)
@@ -85,11 +84,8 @@ func New(o *Options) (*Instrumentation, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch enabled := t.meters.enabled(context.Background()); {
-	case enabled && !t.meters.wholeKey:
+	if t.meters.enabled(context.Background()) && !t.meters.wholeKey {
 		t.meters.initCounters(context.Background(), "")
-	case !enabled && !explicit && reflect.ValueOf(opts.MeterProvider).Comparable():
-		t.meters.providerWithoutSDK = opts.MeterProvider
 	}
 	return t, nil
 }
