@@ -3,7 +3,6 @@ package fencing
 import (
 	"context"
 	"errors"
-	"sync"
 
 	"golang.org/x/sync/errgroup"
 
@@ -31,12 +30,18 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 		return nil, callError("acquire", wants[0].Key, errors.ErrUnsupported)
 	}
 	results := make([]backend.Result, len(wants))
-	checked := l.checkSourceForBatch(ctx, wants, results)
-	defer func() {
-		for _, key := range checked {
-			l.forgetFailure(key)
+	var suspect []int // the leases for whose keys the Source has failed lately
+	for i, want := range wants {
+		if l.mustCheckSource(want) && want.Validate() == nil {
+			suspect = append(suspect, i)
 		}
-	}()
+	}
+	callSourceForEach(suspect, func(_, i int) { results[i].Err = l.checkSource(ctx, wants[i]) })
+	for _, i := range suspect {
+		if results[i].Err == nil {
+			defer l.forgetFailure(wants[i].Key)
+		}
+	}
 	var sent []backend.Lease
 	var batched, single []int
 	for i, want := range wants {
@@ -55,17 +60,11 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 		if err != nil {
 			return nil, err
 		}
-		var draws errgroup.Group
-		draws.SetLimit(maxConcurrentSourceCalls)
-		for j, i := range batched {
+		callSourceForEach(batched, func(j, i int) {
 			want := wants[i]
 			want.Start = sent[j].Start
-			draws.Go(func() error {
-				results[i].Lease, results[i].Err = l.finishAcquire(ctx, want, answers[j].Lease, answers[j].Err)
-				return nil
-			})
-		}
-		_ = draws.Wait() // the errors are in results
+			results[i].Lease, results[i].Err = l.finishAcquire(ctx, want, answers[j].Lease, answers[j].Err)
+		})
 	}
 	for _, i := range single {
 		results[i].Lease, results[i].Err = l.Acquire(ctx, wants[i])
@@ -73,25 +72,15 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 	return results, nil
 }
 
-// checkSourceForBatch calls checkSource for each lease that needs it, and stores each error in
-// results. It returns the keys whose check has succeeded.
-func (l *layer) checkSourceForBatch(ctx context.Context, wants []backend.Lease, results []backend.Result) (keys []string) {
-	var mu sync.Mutex
-	var checks errgroup.Group
-	checks.SetLimit(maxConcurrentSourceCalls)
-	for i, want := range wants {
-		if !l.mustCheckSource(want) || want.Validate() != nil {
-			continue
-		}
-		checks.Go(func() error {
-			if results[i].Err = l.checkSource(ctx, want); results[i].Err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				keys = append(keys, want.Key)
-			}
+// callSourceForEach runs call(j, indexes[j]) concurrently for each j, and waits for all calls.
+func callSourceForEach(indexes []int, call func(j, i int)) {
+	var calls errgroup.Group
+	calls.SetLimit(maxConcurrentSourceCalls)
+	for j, i := range indexes {
+		calls.Go(func() error {
+			call(j, i)
 			return nil
 		})
 	}
-	_ = checks.Wait() // the errors are in results
-	return keys
+	_ = calls.Wait() // no call returns an error
 }
