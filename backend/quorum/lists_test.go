@@ -157,6 +157,13 @@ func (l *listLink) Acquire(ctx context.Context, want backend.Lease) (backend.Lea
 	return l.Backend.Acquire(ctx, want)
 }
 
+func (l *listLink) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+	if err := l.travel(ctx); err != nil {
+		return nil, err
+	}
+	return l.Backend.AcquireBatch(ctx, wants)
+}
+
 func (l *listLink) Renew(ctx context.Context, held backend.Lease) error {
 	if err := l.travel(ctx); err != nil {
 		return err
