@@ -26,11 +26,17 @@ type Attempt struct {
 	policy *lease.Policy // only TTL and Reader reach the store
 	waits  bool          // its callers wait for the holder
 
-	state       state          // see state.go
-	want        lease.Term     // the current request; it has no owner before the first request
-	fromBatch   *batchAnswer   // set in stateBatched
-	unusedLease *lease.Manager // set in stateLeased; the lease is released before the next Acquire
-	inFlight    *asyncRequest  // a request whose answer no caller has taken yet; or nil
+	want     lease.Term    // the current request; it has no owner before the first request
+	inFlight *asyncRequest // a request whose answer no caller has taken yet; or nil
+
+	// These fields say what the store may have of the attempt, and so what has to be released if the
+	// caller gets no hold. A request in flight changes them when a caller takes its answer, or gives
+	// up on it. If fromBatch or unusedLease is set, the others are not.
+	inDoubt     bool           // the last Acquire or Transfer got no answer, and may have been granted
+	queued      bool           // a Wait may have left a queue entry or a lease; one release removes both
+	refused     bool           // the Acquire after that Wait was refused, so the next Wait needs a new owner
+	fromBatch   *batchAnswer   // a batch has sent the Acquire, and no call has taken the answer yet
+	unusedLease *lease.Manager // a lease without a hold; it is released before the next Acquire
 
 	seen observations
 }
@@ -56,9 +62,7 @@ func (a *Attempt) startOver() {
 // assignNewOwner gives the next request a new owner. The request keeps its ticket.
 func (a *Attempt) assignNewOwner() {
 	a.want.Lease.Owner = a.client.ownerFor(a.key)
-	if a.state == stateQueuedRefused {
-		a.enter(stateQueued)
-	}
+	a.refused = false
 }
 
 // startTerm records the current time as the start of the lease's term. It must be called before the
@@ -75,7 +79,7 @@ func (a *Attempt) age() time.Duration { return time.Since(a.want.Lease.Start) }
 // prepareAcquire sets what the next Acquire asks for. It fails if an earlier lease has to be
 // released first, and that release gets no answer.
 func (a *Attempt) prepareAcquire(ctx context.Context) error {
-	if a.state.unanswered() {
+	if a.inDoubt {
 		if a.worthResending() {
 			return nil
 		}
@@ -84,7 +88,7 @@ func (a *Attempt) prepareAcquire(ctx context.Context) error {
 		// request may still be live.
 		a.abandon()
 	}
-	if a.state == stateLeased {
+	if a.unusedLease != nil {
 		request := a.client.silence.SentNow()
 		if err := a.unusedLease.Release(ctx); err != nil {
 			return a.client.silence.Mark(err, request, 0)
@@ -110,13 +114,14 @@ func (a *Attempt) noteAcquireFailure(got backend.Lease, err error) {
 	a.seen.shared = got.Shared
 	switch {
 	case errors.Is(err, backend.ErrHeld):
-		a.enter(a.state.afterRefusal())
+		a.inDoubt = false
+		a.refused = a.queued
 		a.seen.holder = got.Token
 	case fail.IsInvalid(err), backend.Unsent(err):
 		// Keep the state. This request has changed nothing, but if it was a repeat, the outcome of
 		// the earlier request may still be unknown.
 	default:
-		a.enter(a.state.afterNoAnswer())
+		a.inDoubt = true
 	}
 }
 
@@ -153,7 +158,7 @@ func (a *Attempt) termOfGrant(got backend.Lease) lease.Term {
 // granted the key. If there is neither an error nor a grant, the caller should send an Acquire.
 func (a *Attempt) noteWaitAnswer(got backend.Lease, err error) (_ lease.Term, granted bool) {
 	if err == nil || !backend.Unsent(err) {
-		a.enter(stateQueued)
+		a.queued = true
 	}
 	sawOthers := got.Key != "" // backend.Waiter says what the fields of got mean
 	switch {
@@ -172,14 +177,14 @@ func (a *Attempt) noteWaitAnswer(got backend.Lease, err error) (_ lease.Term, gr
 }
 
 // isPending reports whether the attempt is in the store's queue, or on its way there.
-func (a *Attempt) isPending() bool { return a.inFlight != nil || a.state.inQueue() }
+func (a *Attempt) isPending() bool { return a.inFlight != nil || a.queued }
 
 // nextVerb returns the request with which the next caller continues a pending acquisition.
 func (a *Attempt) nextVerb() verb {
 	switch {
 	case a.inFlight != nil:
 		return a.inFlight.verb
-	case a.state == stateQueuedRefused:
+	case a.refused:
 		return waitVerb
 	}
 	return acquireVerb
@@ -199,7 +204,7 @@ func (a *Attempt) finishAsync(ctx context.Context) *asyncRequest {
 // is still in flight, it is cancelled first. A grant is treated like a lost reply, so that abandon
 // releases it.
 func (a *Attempt) settleAbandonedRequest() {
-	if a.state == stateBatched {
+	if a.fromBatch != nil {
 		answer := a.takeBatchAnswer()
 		a.noteAcquireFailure(answer.Lease, cmp.Or(answer.Err, fail.ErrUnknown))
 	}
@@ -229,24 +234,17 @@ func (a *Attempt) mayStarve() bool {
 // storeUnusedLease creates a manager for a lease that no hold uses yet, and stores it in the
 // attempt. Releasing that lease also removes the attempt's queue entry.
 func (a *Attempt) storeUnusedLease(t lease.Term) {
-	a.setUnusedLease(a.client.cfg.Pool.Keep(t, a.policy))
-}
-
-// setUnusedLease makes the attempt responsible for the idle lease of m.
-func (a *Attempt) setUnusedLease(m *lease.Manager) {
-	a.enter(stateLeased)
-	a.unusedLease = m
+	a.unusedLease = a.client.cfg.Pool.Keep(t, a.policy)
+	a.inDoubt = false
+	a.queued = false
+	a.refused = false
 }
 
 // takeUnusedLease ends the attempt's responsibility for its unused lease. It returns the lease, or
 // nil if there is none.
 func (a *Attempt) takeUnusedLease() *lease.Manager {
-	if a.state != stateLeased {
-		return nil
-	}
 	m := a.unusedLease
 	a.unusedLease = nil
-	a.enter(stateBlank)
 	return m
 }
 
@@ -254,7 +252,7 @@ func (a *Attempt) takeUnusedLease() *lease.Manager {
 // request as an unused lease, which the caller must then release.
 func (a *Attempt) abandon() {
 	a.settleAbandonedRequest()
-	if a.state.unanswered() || a.state.inQueue() {
+	if a.inDoubt || a.queued {
 		a.storeUnusedLease(a.want)
 	}
 }
