@@ -29,7 +29,7 @@
 //	Pool.Keep       takes charge of a grant                           pool.go
 //	Manager.Begin   starts a hold                                     manager.go
 //	  the timer     starts what is due                                timer.go
-//	  a renewal     is sent, and a pure function plans the next       renew.go, plan.go
+//	  a renewal     is sent, and the next is planned                  renew.go, plan.go
 //	  a loss        ends the hold; the release waits for Unlock       loss.go
 //	  no Unlock     is reported, and changes nothing                  forgotten.go
 //	Hold.Run        notes code that must not lose its key to Close    running.go

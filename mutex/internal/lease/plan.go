@@ -11,8 +11,6 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// This file decides when a lease is renewed. It reads no clock, locks nothing and sends nothing.
-
 // renewalState is what a manager knows of its lease on the server, and its plan for the next
 // renewal.
 type renewalState struct {
@@ -29,13 +27,6 @@ type renewalState struct {
 	renewErr     error         // the error that best explains those failures: see recordFailure
 	renewErrTook time.Duration // the duration of the attempt that failed with renewErr
 	jitterDraws  int           // the number of calls of jitter so far
-}
-
-// leasePurpose says why, and until when, a lease is being kept.
-type leasePurpose struct {
-	state                  state // stateIdle, stateHeld or stateMinHolding
-	policy                 *Policy
-	minHoldEnd, maxHoldEnd time.Duration // the hold's limits; zero while the lease is idle
 }
 
 // renewal is one attempt to keep the key locked, by a Park or a Renew or both, and its outcome.
@@ -64,51 +55,45 @@ func (r *renewal) lockedDuration() time.Duration {
 	return r.term.Lease.TTL
 }
 
-// renewalVerdict is what a manager has to do after a renewal.
-type renewalVerdict uint8
-
-const (
-	keepTimer   renewalVerdict = iota // nothing new is due
-	setTimer                          // the next renewal or the state's expiry has a new time
-	loseHold                          // the key is not ours any more, and the holder has to be told
-	forgetLease                       // the lease needs no further call
-)
-
-// afterRenewal returns the renewal state after the attempt r, and what the manager has to do next.
-func afterRenewal(s renewalState, n leasePurpose, r renewal, now clock.Moment) (renewalState, renewalVerdict) {
+// afterRenewal records the attempt r. It then plans the next renewal, ends the hold as lost, or
+// forgets a lease that needs no further call.
+func (m *Manager) afterRenewal(r renewal, now clock.Moment) {
 	lost := errors.Is(r.err, backend.ErrLost)
 	switch {
-	case lost && n.state == stateHeld:
-		return s, loseHold
-	case lost && n.state == stateMinHolding:
-		return s, forgetLease
+	case lost && m.state == stateHeld:
+		m.lose(now.At, reasonTaken, r.err)
+		return
+	case lost && m.state == stateMinHolding:
+		m.enter(stateDone)
+		return
 	case r.err != nil && r.unplanned:
 		// Leave the schedule unchanged: a failed extra renewal must not delay the regular renewals.
-		return s, keepTimer
+		return
 	}
 
-	s.record(r, now)
+	m.record(r, now)
 	switch {
-	case n.state == stateIdle:
-		return s, keepTimer // Begin plans the first renewal
+	case m.state == stateIdle:
+		return // Begin plans the first renewal
 	case r.err != nil:
-		s.planRetry(n, now)
-	case n.state == stateHeld:
-		s.planRenewal(n, now)
+		m.planRetry(now)
+	case m.state == stateHeld:
+		m.planRenewal(now)
 
 	// In the other cases the lease is kept for MinHold.
 	case r.parked && r.repeatAfter > 0:
-		s.renewAt = r.term.Start.At + min(r.repeatAfter, backend.MaxPark/3)
+		m.renewAt = r.term.Start.At + min(r.repeatAfter, backend.MaxPark/3)
 	// The backend has granted only a part of MinHold, so schedule another renewal.
-	case s.lockedUntil(now) < n.minHoldEnd:
+	case m.lockedUntil(now) < m.hold.minHoldEnd:
 		every := validityOf(r.lockedDuration()) / 3
-		s.renewAt = r.term.Start.At + every - s.jitter(every/10)
-	case r.parked && !s.outlastsMinHold(n) && !r.parkNeedsRelease:
-		return s, forgetLease // the park ends by itself, and on time
+		m.renewAt = r.term.Start.At + every - m.jitter(every/10)
+	case r.parked && !m.outlastsMinHold() && !r.parkNeedsRelease:
+		m.enter(stateDone) // the park ends by itself, and on time
+		return
 	default:
-		s.renewAt = 0 // only the release at the end of MinHold remains
+		m.renewAt = 0 // only the release at the end of MinHold remains
 	}
-	return s, setTimer
+	m.schedule(now)
 }
 
 // record updates s with the outcome of r. It counts a failure if r has failed, and stores any term
@@ -153,14 +138,14 @@ func (s *renewalState) recordSent(r renewal, now time.Duration) {
 }
 
 // planRenewal sets the time of a hold's next renewal.
-func (s *renewalState) planRenewal(n leasePurpose, now clock.Moment) {
-	every := n.policy.RenewEvery
-	reachesMaxHold := s.term.validUntil(now) >= n.maxHoldEnd
+func (m *Manager) planRenewal(now clock.Moment) {
+	every := m.policy.RenewEvery
+	reachesMaxHold := m.term.validUntil(now) >= m.hold.maxHoldEnd
 	if every < 0 || reachesMaxHold {
-		s.renewAt = 0
+		m.renewAt = 0
 		return
 	}
-	validity := validityOf(s.term.Lease.TTL)
+	validity := validityOf(m.term.Lease.TTL)
 	// Use the default interval if none is set, or if the lease would expire within the interval.
 	// That can happen because the granted term may be shorter than the policy's TTL.
 	if every == 0 || every >= validity {
@@ -171,30 +156,30 @@ func (s *renewalState) planRenewal(n leasePurpose, now clock.Moment) {
 	// together do not keep renewing together. Then round the time down to a grid that all leases of
 	// the pool share, so that a backend can send several renewals in one request.
 	grid := every / 128
-	early := s.jitter(every/10 - grid)
-	at := (s.term.Start.At + every - early).Truncate(grid)
-	s.renewAt = cmp.Or(at, 1) // zero would mean never
+	early := m.jitter(every/10 - grid)
+	at := (m.term.Start.At + every - early).Truncate(grid)
+	m.renewAt = cmp.Or(at, 1) // zero would mean never
 }
 
 // planRetry sets the time of the next try after a renewal has failed: soon, then less often, and
 // always before half of the remaining time has passed.
-func (s *renewalState) planRetry(n leasePurpose, now clock.Moment) {
-	validity := validityOf(n.policy.TTL)
+func (m *Manager) planRetry(now clock.Moment) {
+	validity := validityOf(m.policy.TTL)
 	curve := fail.BackOff{First: validity / 64, Longest: validity / 8}
-	wait := min(curve.Limit(s.failures), s.timeLeft(n, now)/2)
-	wait -= s.jitter(wait / 2)
-	s.renewAt = now.At + max(wait, time.Millisecond)
+	wait := min(curve.Limit(m.failures), m.timeLeft(now)/2)
+	wait -= m.jitter(wait / 2)
+	m.renewAt = now.At + max(wait, time.Millisecond)
 }
 
 // timeLeft returns the time that remains to renew the lease.
-func (s *renewalState) timeLeft(n leasePurpose, now clock.Moment) time.Duration {
-	switch n.state {
+func (m *Manager) timeLeft(now clock.Moment) time.Duration {
+	switch m.state {
 	case stateHeld:
-		return min(s.term.validUntil(now), n.maxHoldEnd) - now.At
+		return m.hold.validUntil(now) - now.At
 	case stateMinHolding:
-		return s.lockedUntil(now) - now.At
+		return m.lockedUntil(now) - now.At
 	}
-	return n.policy.TTL // nobody relies on an idle lease yet
+	return m.policy.TTL // nobody relies on an idle lease yet
 }
 
 // lockedUntil returns the earliest time at which the server may free the key.
@@ -213,8 +198,8 @@ func (s *renewalState) parkedUntil(now clock.Moment) time.Duration { return s.pa
 // outlastsMinHold reports whether the key, if it is not released, may stay locked beyond the end of
 // MinHold. That can happen because Park never shortens a lease. (If Park could shorten a lease, a
 // delayed duplicate of a Park could end a live lease early.)
-func (s *renewalState) outlastsMinHold(n leasePurpose) bool {
-	return s.latestPossibleEnd > n.minHoldEnd+backend.Drift(n.policy.TTL)
+func (m *Manager) outlastsMinHold() bool {
+	return m.latestPossibleEnd > m.hold.minHoldEnd+backend.Drift(m.policy.TTL)
 }
 
 // jitter returns the next random duration in [0, most). The seed is the first 8 bytes of the

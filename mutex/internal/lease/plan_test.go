@@ -2,11 +2,34 @@ package lease
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/clock"
 )
+
+// verdict is what a manager has done after a renewal.
+type verdict string
+
+const (
+	keepTimer   verdict = "keep the timer"
+	setTimer    verdict = "set the timer"
+	loseHold    verdict = "lose the hold"
+	forgetLease verdict = "forget the lease"
+)
+
+func verdictOf(m *Manager) verdict {
+	switch {
+	case m.hold != nil && m.hold.loss != nil:
+		return loseHold
+	case m.state == stateDone:
+		return forgetLease
+	case m.timerAt != 0:
+		return setTimer
+	}
+	return keepTimer
+}
 
 // In each test case a lease was granted at 0 s for 10 s. A renewal began at 3 s, and its outcome is
 // known at 4 s.
@@ -15,23 +38,26 @@ func TestAfterRenewalPlansTheNextStep(t *testing.T) {
 	termAt := func(start, ttl time.Duration) Term {
 		return Term{Lease: backend.Lease{Owner: "an owner", TTL: ttl}, Start: clock.Moment{At: start}}
 	}
-	policy := &Policy{TTL: ttl}
+	type purpose struct {
+		state                  state
+		minHoldEnd, maxHoldEnd time.Duration
+	}
 	var (
-		holding  = leasePurpose{state: stateHeld, policy: policy, maxHoldEnd: Unbounded}
-		ending   = leasePurpose{state: stateHeld, policy: policy, maxHoldEnd: 12 * s}
-		keeping  = leasePurpose{state: stateMinHolding, policy: policy, minHoldEnd: 60 * s}
-		starting = leasePurpose{state: stateIdle, policy: policy}
+		holding  = purpose{state: stateHeld, maxHoldEnd: Unbounded}
+		ending   = purpose{state: stateHeld, maxHoldEnd: 12 * s}
+		keeping  = purpose{state: stateMinHolding, minHoldEnd: 60 * s}
+		starting = purpose{state: stateIdle}
 	)
 	const (
 		rest       = 57 * s // the rest of MinHold
 		firstRetry = 4*s + validity/64
 	)
 	for name, c := range map[string]struct {
-		need            leasePurpose
+		need            purpose
 		renewal         renewal
 		slept           time.Duration // how long the machine was suspended since the renewal began
 		lastEnd         time.Duration
-		want            renewalVerdict
+		want            verdict
 		wantLockedUntil time.Duration // the key is certain to be locked until then
 		from, to        time.Duration // bounds of the next renewal's time; zero if there is none
 		failures        int
@@ -66,21 +92,30 @@ func TestAfterRenewalPlansTheNextStep(t *testing.T) {
 			want: forgetLease, wantLockedUntil: 10 * s},
 	} {
 		t.Run(name, func(t *testing.T) {
-			now := clock.Moment{At: 4 * s, Suspended: c.slept}
-			c.renewal.term = termAt(3*s, ttl)
-			after, got := afterRenewal(renewalState{term: termAt(0, ttl), latestPossibleEnd: c.lastEnd}, c.need, c.renewal, now)
-			if got != c.want {
-				t.Errorf("got verdict %d, want %d", got, c.want)
-			}
-			if got := after.lockedUntil(now); got != c.wantLockedUntil {
-				t.Errorf("locked until %v, want %v", got, c.wantLockedUntil)
-			}
-			if after.renewAt < c.from || after.renewAt > c.to {
-				t.Errorf("the next renewal is at %v, want from %v to %v", after.renewAt, c.from, c.to)
-			}
-			if after.failures != c.failures {
-				t.Errorf("got %d failures, want %d", after.failures, c.failures)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, Policy{})
+				m := r.manager
+				m.state = c.need.state
+				m.renewalState = renewalState{term: termAt(0, ttl), latestPossibleEnd: c.lastEnd}
+				if m.state != stateIdle {
+					m.hold = &Hold{manager: m, callbacks: &r.callbacks, minHoldEnd: c.need.minHoldEnd, maxHoldEnd: c.need.maxHoldEnd}
+				}
+				now := clock.Moment{At: 4 * s, Suspended: c.slept}
+				c.renewal.term = termAt(3*s, ttl)
+				m.afterRenewal(c.renewal, now)
+				if got := verdictOf(m); got != c.want {
+					t.Errorf("got verdict %q, want %q", got, c.want)
+				}
+				if got := m.lockedUntil(now); got != c.wantLockedUntil {
+					t.Errorf("locked until %v, want %v", got, c.wantLockedUntil)
+				}
+				if m.renewAt < c.from || m.renewAt > c.to {
+					t.Errorf("the next renewal is at %v, want from %v to %v", m.renewAt, c.from, c.to)
+				}
+				if m.failures != c.failures {
+					t.Errorf("got %d failures, want %d", m.failures, c.failures)
+				}
+			})
 		})
 	}
 }
