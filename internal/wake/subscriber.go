@@ -34,11 +34,11 @@ type Subscriber struct {
 	subscribeNeeded chan struct{} // signals that there are channels to subscribe to
 	failureLogged   atomic.Bool   // the current failure to subscribe has been logged
 
-	mu        sync.Mutex
-	channels  map[string]*channel
-	addresses map[string]*Waiter // the recipients of inbox messages, by address
-	running   bool
-	starts    int // how often the Subscriber has begun to run
+	mu             sync.Mutex
+	channels       map[string]*channel
+	addresses      map[string]*Waiter // the recipients of inbox messages, by address
+	running        bool
+	nextSpareBeats int // SpareBeats, or zero before the first run
 }
 
 // Config configures a Subscriber. It must not change after the first Listen.
@@ -107,15 +107,15 @@ func (c *channel) wakeAll() {
 	}
 }
 
-// run keeps a connection while there are waiters.
-func (s *Subscriber) run() {
-	end, again := s.serve(func() {})
+// run keeps a connection while there are waiters, and for spareBeats longer.
+func (s *Subscriber) run(spareBeats int) {
+	end, again := s.serve(spareBeats, func() {})
 	for again {
 		s.forEachChannel(func(c *channel) {
 			c.subscribeSent = false
 			c.live = false
 		})
-		end, again = s.serve(end)
+		end, again = s.serve(spareBeats, end)
 	}
 	end()
 }
@@ -123,7 +123,7 @@ func (s *Subscriber) run() {
 // serve runs one connection until that connection is no longer needed or has to be replaced. The
 // returned function end closes it. serve calls endLast, which closes the previous connection, only
 // after subscribing on the new connection, so that no message is lost in between.
-func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
+func (s *Subscriber) serve(spareBeats int, endLast func()) (end func(), again bool) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	connections := s.ClosedConns()
 	// If this fails, receive logs the error and retries.
@@ -166,7 +166,7 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 			if inUse {
 				unusedBeats = 0
 			}
-			worthKeeping := !stale && !broken.Load() && unusedBeats <= s.maxIdleHeartbeats()
+			worthKeeping := !stale && !broken.Load() && unusedBeats <= spareBeats
 			if !worthKeeping && s.stopIfUnused() {
 				return end, false
 			}
@@ -309,16 +309,6 @@ func (s *Subscriber) dropIdle() (idle []string, inUse bool) {
 		}
 	}
 	return idle, len(s.channels) > 0
-}
-
-// maxIdleHeartbeats returns SpareBeats, or zero in the first run.
-func (s *Subscriber) maxIdleHeartbeats() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.starts < 2 {
-		return 0
-	}
-	return s.SpareBeats
 }
 
 // stopNow stops the Subscriber after go-redis has returned ErrClosed. It wakes the waiters, so that

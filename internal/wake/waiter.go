@@ -74,8 +74,9 @@ func (s *Subscriber) join(address string, channels []string) (*Waiter, error) {
 	}
 	if !s.running {
 		s.running = true
-		s.starts++
-		s.Go(s.run)
+		spareBeats := s.nextSpareBeats
+		s.nextSpareBeats = s.SpareBeats
+		s.Go(func() { s.run(spareBeats) })
 	}
 	return w, nil
 }
