@@ -14,7 +14,7 @@ import (
 //
 // A mock may return the zero value. As with the original, its Unlock and Valid report true.
 type Mutex struct {
-	store    store
+	store    store // nil in the zero value
 	settings settings
 
 	mu    sync.Mutex
@@ -105,7 +105,10 @@ func (m *Mutex) lock(ctx context.Context, tries int) error {
 	if tries < 1 {
 		return ErrFailed
 	}
-	h, value, err := m.storeOrZero().lock(orBackground(ctx), &m.settings, value, tries)
+	if m.store == nil {
+		return &ErrTaken{}
+	}
+	h, value, err := m.store.lock(orBackground(ctx), &m.settings, value, tries)
 	if err != nil {
 		return err
 	}
@@ -123,13 +126,23 @@ func (m *Mutex) setLatest(value string, h hold) {
 func (m *Mutex) latestHold() hold {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.store == nil {
+		return zeroHold{}
+	}
 	if m.hold == nil {
-		m.hold = m.storeOrZero().adopt(m.value)
+		m.hold = m.store.adopt(m.value)
 	}
 	return m.hold
 }
 
-func (m *Mutex) storeOrZero() store { return cmp.Or[store](m.store, zeroStore{}) }
+// zeroHold is the hold of a zero Mutex, and answers as the original library does. A zero Mutex has
+// no servers, so the original concludes both that a majority has agreed and that a majority has
+// refused. That is why valid returns true together with an *ErrTaken.
+type zeroHold struct{ noHold }
+
+func (zeroHold) unlock(context.Context, *settings) (bool, error) { return true, nil }
+func (zeroHold) extend(context.Context, *settings) (bool, error) { return false, ErrExtendFailed }
+func (zeroHold) valid(context.Context, *settings) (bool, error)  { return true, &ErrTaken{} }
 
 // orBackground returns ctx, or context.Background if ctx is nil. The original library accepts a nil
 // context.
