@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/adapters/internal/expiring"
@@ -39,8 +39,7 @@ type claim struct {
 	// lock. The release of such a lock is not announced to waiters: see plainlock.Waiter.
 	wonEarly bool
 
-	mu         sync.Mutex
-	validUntil time.Time
+	validUntil atomic.Pointer[time.Time] // nil before the first term
 }
 
 func newClaim(nodes []*node, value string) *claim {
@@ -198,17 +197,11 @@ func (c *claim) startTerm(s *settings, start time.Time) bool {
 	if !time.Now().Before(end) {
 		return false
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.validUntil = end
+	c.validUntil.Store(&end)
 	return true
 }
 
-func (c *claim) until() time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.validUntil
-}
+func (c *claim) until() time.Time { return *cmp.Or(c.validUntil.Load(), &time.Time{}) }
 
 func (*claim) token(*settings) backend.Token { return 0 }
 

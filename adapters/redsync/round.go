@@ -2,7 +2,7 @@ package redsync
 
 import (
 	"context"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/adapters/internal/plainlock"
@@ -90,17 +90,13 @@ type requestQueue struct {
 	// Only the running request accesses the field.
 	mayDelete bool
 
-	mu       sync.Mutex
-	lastDone chan struct{} // closed when the latest request has ended; nil before the first
+	lastDone atomic.Value // a channel that is closed when the latest request has ended; nil before the first
 }
 
 // start sends a request in the background, and calls report once.
 func (l *requestQueue) start(ctx context.Context, r round, report func(answer)) {
 	done := make(chan struct{})
-	l.mu.Lock()
-	before := l.lastDone
-	l.lastDone = done
-	l.mu.Unlock()
+	before, _ := l.lastDone.Swap(done).(chan struct{})
 
 	go func() {
 		defer close(done)
