@@ -78,7 +78,7 @@ func (h *sessionHold) extend(ctx context.Context, s *settings) (bool, error) {
 	}
 	// The old lock has ended, but wait for its release, which may still be in flight.
 	_ = old.Unlock(ctx)
-	l, err := h.source.Lock(ctx, []string{s.key}, s.expiry, expiring.NoPauses)
+	l, err := h.source.Lock(ctx, []string{s.key}, s.expiry, func() (time.Duration, bool) { return 0, false })
 	if err != nil {
 		return false, translateError(err)
 	}
