@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -37,7 +38,12 @@ func (l *Lock) Metadata() string { return l.metadata }
 
 // FencingToken returns the token of one of the keys, as mutex.Holds.Token does. With [New] it is
 // zero.
-func (l *Lock) FencingToken(key string) backend.Token { return l.holdOrNone().fencingToken(key) }
+func (l *Lock) FencingToken(key string) backend.Token {
+	if h, ok := l.holdOrNone().(sessionHold); ok {
+		return h.lock.Token(key)
+	}
+	return 0
+}
 
 // Context returns a copy of ctx that ends when the lock ends. If the lock has only one key, the
 // context carries its token for fencing.FromContext. The context's cause is a *mutex.LostError if
@@ -48,7 +54,13 @@ func (l *Lock) FencingToken(key string) backend.Token { return l.holdOrNone().fe
 // ended with the cause errors.ErrUnsupported. For a nil Lock, the context has already ended with
 // the cause ErrLockNotHeld.
 func (l *Lock) Context(ctx context.Context) (held context.Context, cancel context.CancelFunc) {
-	return l.holdOrNone().context(ctx)
+	switch h := l.holdOrNone().(type) {
+	case sessionHold:
+		return h.lock.Context(ctx)
+	case *serverHold:
+		return expiring.Ended(ctx, fmt.Errorf("redislock: Context for %q without a session: %w: use redislock.On", h.keys, errors.ErrUnsupported))
+	}
+	return expiring.Ended(ctx, ErrLockNotHeld)
 }
 
 // TTL returns how much longer all keys are locked, or zero if the lock has ended. If the lock runs
@@ -102,8 +114,3 @@ type noHold struct{}
 func (noHold) ttl(context.Context) (time.Duration, error)   { return 0, ErrLockNotHeld }
 func (noHold) refresh(context.Context, time.Duration) error { return ErrNotObtained }
 func (noHold) release(context.Context) error                { return ErrLockNotHeld }
-func (noHold) fencingToken(string) backend.Token            { return 0 }
-
-func (noHold) context(ctx context.Context) (context.Context, context.CancelFunc) {
-	return expiring.Ended(ctx, ErrLockNotHeld)
-}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/adapters/internal/expiring"
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -36,12 +35,6 @@ func (s *sessionStore) obtain(ctx context.Context, keys []string, _ string, ttl 
 }
 
 type sessionHold struct{ lock *expiring.Lock }
-
-func (h sessionHold) fencingToken(key string) backend.Token { return h.lock.Token(key) }
-
-func (h sessionHold) context(ctx context.Context) (context.Context, context.CancelFunc) {
-	return h.lock.Context(ctx)
-}
 
 func (h sessionHold) ttl(ctx context.Context) (time.Duration, error) {
 	if err := h.lock.Confirm(ctx); err != nil && !errors.Is(err, mutex.ErrLost) {
