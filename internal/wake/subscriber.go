@@ -92,12 +92,8 @@ func New(c Config) *Subscriber {
 
 // Close wakes all waiters, with goredis.ErrClosed, and ends both goroutines.
 func (s *Subscriber) Close() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.cancel()
-	for _, c := range s.channels {
-		c.wakeAll()
-	}
+	s.forEachChannel((*channel).wakeAll)
 }
 
 // wakeAll wakes the channel's waiters. Subscriber.mu must be held, as for any use of a channel.
