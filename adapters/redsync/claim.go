@@ -3,15 +3,12 @@ package redsync
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
 
-	"github.com/distmutex/distmutex/adapters/internal/expiring"
 	"github.com/distmutex/distmutex/adapters/internal/plainlock"
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
-	"github.com/distmutex/distmutex/backend"
 )
 
 // claim tracks the tries of one Lock call on the servers, and the hold that results from them.
@@ -202,9 +199,3 @@ func (c *claim) startTerm(s *settings, start time.Time) bool {
 }
 
 func (c *claim) until() time.Time { return *cmp.Or(c.validUntil.Load(), &time.Time{}) }
-
-func (*claim) token(*settings) backend.Token { return 0 }
-
-func (*claim) context(ctx context.Context, s *settings) (context.Context, context.CancelFunc) {
-	return expiring.Ended(ctx, fmt.Errorf("redsync: Context for %q without a session: %w: use redsync.On", s.key, errors.ErrUnsupported))
-}

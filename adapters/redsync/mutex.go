@@ -3,10 +3,14 @@ package redsync
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"sync"
 	"time"
 
+	"github.com/distmutex/distmutex/adapters/internal/expiring"
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex"
 )
 
 // Mutex is a lock and its latest hold. Unlock and Extend act only on that hold, so they are
@@ -40,7 +44,12 @@ func (m *Mutex) Until() time.Time { return m.latestHold().until() }
 
 // FencingToken returns the token of the latest hold, as mutex.Hold.Token does. With [New] it is
 // zero.
-func (m *Mutex) FencingToken() backend.Token { return m.latestHold().token(&m.settings) }
+func (m *Mutex) FencingToken() backend.Token {
+	if h, ok := m.latestHold().(*sessionHold); ok {
+		return h.lock.Load().Token(m.Name())
+	}
+	return 0
+}
 
 // Context returns a copy of ctx that ends when the latest hold ends, and carries the hold's token
 // for fencing.FromContext. The context's cause is a *mutex.LostError if the lock was lost or has
@@ -51,7 +60,14 @@ func (m *Mutex) FencingToken() backend.Token { return m.latestHold().token(&m.se
 // already ended with the cause errors.ErrUnsupported. For a mutex that never got its lock, the
 // context has already ended with the cause mutex.ErrNotLocked.
 func (m *Mutex) Context(ctx context.Context) (held context.Context, cancel context.CancelFunc) {
-	return m.latestHold().context(orBackground(ctx), &m.settings)
+	ctx = orBackground(ctx)
+	switch h := m.latestHold().(type) {
+	case *sessionHold:
+		return h.lock.Load().Context(ctx)
+	case *claim:
+		return expiring.Ended(ctx, fmt.Errorf("redsync: Context for %q without a session: %w: use redsync.On", m.Name(), errors.ErrUnsupported))
+	}
+	return expiring.Ended(ctx, fmt.Errorf("redsync: Context for %q: %w", m.Name(), mutex.ErrNotLocked))
 }
 
 // Lock is LockContext without a deadline.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/adapters/internal/expiring"
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -56,12 +55,7 @@ type sessionHold struct {
 	lock   atomic.Pointer[expiring.Lock] // an Extend with WithSetNXOnExtend may replace it
 }
 
-func (h *sessionHold) until() time.Time                { return h.lock.Load().Until() }
-func (h *sessionHold) token(s *settings) backend.Token { return h.lock.Load().Token(s.key) }
-
-func (h *sessionHold) context(ctx context.Context, _ *settings) (context.Context, context.CancelFunc) {
-	return h.lock.Load().Context(ctx)
-}
+func (h *sessionHold) until() time.Time { return h.lock.Load().Until() }
 
 func (h *sessionHold) unlock(ctx context.Context, _ *settings) (bool, error) {
 	err := h.lock.Load().Unlock(ctx)
@@ -96,16 +90,11 @@ func (h *sessionHold) valid(ctx context.Context, _ *settings) (bool, error) {
 // noHold stands in for the hold while a mutex that uses a session has never been locked.
 type noHold struct{ hasValue bool }
 
-func (noHold) until() time.Time              { return time.Time{} }
-func (noHold) token(*settings) backend.Token { return 0 }
+func (noHold) until() time.Time { return time.Time{} }
 
 func (h noHold) unlock(_ context.Context, s *settings) (bool, error) { return h.fail(s, mutex.ErrLost) }
 func (h noHold) extend(_ context.Context, s *settings) (bool, error) { return h.fail(s, mutex.ErrHeld) }
 func (h noHold) valid(_ context.Context, s *settings) (bool, error)  { return h.fail(s, mutex.ErrHeld) }
-
-func (noHold) context(ctx context.Context, s *settings) (context.Context, context.CancelFunc) {
-	return expiring.Ended(ctx, fmt.Errorf("redsync: Context for %q: %w", s.key, mutex.ErrNotLocked))
-}
 
 func (h noHold) fail(s *settings, usual error) (bool, error) {
 	if h.hasValue {
