@@ -100,10 +100,8 @@ func (l *Lock) holdOrNone() hold {
 	if l == nil {
 		return noHold{}
 	}
-	if l.hold == nil && l.Client != nil {
-		if s, ok := l.store.(serverStore); ok {
-			return &serverHold{client: s.client}
-		}
+	if l.hold == nil && l.Client != nil && l.client != nil {
+		return &serverHold{client: l.client}
 	}
 	return cmp.Or[hold](l.hold, noHold{})
 }

@@ -10,15 +10,12 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// sessionStore is the store that On and Renewing use.
-type sessionStore struct{ source expiring.Source }
-
-func (s *sessionStore) obtain(ctx context.Context, keys []string, _ string, ttl time.Duration, o Options) (hold, error) {
+func (c *Client) obtainOnSession(ctx context.Context, keys []string, _ string, ttl time.Duration, o Options) (hold, error) {
 	if o.Token != "" {
 		return nil, fmt.Errorf("redislock: Options.Token for %q on a session: %w: use redislock.New, or Export and Import of package mutex",
 			keys[0], errors.ErrUnsupported)
 	}
-	l, err := s.source.Lock(ctx, keys, ttl, func() (time.Duration, bool) {
+	l, err := c.source.Lock(ctx, keys, ttl, func() (time.Duration, bool) {
 		pause := o.RetryStrategy.NextBackoff()
 		return pause, pause > 0
 	})
