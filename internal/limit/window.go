@@ -39,7 +39,6 @@ const (
 // overtaking each other.
 const maxCohortSize = 16
 
-// classCounts has a number of requests for each class.
 type classCounts [numClasses]int
 
 func (c *classCounts) total() (n int) {

@@ -257,7 +257,6 @@ func (a *Attempt) abandon() {
 	}
 }
 
-// discardUnusedLease releases the unused lease in the background, if there is such a lease.
 func (a *Attempt) discardUnusedLease(ctx context.Context) {
 	if m := a.takeUnusedLease(); m != nil {
 		m.Discard(ctx)

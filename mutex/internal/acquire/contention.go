@@ -17,7 +17,6 @@ const (
 	// A call checks by sending an Acquire instead of going straight to Wait.
 	callsPerStreakCheck = 32
 
-	// maxStreaks is the maximum number of contended keys that a Client remembers.
 	maxStreaks = 256
 )
 

@@ -42,7 +42,6 @@ const (
 	// ResendPause is the longest pause before a call is sent again.
 	ResendPause = 20 * time.Millisecond
 
-	// maxResends limits how often a call is sent again.
 	maxResends = 2
 )
 

@@ -113,7 +113,6 @@ func Summarize(errs []error) error {
 	return &summaryError{errs}
 }
 
-// summaryError combines two or more errors.
 type summaryError struct{ errs []error }
 
 func (s *summaryError) Unwrap() []error { return s.errs }

@@ -35,7 +35,6 @@ const (
 	describeTimeout = 5 * time.Second
 )
 
-// processDescription describes this process to the backend.
 var processDescription = sync.OnceValue(func() backend.Holder {
 	host, _ := os.Hostname()
 	return backend.Holder{Host: host, PID: os.Getpid(), Process: filepath.Base(os.Args[0])}
@@ -45,7 +44,6 @@ var processDescription = sync.OnceValue(func() backend.Holder {
 // holds a lock.
 func (p *Pool) Anonymous() bool { return p.describeUnsupported.Load() }
 
-// planDescription schedules the Describe call that tells the backend who the new holder is.
 func (m *Manager) planDescription(now clock.Moment) {
 	if m.pool.Anonymous() {
 		return
@@ -153,7 +151,6 @@ func (h *Hold) Describe(ctx context.Context) {
 	m.schedule(now)
 }
 
-// description returns the process, label and start time of the latest hold, for Inspect to show.
 func (m *Manager) description() backend.Holder {
 	by := processDescription()
 	by.Label = m.policy.Label

@@ -41,7 +41,6 @@ func (w *clockJumpWatcher) startTimer() {
 	}
 }
 
-// check calls onJump if the wall clock has jumped ahead since the last check.
 func (w *clockJumpWatcher) check() {
 	ahead := w.clock.WallAhead(time.Now())
 	before := time.Duration(w.lastWallAhead.Swap(int64(ahead)))

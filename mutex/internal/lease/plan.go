@@ -96,8 +96,6 @@ func (m *Manager) afterRenewal(r renewal, now clock.Moment) {
 	m.schedule(now)
 }
 
-// record updates s with the outcome of r. It counts a failure if r has failed, and stores any term
-// or park that the server has confirmed.
 func (s *renewalState) record(r renewal, now clock.Moment) {
 	if r.err != nil {
 		s.recordFailure(r.err, now.At-r.term.Start.At)

@@ -148,7 +148,6 @@ func (h *Hold) Nest(r Reader) bool {
 	return true
 }
 
-// add begins the hold of one more reader.
 func (g *ReaderGroup) add(r Reader) {
 	m := g.manager
 	h := r.Hold
@@ -189,7 +188,6 @@ func (g *ReaderGroup) unlock(ctx context.Context, h *Hold, begun time.Time) erro
 	return cmp.Or(h.lossError(), err)
 }
 
-// remove takes a reader that unlocks out of the reader group.
 func (g *ReaderGroup) remove(h *Hold) {
 	now := g.manager.now()
 	if h.isStillHeld(now) {

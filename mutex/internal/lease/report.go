@@ -66,7 +66,6 @@ func newLinkContext(ctx context.Context) context.Context {
 	return spanbudget.With(context.WithoutCancel(ctx), nil)
 }
 
-// event returns the observer's event for an operation of the hold.
 func (h *Hold) event(op Op) Event {
 	m := h.manager
 	e := Event{Op: op, Key: m.key, Link: h.linkCtx, Reader: m.policy.Reader}
