@@ -6,10 +6,6 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
-// maxAsyncReleases limits the number of pending releases that no Unlock waits for. It equals the
-// number of releases that the pool sends at a time, since any further release would only be queued.
-const maxAsyncReleases = parallel.Limit
-
 // Releasing reports whether a lease of key is being released in the background. A pool keeps track
 // of that only with Config.AsyncUnlock.
 func (p *Pool) Releasing(key string) bool { return p.findAsync(key) != nil }
@@ -26,14 +22,15 @@ func (p *Pool) FinishRelease(ctx context.Context, key string) error {
 }
 
 // addAsync records the pending release of m's lease, and reports whether it did so. It refuses
-// without Config.AsyncUnlock, if maxAsyncReleases are pending, or if a release of the same key is.
+// without Config.AsyncUnlock, if a release of the same key is pending, or if as many are pending as
+// the pool sends at a time, since any further release would only be queued.
 func (p *Pool) addAsync(m *Manager) bool {
 	if !p.cfg.AsyncUnlock {
 		return false
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.async) == maxAsyncReleases || p.async[m.key] != nil {
+	if len(p.async) == parallel.Limit || p.async[m.key] != nil {
 		return false
 	}
 	p.async[m.key] = m

@@ -33,10 +33,6 @@ type busySample struct {
 	began, ended time.Duration // ended is zero during the yield
 }
 
-// busyCheckLead returns how long before the end of a hold the process is checked. The check can't
-// run at the loss, which must wait neither for a yield nor for the runtime's lock on its metrics.
-func (m *Manager) busyCheckLead() time.Duration { return m.term.Lease.TTL / 4 }
-
 // run makes a check, unless one is running. It blocks while the process is busy.
 func (c *busyCheck) run(elapsed func() time.Duration) {
 	if !c.running.CompareAndSwap(false, true) {
