@@ -25,11 +25,6 @@ type call struct {
 	urgent  bool // see newUrgentCall
 	sent    bool // a Swap may have taken effect
 
-	// These fields are used to admit callers in queue order. checkedQueue is set once the call has
-	// read the queue record, to look for waiters that the lock's record does not mention.
-	checkedQueue bool
-	checkedTurn  period // the last turn that checkTurn has left standing
-
 	queue  *call   // see queueCall
 	joiner *joiner // nil unless a reader asks for the key
 
@@ -51,6 +46,8 @@ type call struct {
 func (b *Backend) newCall(op, key string) *call {
 	return &call{Backend: b, op: op, key: strings.Clone(key)}
 }
+
+func (c *call) isWait() bool { return c.op == "wait" }
 
 // newUrgentCall begins a call that keeps, transfers or frees a held lock. Such a call retries
 // without backoff when other writers cause conflicts, so it gets ahead of the calls that do back

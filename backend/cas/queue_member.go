@@ -6,16 +6,20 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // queueEntryLife is the time after which a queue entry ends, unless its waiter renews it.
 const queueEntryLife = 30 * time.Second
 
-// queueMember takes, renews and gives up one entry in a queue.
+// queueMember is a call of Acquire, Wait or Release. It takes, renews, uses and gives up its lease's
+// entry in the queue.
 type queueMember struct {
 	*call
 	ticket
+	lease       backend.Lease
+	ownerDigest string
 
 	// formerNumber is the number of a queue entry that the caller has given up, or zero.
 	formerNumber int64
@@ -36,10 +40,17 @@ type queueMember struct {
 	// full.
 	nextNumberWhenFull int64
 
+	checkedQueue bool   // admit has looked for waiters that the lock's record does not mention
+	checkedTurn  period // the last turn that checkTurn has left standing
+
 	hasLeft bool // the member has removed its entry
 
 	failures  int // requests for the queue that have failed in a row
 	lostRaces     // counts the consecutive conflicts of writes to the queue
+}
+
+func newQueueMember(c *call, l backend.Lease) *queueMember {
+	return &queueMember{call: c, ticket: ticketOf(l), lease: l, ownerDigest: digest(l.Owner), formerNumber: backend.RankOf(l.Ticket)}
 }
 
 // ensureEntry takes or renews a queue entry if that is due, and reports whether it did so.

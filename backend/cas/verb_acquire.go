@@ -21,25 +21,23 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 		return backend.Lease{}, err
 	}
 	want = want.Started()
-	me := digest(want.Owner)
-	c := b.newCall("acquire", want.Key)
-	if got, done, err := c.grantWithoutRead(ctx, me, want); done {
+	m := newQueueMember(b.newCall("acquire", want.Key), want)
+	if got, done, err := m.grantWithoutRead(ctx, m.ownerDigest, want); done {
 		return got, err
 	}
 
-	a := applicant{ownerDigest: me, ttl: want.TTL, number: ticketOf(want).number}
-	c.joiner = newJoinerIfReader(ctx, want, a)
+	m.joiner = newJoinerIfReader(ctx, m)
 	began := time.Now()
 	overtaken := overtakeCounter{lastToken: backend.MaxToken}
-	err = c.update(ctx, func(s *state) (err error) {
+	err = m.update(ctx, func(s *state) (err error) {
 		b.guesser.noteRead(want.Key, s)
-		overtaken.note(s, me)
+		overtaken.note(s, m.ownerDigest)
 		// A reader keeps trying for a while even if others have taken the key first, since they may
 		// be readers that it can join.
-		persists := want.Reader && time.Since(began) < maxPause && !c.joiner.outOfTime(0)
+		persists := want.Reader && time.Since(began) < maxPause && !m.joiner.outOfTime(0)
 		goesOn := overtaken.count < maxOvertakesPerAcquire || persists
-		if goesOn && c.admit(ctx, s, a) {
-			got, err = s.grant(me, want)
+		if goesOn && m.admit(ctx, s) {
+			got, err = s.grant(m.ownerDigest, want)
 			return err
 		}
 		seen := s.inspection()
