@@ -22,8 +22,10 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	}
 	want = want.Started()
 	m := newQueueMember(b.newCall("acquire", want.Key), want)
-	if got, done, err := m.grantWithoutRead(ctx, m.ownerDigest, want); done {
-		return got, err
+	if s := m.guessState(m.ownerDigest, want); s != nil {
+		if got, err := m.grantWithoutRead(ctx, s); !errors.Is(err, ErrConflict) {
+			return got, m.wrapError(ctx, err)
+		}
 	}
 
 	m.joiner = newJoinerIfReader(ctx, m)
