@@ -3,7 +3,7 @@ package cas
 import (
 	"cmp"
 	"context"
-	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -13,40 +13,32 @@ const writeTimesMaxAge = 30 * time.Second
 // takes. The duration of a read would be a poor estimate, since a write may wait for a disk or for
 // replicas.
 type writeTimes struct {
-	mu             sync.Mutex
-	last, previous time.Duration
-	lastEnded      time.Time
+	last, previous atomic.Int64
+	lastEnded      atomic.Pointer[time.Time] // nil before the first write
 }
 
 func (w *writeTimes) note(took time.Duration) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.previous = cmp.Or(w.last, took) // for the first write, use its own duration
-	w.last = took
-	w.lastEnded = time.Now()
+	before := w.last.Swap(int64(took))
+	w.previous.Store(cmp.Or(before, int64(took))) // for the first write, use its own duration
+	w.lastEnded.Store(new(time.Now()))
 }
 
 // estimateNext returns the expected duration of the next write, given the duration of a recent
 // read.
 func (w *writeTimes) estimateNext(read time.Duration) time.Duration {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return max(read, w.last)
+	return max(read, time.Duration(w.last.Load()))
 }
 
 // usual returns the shorter of the last two durations, so that a single slow write does not count.
 func (w *writeTimes) usual() time.Duration {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return min(w.last, w.previous)
+	return time.Duration(min(w.last.Load(), w.previous.Load()))
 }
 
 // outdated reports whether the last measured write is older than writeTimesMaxAge, so that the
 // store's speed may have changed since.
 func (w *writeTimes) outdated() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.last > 0 && time.Since(w.lastEnded) > writeTimesMaxAge
+	ended := w.lastEnded.Load()
+	return ended != nil && w.last.Load() > 0 && time.Since(*ended) > writeTimesMaxAge
 }
 
 // measureWrite makes a dummy write, to measure how long writes take now. It writes an open barrier
