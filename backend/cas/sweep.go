@@ -2,7 +2,6 @@ package cas
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,7 +20,8 @@ func (b *Backend) startSweep() {
 	if b.opts.Retain < 0 || !b.canScan() || !b.canDelete() {
 		return
 	}
-	if b.sweeps.begin(b.opts.Retain) {
+	if !time.Now().Before(*b.sweeps.due.Load()) && b.sweeps.busy.CompareAndSwap(false, true) {
+		b.sweeps.delay(b.opts.Retain)
 		b.sweeps.running.Go(b.runSweep)
 	}
 }
@@ -38,13 +38,18 @@ func (b *Backend) runSweep() {
 	defer b.sweeps.busy.Store(false)
 	ctx := b.sweeps.saving
 	sh, err := b.claimShift(ctx)
-	if repeated := b.sweeps.noteClaim(err, b.opts.Retain); repeated {
-		return // the error was reported the first time
+	if err == nil {
+		b.sweeps.failedClaims = 0
+	} else {
+		// Double the wait each time, since access to the control record may be denied permanently.
+		b.sweeps.delay(b.opts.Retain << min(b.sweeps.failedClaims, 7))
+		b.sweeps.failedClaims++
 	}
 	if sh != nil {
 		err = sh.run(ctx)
 	}
-	if err != nil && ctx.Err() == nil && b.opts.Report != nil {
+	reportedBefore := b.sweeps.failedClaims > 1
+	if err != nil && !reportedBefore && ctx.Err() == nil && b.opts.Report != nil {
 		b.opts.Report(b.newCall("sweep", controlKey).wrapError(ctx, err))
 	}
 }
@@ -53,58 +58,27 @@ func (b *Backend) runSweep() {
 type sweepSchedule struct {
 	running inflight.Counter
 	busy    atomic.Bool // a sweep has begun and not ended
+	due     atomic.Pointer[time.Time]
 
 	// Close ends scanning first, and saving later, so that a sweep can still save its progress.
 	scanning, saving         context.Context
 	stopScanning, stopSaving context.CancelFunc
 
-	mu  sync.Mutex
-	due time.Time
-
 	// failedClaims counts the sweeps in a row that could not read or write the control record.
+	// Only the running sweep uses it.
 	failedClaims int
 }
 
 func newSweepSchedule() *sweepSchedule {
 	s := new(sweepSchedule)
+	s.delay(0)
 	s.saving, s.stopSaving = context.WithCancel(context.Background())
 	s.scanning, s.stopScanning = context.WithCancel(s.saving)
 	return s
 }
 
-// begin reports whether a sweep is due. If so, the caller has to run it.
-func (s *sweepSchedule) begin(interval time.Duration) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.busy.Load() || time.Now().Before(s.due) {
-		return false
-	}
-	s.busy.Store(true)
-	s.due = time.Now().Add(interval)
-	return true
-}
-
 // delay notes that no sweep is due for d.
-func (s *sweepSchedule) delay(d time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.due = time.Now().Add(d)
-}
-
-// noteClaim records the result of an attempt to become the sweeping client. Each consecutive
-// failure doubles the wait before the next attempt, since access to the control record may be
-// denied permanently. noteClaim returns true if both this attempt and the previous one failed.
-func (s *sweepSchedule) noteClaim(err error, interval time.Duration) (repeated bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err == nil {
-		s.failedClaims = 0
-		return false
-	}
-	s.due = time.Now().Add(interval << min(s.failedClaims, 7))
-	s.failedClaims++
-	return s.failedClaims > 1
-}
+func (s *sweepSchedule) delay(d time.Duration) { s.due.Store(new(time.Now().Add(d))) }
 
 // close stops a running sweep within sweepCloseTimeout, and prevents further ones.
 func (s *sweepSchedule) close(ctx context.Context) error {
