@@ -86,10 +86,10 @@ func (b *Backend) claimShift(ctx context.Context) (*sweepShift, error) {
 		// The previous client did not finish the pass, so send twice as many Deletes at once.
 		p.width = min(2*p.width, maxRoundWidth)
 	} else {
-		p = sweepPass{began: s.earliest, width: minRoundWidth}
+		p = sweepPass{began: s.earliest.UnixMicro(), width: minRoundWidth}
 	}
 	p.shiftID = newStamp()
-	p.reservedUntil = s.latest.Add(firstSaveInterval + saveSlack)
+	p.reservedUntil = s.latest.Add(firstSaveInterval + saveSlack).UnixMicro()
 	sh := &sweepShift{
 		Backend:       b,
 		roundTrip:     time.Since(s.askedAt),
@@ -124,7 +124,7 @@ func (sh *sweepShift) run(ctx context.Context) error {
 		select {
 		case <-time.After(pause):
 			pause = min(2*pause, maxSaveInterval)
-			err := sh.save(ctx, func(c controlRecord) time.Time { return c.latest.Add(pause + saveSlack) })
+			err := sh.save(ctx, func(c controlRecord) int64 { return c.latest.Add(pause + saveSlack).UnixMicro() })
 			// Stop only if another client has taken over the sweep. After any other error, keep
 			// going: the next save may succeed, and it does no harm if a second sweep starts
 			// meanwhile.
@@ -142,12 +142,12 @@ func (sh *sweepShift) run(ctx context.Context) error {
 func (sh *sweepShift) end(ctx context.Context, err error, stopped bool) error {
 	// By default, mark the pass as complete. That also applies after a permanent error, so that the
 	// error recurs only once per Options.Retain.
-	until := func(controlRecord) time.Time { return time.Time{} }
+	until := func(controlRecord) int64 { return 0 }
 	switch {
 	case err != nil && stopped && !errors.Is(err, ErrUnsafe):
 		// The shift was cut short, which is no error. Another client may go on at once.
 		err = nil
-		until = func(c controlRecord) time.Time { return c.earliest }
+		until = func(c controlRecord) int64 { return c.earliest.UnixMicro() }
 	case isUnavailable(ctx, err):
 		sh.pass.width /= 4 // in effect this halves the width, since the next shift doubles it
 		// If an overdue pass has made no progress, restart the scan. The cursor itself may cause
@@ -155,18 +155,18 @@ func (sh *sweepShift) end(ctx context.Context, err error, stopped bool) error {
 		if sh.scannedCursor == sh.startCursor && sh.overdue {
 			sh.pass.cursor = ""
 		}
-		until = func(c controlRecord) time.Time {
+		until = func(c controlRecord) int64 {
 			pause := saveSlack + c.age(sh.pass)/2 // grows for as long as the outage lasts
-			return c.latest.Add(min(pause, sh.opts.Retain))
+			return c.latest.Add(min(pause, sh.opts.Retain)).UnixMicro()
 		}
 	}
 	saveErr := sh.save(ctx, until)
 	return cmp.Or(err, sh.firstSkipErr, ignoreConflict(saveErr))
 }
 
-// save writes the progress of the sweep to the control record. The function until returns the time
-// before which no other client may continue the sweep.
-func (sh *sweepShift) save(ctx context.Context, until func(controlRecord) time.Time) error {
+// save writes the progress of the sweep to the control record. The function until returns the
+// value for sweepPass.reservedUntil.
+func (sh *sweepShift) save(ctx context.Context, until func(controlRecord) int64) error {
 	c := sh.newCall("sweep", controlKey)
 	for range maxSaveTries {
 		s, err := c.read(ctx)
