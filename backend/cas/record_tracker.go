@@ -39,13 +39,12 @@ type trackedKey struct {
 	// that state.
 	lastWrittenState *state
 
-	claims []unansweredClaim
+	claims map[string]unansweredClaim // keyed by the version that the Swap expects
 }
 
 // unansweredClaim is a Swap, or a duplicate of one, that got no reply. If it still reaches the
 // store, it acquires the key or adds a queue entry.
 type unansweredClaim struct {
-	version  string        // the version that the Swap expects
 	term     time.Duration // the term of the lease that the Swap writes
 	failedAt time.Time
 }
@@ -181,7 +180,7 @@ func (t *tracker) noteWrite(key string, s *state) {
 	if k := t.keys[key]; k != nil {
 		// Forget the unanswered Swaps from before s was read. This write has changed the version,
 		// which cancels them.
-		k.claims = slices.DeleteFunc(k.claims, func(c unansweredClaim) bool { return !c.failedAt.After(s.askedAt) })
+		maps.DeleteFunc(k.claims, func(_ string, c unansweredClaim) bool { return !c.failedAt.After(s.askedAt) })
 	}
 	t.observeLocked(key, s)
 	if k := t.keys[key]; k != nil {
@@ -198,11 +197,10 @@ func (t *tracker) noteUnanswered(key string, s *state) {
 	defer t.mu.Unlock()
 	now := time.Now()
 	k := t.touch(key, now)
-	if i := slices.IndexFunc(k.claims, func(c unansweredClaim) bool { return c.version == s.version }); i >= 0 {
-		k.claims[i] = unansweredClaim{s.version, max(k.claims[i].term, s.Term.length()), now}
-	} else {
-		k.claims = append(k.claims, unansweredClaim{s.version, s.Term.length(), now})
+	if k.claims == nil {
+		k.claims = make(map[string]unansweredClaim)
 	}
+	k.claims[s.version] = unansweredClaim{max(k.claims[s.version].term, s.Term.length()), now}
 }
 
 // findUnansweredSwaps reports whether any unanswered Swap of this client could still succeed after
@@ -216,21 +214,18 @@ func (t *tracker) findUnansweredSwaps(key string, s *state) (term time.Duration,
 	if k == nil {
 		return 0, false
 	}
-	var open []unansweredClaim
-	for _, c := range k.claims {
-		outlastsSweep := c.version == "" && c.term > minRetain
+	for version, c := range k.claims {
+		outlastsSweep := version == "" && c.term > minRetain
 		switch {
-		case c.version == s.version || outlastsSweep:
+		case version == s.version || outlastsSweep:
 			found = true
 			term = max(term, c.term)
-			open = append(open, c)
 		// Keep a Swap that failed after s was requested: it may expect a newer version than that of
 		// s, and so may still succeed.
-		case c.failedAt.After(s.askedAt):
-			open = append(open, c)
+		case !c.failedAt.After(s.askedAt):
+			delete(k.claims, version)
 		}
 	}
-	k.claims = open
 	return term, found
 }
 
