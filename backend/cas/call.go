@@ -237,7 +237,12 @@ func (c *call) write(ctx context.Context, s *state) error {
 	if c.key != controlKey {
 		c.startSweep()
 	}
-	s.noteStored(next, data)
+	// Bring s up to date, so that it can be changed and written again.
+	s.version = next
+	s.data = data
+	s.guessed = false
+	s.dirty = false
+	s.makesClaim = false
 	c.tracker.noteWrite(c.key, s)
 	return nil
 }
@@ -257,27 +262,23 @@ func (b *Backend) send(ctx context.Context, do func(context.Context) error) erro
 	if class == limit.Poll {
 		began = time.Now()
 	}
-	err = b.requestSince(ctx, began, do)
+	err = b.request(ctx, began, do)
 	if ignoreConflict(err) == nil {
 		slot.Answered()
 	}
 	return err
 }
 
-// request calls the store without waiting in the limiter, and times out after Options.Timeout. It
-// is for scans and sweeps, which pace themselves.
-func (b *Backend) request(ctx context.Context, do func(context.Context) error) error {
-	return b.requestSince(ctx, time.Now(), do)
-}
-
-func (b *Backend) requestSince(ctx context.Context, began time.Time, do func(context.Context) error) error {
+// request calls the store, and times out Options.Timeout after began. Scans and sweeps call it
+// without waiting in the limiter, since they pace themselves.
+func (b *Backend) request(ctx context.Context, began time.Time, do func(context.Context) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	limited, cancel := context.WithDeadline(ctx, began.Add(b.opts.Timeout))
 	defer cancel()
 	err := do(limited)
-	failed := err != nil && !errors.Is(err, ErrConflict)
+	failed := ignoreConflict(err) != nil
 	timedOut := limited.Err() != nil && ctx.Err() == nil
 	if failed && timedOut {
 		// err may wrap the context error that Options.Timeout has caused. That is harmless:

@@ -112,11 +112,6 @@ func (q *queue) splitAround(id string, next int64) (ahead []queueEntry, own int6
 	return ahead, own, behind
 }
 
-// remove takes a waiter's entry out, if it has one.
-func (q *queue) remove(id string) {
-	q.entries = slices.DeleteFunc(q.entries, func(e queueEntry) bool { return e.id == id })
-}
-
 // queueCall returns the call through which c reads and writes the queue of its key.
 func (c *call) queueCall() *call {
 	if c.queue == nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -166,8 +167,8 @@ func (m *queueMember) leaveQueue(ctx context.Context, lock *state) (again bool) 
 	// cancelled Wait does not return it.
 	if i >= 0 {
 		m.number = q.entries[i].number
+		q.entries = slices.Delete(q.entries, i, i+1)
 	}
-	q.remove(m.id)
 	if m.hasTurn(lock) {
 		lock.popFirstWaiter()
 		lock.free()

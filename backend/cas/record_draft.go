@@ -59,12 +59,3 @@ func (d *draft) markUsedFor(ttl time.Duration) {
 		d.Keep = max(d.Keep, d.latest.Add(ttl).UnixMicro())
 	}
 }
-
-// noteStored notes that the write has succeeded. The draft can then be changed and written again.
-func (d *draft) noteStored(version string, data []byte) {
-	d.version = version
-	d.data = data
-	d.guessed = false
-	d.dirty = false
-	d.makesClaim = false
-}

@@ -37,9 +37,6 @@ func (g readerGroup) find(owner string) reader {
 	return reader{}
 }
 
-// contains reports whether the owner is in the group, even if its term has ended.
-func (g readerGroup) contains(owner string) bool { return g.find(owner).owner == owner }
-
 // unexpired returns the readers whose terms have not ended.
 func (g readerGroup) unexpired() readerGroup {
 	return slices.DeleteFunc(slices.Clone(g), func(r reader) bool { return r.left <= 0 })

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"github.com/distmutex/distmutex/backend"
 )
 
 // Foreign is the state of another protocol's lock that is stored in the same object as a record.
@@ -32,14 +30,6 @@ type Foreign struct {
 const foreignOwner = "foreign"
 
 var errForeign = fmt.Errorf("%w: the holder is not a client of distmutex, so stop it by its own means", errors.ErrUnsupported)
-
-// term returns Length, clamped to the range that a record allows.
-func (f Foreign) term() time.Duration { return min(max(f.Length, time.Millisecond), backend.MaxPark) }
-
-// holder returns a description of the foreign holder, with its name truncated to fit into a record.
-func (f Foreign) holder() backend.Holder {
-	return backend.Holder{Label: fmt.Sprintf("%.256s", f.Holder)}
-}
 
 // Term is what a record says about its holder. The zero Term means that it has none.
 type Term struct {

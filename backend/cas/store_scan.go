@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 )
 
 // canScan reports whether scan may be called.
@@ -25,7 +26,7 @@ func (b *Backend) scan(ctx context.Context, q PageQuery, visit func(string, Entr
 	var unreadable error
 	for {
 		var page Page
-		err := b.request(ctx, func(ctx context.Context) (err error) {
+		err := b.request(ctx, time.Now(), func(ctx context.Context) (err error) {
 			page, err = pager.Page(ctx, q)
 			return err
 		})

@@ -303,7 +303,7 @@ func (sh *sweepShift) deleteRound(ctx context.Context) error {
 // deleteRecords deletes records by their versions, all at once.
 func (b *Backend) deleteRecords(ctx context.Context, versions map[string]string) (deleted int, err error) {
 	if batcher, ok := b.store.(BatchDeleter); ok {
-		err = b.request(ctx, func(ctx context.Context) (err error) {
+		err = b.request(ctx, time.Now(), func(ctx context.Context) (err error) {
 			deleted, err = batcher.DeleteBatch(ctx, versions)
 			return err
 		})
@@ -312,7 +312,7 @@ func (b *Backend) deleteRecords(ctx context.Context, versions map[string]string)
 	results := make(chan error, len(versions))
 	for key, version := range versions {
 		go func() {
-			results <- b.request(ctx, func(ctx context.Context) error { return b.store.(Deleter).Delete(ctx, key, version) })
+			results <- b.request(ctx, time.Now(), func(ctx context.Context) error { return b.store.(Deleter).Delete(ctx, key, version) })
 		}()
 	}
 	for range len(versions) {
