@@ -35,11 +35,7 @@ type queueMember struct {
 	ahead       int // the number of entries before its own
 	firstNumber int64
 
-	queueFull bool
-
-	// nextNumberWhenFull is the queue number that was next to be served when the queue was found
-	// full.
-	nextNumberWhenFull int64
+	lockWhenFull *state // the lock at the last attempt, if that found the queue full
 
 	checkedQueue bool   // admit has looked for waiters that the lock's record does not mention
 	checkedTurn  period // the last turn that checkTurn has left standing
@@ -62,11 +58,11 @@ func (m *queueMember) ensureEntry(ctx context.Context, lock *state) bool {
 	}
 	began := time.Now()
 	// A queue that was full may have room now if it has advanced since.
-	mayHaveRoom := m.queueFull && m.nextNumberWhenFull != lock.next
+	mayHaveRoom := m.lockWhenFull != nil && m.lockWhenFull.next != lock.next
 	if began.Before(m.nextAttempt) && !mayHaveRoom {
 		return false
 	}
-	m.queueFull = false
+	m.lockWhenFull = nil
 	if !m.tryPassBarrier(ctx) {
 		return false
 	}
@@ -79,8 +75,7 @@ func (m *queueMember) ensureEntry(ctx context.Context, lock *state) bool {
 	i, ok := q.findOrAdd(m.id, lock.next, m.formerNumber)
 	if !ok {
 		m.number = 0
-		m.queueFull = true
-		m.nextNumberWhenFull = lock.next
+		m.lockWhenFull = lock
 		m.nextAttempt = began.Add(queueEntryLife / 3)
 		return false
 	}
