@@ -3,7 +3,6 @@ package memory
 import (
 	"context"
 	crand "crypto/rand"
-	"math"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -47,12 +46,9 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	}
 	left = max(0, h.termEnd-now)
 	if !h.revoked {
-		// Refuse further Acquires by the revoked holder. It may keep sending them until it learns
-		// of the revocation, and they may arrive late.
-		forGood := releaseRecord{releasedAt: math.MaxInt64, keepUntil: now + left + time.Minute}
-		b.refuseAttempt(s, attemptID{key, string(h.owner)}, forGood, now)
+		b.retire(s, attemptID{key, string(h.owner)}, left)
 		for owner := range h.readers {
-			b.refuseAttempt(s, attemptID{key, owner}, forGood, now)
+			b.retire(s, attemptID{key, owner}, left)
 		}
 		h.setOwner(crand.Text())
 		h.token = token
@@ -77,10 +73,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	s := b.lockShard(to.Key)
 	defer s.mu.Unlock()
 	h, now := b.currentHold(s, to.Key)
-	if h == nil {
-		now = b.now()
-	}
-	b.refuseAttempt(s, attemptID{from.Key, from.Owner}, releaseRecord{releasedAt: math.MaxInt64, keepUntil: now + from.TTL + time.Minute}, now)
+	b.retire(s, attemptID{from.Key, from.Owner}, from.TTL)
 	switch {
 	case h != nil && h.ownedBy(to.Owner):
 		b.extend(h, to, now)

@@ -57,7 +57,7 @@ func (b *Backend) admitReaders(h *hold) {
 func (b *Backend) releaseReader(s *shard, h *hold, held backend.Lease, now time.Duration) {
 	r := h.readers[held.Owner]
 	if r.duplicateMayArrive || isAbandonedAttempt(held) {
-		b.rememberRelease(s, held, now)
+		b.rememberRelease(s, held)
 	}
 	delete(h.readers, held.Owner)
 	if r.termEnd < h.termEnd {

@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"math"
 	"strings"
 	"time"
 
@@ -35,22 +36,28 @@ func isAbandonedAttempt(held backend.Lease) bool { return held.Token == 0 && may
 
 // rememberRelease records the Release of l, so that the backend rejects a delayed Acquire that the
 // same owner sent before it.
-func (b *Backend) rememberRelease(s *shard, l backend.Lease, now time.Duration) {
-	if until := b.termEnd(l.Started()); until > now {
-		b.refuseAttempt(s, attemptID{l.Key, l.Owner}, releaseRecord{now, until}, now)
+func (b *Backend) rememberRelease(s *shard, l backend.Lease) {
+	if until, now := b.termEnd(l.Started()), b.now(); until > now {
+		b.refuseAttempt(s, attemptID{l.Key, l.Owner}, releaseRecord{now, until})
 	}
+}
+
+// retire refuses an owner that has lost its key by Revoke or Transfer, with left of its term to go.
+// That owner may keep sending Acquires until it learns of the loss, and they may arrive late.
+func (b *Backend) retire(s *shard, a attemptID, left time.Duration) {
+	b.refuseAttempt(s, a, releaseRecord{releasedAt: math.MaxInt64, keepUntil: b.now() + left + time.Minute})
 }
 
 // refuseAttempt records that delayed requests of attempt a must be rejected. It merges r with any
 // existing record, so that a later Release can't weaken a record from Revoke or Transfer.
-func (b *Backend) refuseAttempt(s *shard, a attemptID, r releaseRecord, now time.Duration) {
+func (b *Backend) refuseAttempt(s *shard, a attemptID, r releaseRecord) {
 	if s.releasedAttempts == nil {
 		s.releasedAttempts = make(map[attemptID]releaseRecord)
 	}
-	a = attemptID{strings.Clone(a.key), strings.Clone(a.owner)}
-	old := s.releasedAttempts[a]
-	s.releasedAttempts[a] = releaseRecord{releasedAt: max(old.releasedAt, r.releasedAt), keepUntil: max(old.keepUntil, r.keepUntil)}
-	b.scheduleSweep(s, r.keepUntil, now)
+	own := attemptID{strings.Clone(a.key), strings.Clone(a.owner)}
+	old := s.releasedAttempts[own]
+	s.releasedAttempts[own] = releaseRecord{releasedAt: max(old.releasedAt, r.releasedAt), keepUntil: max(old.keepUntil, r.keepUntil)}
+	time.AfterFunc(max(r.keepUntil-b.now(), time.Second), func() { b.forgetIfDue(s, own) })
 }
 
 // beganBeforeRelease reports whether a request began before its owner's Release.
@@ -59,36 +66,14 @@ func (b *Backend) beganBeforeRelease(s *shard, want backend.Lease) bool {
 	return ok && (want.Start.IsZero() || want.Start.Sub(b.createdAt) <= r.releasedAt)
 }
 
-// scheduleSweep schedules a sweep for the time until, or up to a second later.
-func (b *Backend) scheduleSweep(s *shard, until, now time.Duration) {
-	until = max(until, now+time.Second)
-	switch {
-	case s.sweepTimer == nil:
-		s.sweepTimer = time.AfterFunc(until-now, func() { b.sweep(s) })
-	case s.sweepDue == 0 || until < s.sweepDue:
-		s.sweepTimer.Reset(until - now)
-	default:
-		return
-	}
-	s.sweepDue = until
-}
-
-func (b *Backend) sweep(s *shard) {
+// forgetIfDue removes the record of a, unless a later call has prolonged it.
+func (b *Backend) forgetIfDue(s *shard, a attemptID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.sweepDue = 0
-	now := b.now()
-	first := backend.MaxTTL + b.now()
-	for a, r := range s.releasedAttempts {
-		if r.keepUntil <= now {
-			delete(s.releasedAttempts, a)
-		} else {
-			first = min(first, r.keepUntil)
-		}
+	if s.releasedAttempts[a].keepUntil <= b.now() {
+		delete(s.releasedAttempts, a)
 	}
 	if len(s.releasedAttempts) == 0 {
 		s.releasedAttempts = nil // free the memory, since a map never shrinks
-		return
 	}
-	b.scheduleSweep(s, first, now)
 }
