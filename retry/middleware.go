@@ -106,7 +106,10 @@ func (a *attemptHistory) record(ctx context.Context, l backend.Lease, err error)
 	if ctx.Err() != nil {
 		return false, withContextError(ctx, a.cause)
 	}
-	a.outageEnd = outageEnd(err)
+	a.outageEnd = time.Time{}
+	if left := backend.UnavailableFor(err); left > 0 && errors.Is(err, backend.ErrUnavailable) {
+		a.outageEnd = time.Now().Add(left)
+	}
 	futile := errors.Is(err, backend.ErrClientClosed) || isTooLate(ctx, l, a.outageEnd)
 	return !futile, a.cause
 }
@@ -156,16 +159,6 @@ func (p *pauseSchedule) waitOutOutage(ctx context.Context, outageEnd time.Time, 
 		}
 	}
 	return true
-}
-
-// outageEnd returns the earliest time at which the outage reported by err can end, or the zero time
-// if that is unknown.
-func outageEnd(err error) time.Time {
-	left := backend.UnavailableFor(err)
-	if left <= 0 || !errors.Is(err, backend.ErrUnavailable) {
-		return time.Time{}
-	}
-	return time.Now().Add(left)
 }
 
 // isTooLate reports whether an attempt at t would come after the term of l or the deadline of ctx.

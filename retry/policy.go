@@ -66,8 +66,8 @@ func FullJitter(base, longest time.Duration) Policy {
 }
 
 // Decorrelated waits a random time between base and three times the previous wait, but never more
-// than longest. This is the "decorrelated jitter" of M. Brooker, "Exponential Backoff And Jitter",
-// AWS Architecture Blog, 2015. Decorrelated panics unless 0 < base ≤ longest.
+// than longest. This is the "decorrelated jitter" of the article that [FullJitter] cites.
+// Decorrelated panics unless 0 < base ≤ longest.
 func Decorrelated(base, longest time.Duration) Policy {
 	mustBeValidRange("Decorrelated", base, longest)
 	return func() backoff.BackOff { return &decorrelatedJitter{base, longest, base} }
