@@ -14,19 +14,20 @@ import (
 // Inspect implements [backend.Inspector]. If the stores have different holders, it reports the
 // holder that has described itself, or else the holder in the old store.
 func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	seen, errs := b.inspectBoth(ctx, key)
+	seen, errs := askBoth(b, func(s memberStore) (backend.Inspection, error) { return s.Inspect(ctx, key) })
 	if err := decisiveError(errs); err != nil {
 		return backend.Inspection{}, err
 	}
 	return mergeInspections(seen[0], seen[1]), nil
 }
 
-func (b *Backend) inspectBoth(ctx context.Context, key string) (seen [2]backend.Inspection, errs [2]error) {
+// askBoth is like callBoth, for a call with a result.
+func askBoth[T any](b *Backend, f func(memberStore) (T, error)) (results [2]T, errs [2]error) {
 	errs = b.callBoth(func(i int, s memberStore) (err error) {
-		seen[i], err = s.Inspect(ctx, key)
+		results[i], err = f(s)
 		return err
 	})
-	return seen, errs
+	return results, errs
 }
 
 // mergeInspections returns the state of a key from its states in the old and the new store.
@@ -62,11 +63,8 @@ func detailScore(s backend.Inspection) (n int) {
 
 // List implements [backend.Lister].
 func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
-	var lists [2][]backend.Listing
-	if err := decisiveError(b.callBoth(func(i int, s memberStore) (err error) {
-		lists[i], err = s.List(ctx, prefix)
-		return err
-	})); err != nil {
+	lists, errs := askBoth(b, func(s memberStore) ([]backend.Listing, error) { return s.List(ctx, prefix) })
+	if err := decisiveError(errs); err != nil {
 		return nil, err
 	}
 	byKey := make(map[string]backend.Listing)
@@ -86,11 +84,7 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 
 // Revoke implements [backend.Revoker]. It revokes the hold in each store where that hold exists.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
-	var left [2]time.Duration
-	errs := b.callBoth(func(i int, s memberStore) (err error) {
-		left[i], err = s.Revoke(ctx, key, token)
-		return err
-	})
+	left, errs := askBoth(b, func(s memberStore) (time.Duration, error) { return s.Revoke(ctx, key, token) })
 	for i, s := range b.stores {
 		if errors.Is(errs[i], backend.ErrLost) && errs[1-i] == nil {
 			left[i], errs[i] = s.revokeReaders(ctx, key)

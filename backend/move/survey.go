@@ -65,16 +65,11 @@ func (b *Backend) viewStore(ctx context.Context, store int, key string) storeVie
 func (s keySurvey) storeToAskFirst() int {
 	from := s[oldStore]
 	to := s[newStore]
-	switch {
-	case from.down:
-		return oldStore
-	case to.down:
+	newIsBusier := to.taken && !from.taken || to.waiting > from.waiting
+	if !from.down && (to.down || newIsBusier) {
 		return newStore
-	case to.taken && !from.taken, to.waiting > from.waiting:
-		return newStore
-	default:
-		return oldStore
 	}
+	return oldStore
 }
 
 // storeToWaitIn returns the store in which the caller should queue. If one store granted the

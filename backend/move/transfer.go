@@ -1,6 +1,7 @@
 package move
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -19,10 +20,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	if !b.stores[0].CanTransfer() || !b.stores[1].CanTransfer() {
 		return backend.Lease{}, &backend.Error{Op: "transfer", Key: to.Key, Err: errors.ErrUnsupported}
 	}
-	if err := backend.ValidateTransfer(from, to); err != nil {
-		return backend.Lease{}, err
-	}
-	if err := b.validate(to); err != nil {
+	if err := cmp.Or(backend.ValidateTransfer(from, to), b.validate(to)); err != nil {
 		return backend.Lease{}, err
 	}
 	// Clone the leases, since the attempt notes keep their strings after the call has returned.
@@ -86,7 +84,7 @@ func (b *Backend) storeWithoutLease(ctx context.Context, from, to backend.Lease)
 	if store := b.storeAcquiredForTransfer.find(to); store != nil {
 		return *store, nil
 	}
-	seen, errs := b.inspectBoth(ctx, to.Key)
+	seen, errs := askBoth(b, func(s memberStore) (backend.Inspection, error) { return s.Inspect(ctx, to.Key) })
 	switch err := decisiveError(errs); {
 	case errors.Is(err, errors.ErrUnsupported):
 		return noStore, nil
