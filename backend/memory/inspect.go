@@ -67,8 +67,7 @@ func (h *hold) inspection(now time.Duration) backend.Inspection {
 		Token: h.reportedToken(), Left: h.expiry() - now, Waiting: h.queue.Len(), Readers: len(h.readers),
 	}
 	if h.description != nil {
-		holder := h.description.Holder
-		seen.Holder = &holder
+		seen.Holder = new(h.description.Holder)
 	}
 	return seen
 }

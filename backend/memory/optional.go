@@ -8,8 +8,6 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// This file has the optional methods that change an existing lease.
-
 var (
 	_ backend.Parker      = (*Backend)(nil)
 	_ backend.Revoker     = (*Backend)(nil)
