@@ -32,7 +32,7 @@ const (
 	maxBarrierLength = 10 * time.Second
 
 	// stuckAfter is how long a caller's writes must keep conflicting before the caller closes the
-	// barrier. A closed barrier makes new callers pause.
+	// barrier.
 	stuckAfter = 250 * time.Millisecond
 )
 

@@ -49,18 +49,15 @@ type breaker struct {
 
 // do sends a request, or returns errSuspended.
 func (b *breaker) do(ctx context.Context, request func() error) error {
-	if b.suspended() {
+	b.mu.Lock()
+	suspended := time.Now().Before(b.suspendedUntil)
+	b.mu.Unlock()
+	if suspended {
 		return errSuspended
 	}
 	err := request()
 	b.note(ctx, err)
 	return err
-}
-
-func (b *breaker) suspended() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return time.Now().Before(b.suspendedUntil)
 }
 
 // note updates the breaker with the result of a request. A failure may suspend further requests.

@@ -18,13 +18,11 @@ type clockReading struct {
 	clockToken       backend.Token // the field now as a token; zero if the store has no clock
 }
 
-var errClock = errors.New("the store returned a clock whose Earliest is missing or after its Latest")
-
 // clockReadingOf returns the clock reading for an entry that the store has just returned. The
 // caller sets askedAt and roundTrip.
 func clockReadingOf(e Entry) (clockReading, error) {
 	if e.Earliest.IsZero() != e.Latest.IsZero() || e.Earliest.After(e.Latest) {
-		return clockReading{}, errClock
+		return clockReading{}, errors.New("the store returned a clock whose Earliest is missing or after its Latest")
 	}
 	r := clockReading{earliest: e.Earliest, latest: e.Latest}
 	now := time.Now().UnixMicro()

@@ -70,9 +70,7 @@ func (g *periodSighting) left(p period, elapsed func(time.Duration) time.Duratio
 	if p.Ends != 0 && !earliest.IsZero() {
 		left = min(left, time.UnixMicro(p.Ends).Sub(earliest))
 	}
-	if left <= 0 {
-		g.ended = true
-	}
+	g.ended = g.ended || left <= 0
 	if g.ended {
 		return 0
 	}

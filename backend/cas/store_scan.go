@@ -7,14 +7,11 @@ import (
 	"time"
 )
 
-// canScan reports whether scan may be called.
 func (b *Backend) canScan() bool {
 	_, scans := b.store.(Scanner)
 	_, pages := b.store.(Pager)
 	return scans || pages
 }
-
-var errSameCursor = errors.New("the store returned a page whose Next is its own cursor")
 
 // scan calls visit for each record that q selects. Between two pages, it passes the next page's
 // cursor to the function between. A Scanner counts as having one page, and uses only q.Prefix.
@@ -43,7 +40,7 @@ func (b *Backend) scan(ctx context.Context, q PageQuery, visit func(string, Entr
 		case "":
 			return unreadable
 		case q.Cursor:
-			return errSameCursor
+			return errors.New("the store returned a page whose Next is its own cursor")
 		}
 		if err := between(page.Next); err != nil {
 			return err

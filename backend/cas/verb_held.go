@@ -9,8 +9,6 @@ import (
 	"github.com/distmutex/distmutex/internal/limit"
 )
 
-// This file has the methods that change an existing lease.
-
 // Renew implements [backend.Backend].
 func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
