@@ -145,17 +145,16 @@ func (e *renamedError) Unwrap() error { return e.err }
 // As supports errors.As for *Error and *QuorumError. It sets target to a copy whose Key is the
 // caller's key.
 func (e *renamedError) As(target any) bool {
-	return errorAsModifiedCopy(e.err, target, func(c *Error) { c.Key = e.callerKey }) || errorAsModifiedCopy(e.err, target, func(c *QuorumError) { c.Key = e.callerKey })
-}
-
-// errorAsModifiedCopy is like errors.As for a target of type **E, but sets the target to a copy of
-// the error, modified by change.
-func errorAsModifiedCopy[E any](err error, target any, change func(*E)) bool {
-	found, ok := target.(**E)
-	if !ok || !errors.As(err, target) {
+	if !errors.As(e.err, target) {
 		return false
 	}
-	*found = new(**found)
-	change(*found)
+	switch found := target.(type) {
+	case **Error:
+		*found = new(**found)
+		(*found).Key = e.callerKey
+	case **QuorumError:
+		*found = new(**found)
+		(*found).Key = e.callerKey
+	}
 	return true
 }
