@@ -22,7 +22,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	}
 	want = want.Started()
 	m := newQueueMember(b.newCall("acquire", want.Key), want)
-	if s := m.guessState(m.ownerDigest, want); s != nil {
+	if s := m.guessState(); s != nil {
 		if got, err := m.grantWithoutRead(ctx, s); !errors.Is(err, ErrConflict) {
 			return got, m.wrapError(ctx, err)
 		}
