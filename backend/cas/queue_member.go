@@ -14,8 +14,8 @@ import (
 // queueEntryLife is the time after which a queue entry ends, unless its waiter renews it.
 const queueEntryLife = 30 * time.Second
 
-// queueMember is a call of Acquire, Wait or Release. It takes, renews, uses and gives up its lease's
-// entry in the queue.
+// queueMember is a call of Acquire, Wait or Release. It takes, renews, uses and gives up its
+// lease's entry in the queue.
 type queueMember struct {
 	*call
 	ticket

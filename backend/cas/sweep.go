@@ -71,7 +71,7 @@ type sweepSchedule struct {
 
 func newSweepSchedule() *sweepSchedule {
 	s := new(sweepSchedule)
-	s.delay(0)
+	s.due.Store(new(time.Time))
 	s.saving, s.stopSaving = context.WithCancel(context.Background())
 	s.scanning, s.stopScanning = context.WithCancel(s.saving)
 	return s
