@@ -110,7 +110,9 @@ func (a *attemptHistory) record(ctx context.Context, l backend.Lease, err error)
 	if left := backend.UnavailableFor(err); left > 0 && errors.Is(err, backend.ErrUnavailable) {
 		a.outageEnd = time.Now().Add(left)
 	}
-	futile := errors.Is(err, backend.ErrClientClosed) || isTooLate(ctx, l, a.outageEnd)
+	deadline, hasDeadline := ctx.Deadline()
+	endsTooLate := l.Ended(a.outageEnd) || hasDeadline && !a.outageEnd.Before(deadline)
+	futile := errors.Is(err, backend.ErrClientClosed) || endsTooLate
 	return !futile, a.cause
 }
 
@@ -159,10 +161,4 @@ func (p *pauseSchedule) waitOutOutage(ctx context.Context, outageEnd time.Time, 
 		}
 	}
 	return true
-}
-
-// isTooLate reports whether an attempt at t would come after the term of l or the deadline of ctx.
-func isTooLate(ctx context.Context, l backend.Lease, t time.Time) bool {
-	deadline, hasDeadline := ctx.Deadline()
-	return l.Ended(t) || hasDeadline && !t.Before(deadline)
 }
