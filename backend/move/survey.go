@@ -24,12 +24,11 @@ const surveyTimeout = time.Second
 type keySurvey [2]storeView
 
 type storeView struct {
-	down    bool
-	taken   bool
-	waiting int
+	backend.Inspection
+	down bool
 }
 
-func (v storeView) busy() bool { return v.taken || v.waiting > 0 }
+func (v storeView) busy() bool { return v.Held || v.Waiting > 0 }
 
 // surveyKey inspects key in both stores. If a store was down the last time and is still down,
 // surveyKey skips the other store, whose answer would not change the result.
@@ -53,8 +52,8 @@ func (b *Backend) viewStore(ctx context.Context, store int, key string) storeVie
 	seen, err := b.stores[store].Inspect(ctx, key)
 	down := errors.Is(err, backend.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded)
 	b.wasDown[store].Store(down)
-	waiting := max(seen.Waiting, 0) // not every store can count its waiters
-	return storeView{down: down, taken: seen.Held, waiting: waiting}
+	seen.Waiting = max(seen.Waiting, 0) // not every store can count its waiters
+	return storeView{seen, down}
 }
 
 // storeToAskFirst returns the store that is more likely to refuse the caller. If the other store
@@ -65,7 +64,7 @@ func (b *Backend) viewStore(ctx context.Context, store int, key string) storeVie
 func (s keySurvey) storeToAskFirst() int {
 	from := s[oldStore]
 	to := s[newStore]
-	newIsBusier := to.taken && !from.taken || to.waiting > from.waiting
+	newIsBusier := to.Held && !from.Held || to.Waiting > from.Waiting
 	if !from.down && (to.down || newIsBusier) {
 		return newStore
 	}

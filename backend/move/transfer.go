@@ -8,8 +8,6 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-var errHeldInOtherStore = backend.Unavailable(errors.New("one store has the exported lock, and another owner has the key in the other"))
-
 // Transfer implements [backend.Transferrer]. It can also take over a lease from a process that uses
 // only one of the stores. To do so, it first acquires the key in the other store. While another
 // owner has the key there, the error is ErrUnavailable, and the lease stays as it is.
@@ -130,7 +128,8 @@ func (b *Backend) acquireForTransfer(ctx context.Context, store int, to backend.
 		// The holder may be another process that is importing the same lease. Remove the note, so
 		// that a retry checks again which store lacks the lease.
 		b.storeAcquiredForTransfer.remove(to)
-		return backend.Lease{}, backend.WrapError(ctx, "transfer", to.Key, "", errHeldInOtherStore)
+		err = backend.Unavailable(errors.New("one store has the exported lock, and another owner has the key in the other"))
+		return backend.Lease{}, backend.WrapError(ctx, "transfer", to.Key, "", err)
 	case err != nil:
 		return backend.Lease{}, backend.Repeated(err)
 	}
