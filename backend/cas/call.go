@@ -33,7 +33,6 @@ type call struct {
 
 	nextBarrierCheck time.Time // when to check whether the barrier has to be closed for longer
 
-	// These fields describe the conflicts that the call's writes have met.
 	refusedVersion string // the version of the last Swap that ended in a conflict
 	refusals       int    // the number of conflicts of Swaps that expected refusedVersion
 

@@ -34,8 +34,7 @@ func (w *writeTimes) usual() time.Duration {
 	return time.Duration(min(w.last.Load(), w.previous.Load()))
 }
 
-// outdated reports whether the last measured write is older than writeTimesMaxAge, so that the
-// store's speed may have changed since.
+// outdated reports whether the store's speed may have changed since the last measured write.
 func (w *writeTimes) outdated() bool {
 	ended := w.lastEnded.Load()
 	return ended != nil && w.last.Load() > 0 && time.Since(*ended) > writeTimesMaxAge
