@@ -18,17 +18,15 @@ const (
 	slotsPerProbe = backend.MaxProbe - 1
 
 	// maxProbePause is the longest pause between a waiter's probes if one request covers all slots.
-	// For larger semaphores, longestPause multiplies it by the number of requests.
+	// For larger semaphores, longestProbePause multiplies it by the number of requests.
 	maxProbePause = 200 * time.Millisecond
 )
 
-// prober finds the free slots of a semaphore for one caller, without taking them.
+// probeState is what a caller has learned from probes, which find free slots without taking them.
 // With probes, a TryAcquire on a full semaphore of 200 slots takes 2 round trips instead of 200.
-type prober struct {
-	*Semaphore
-	sizeWatch *sizeWatch
-
-	state proberState
+type probeState struct {
+	off      bool // the backend has no probes, or has declined
+	answered bool // the last probe had a result
 
 	// A slot's stamp changes with its holder. The first waiter, which holds the queue lock,
 	// compares stamps to find out whether other callers overtake it.
@@ -40,71 +38,44 @@ type prober struct {
 	silence   error // set if the last probe has found the store silent
 }
 
-// proberState says whether the caller can rely on probes.
-type proberState uint8
-
-const (
-	probesOff     proberState = iota // the backend has no probes, or has declined
-	probesOn                         // there was no probe yet, or the last probe failed
-	probeAnswered                    // the last probe had a result
-)
-
-func newProber(m *Semaphore, size *sizeWatch) prober {
-	p := prober{Semaphore: m, sizeWatch: size}
-	if m.s.stack.CanBatch() {
-		p.state = probesOn
-	}
-	return p
-}
-
 // probe returns the slots that look free, in the given order, and whether the queue lock is held.
 // If ok is false, the caller tries to lock the slots instead, which also reveals any error.
-func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok bool) {
-	if p.state == probesOff {
+func (c *slotCall) probe(ctx context.Context, slots []int) (free []int, queued, ok bool) {
+	p := &c.probes
+	if p.off {
 		return nil, false, false
 	}
 	keys := make([]string, len(slots), len(slots)+1)
 	for j, i := range slots {
-		keys[j] = p.slotKey(i)
+		keys[j] = c.slotKey(i)
 	}
-	keys = append(keys, p.queueLockKey())
-	stamps, err := p.sendProbe(ctx, keys)
-	if err != nil || len(stamps) != len(keys) {
-		p.state = probesOn
-		if errors.Is(err, errors.ErrUnsupported) {
-			p.state = probesOff
-		}
+	keys = append(keys, c.queueLockKey())
+	stamps, err := c.sendProbe(ctx, keys)
+	p.answered = err == nil && len(stamps) == len(keys)
+	if !p.answered {
+		p.off = errors.Is(err, errors.ErrUnsupported)
 		return nil, false, false
 	}
-	p.state = probeAnswered
 	for j, i := range slots {
-		if stamps[j] == 0 || p.s.hasUnusedLease(keys[j]) {
+		switch {
+		case stamps[j] == 0 || c.s.hasUnusedLease(keys[j]):
 			free = append(free, i)
-		} else {
-			p.noteStamp(i, stamps[j])
+		case p.stamps != nil:
+			changedHands := p.stamps[i] != 0 && p.stamps[i] != stamps[j]
+			p.overtaken = p.overtaken || changedHands
+			p.stamps[i] = stamps[j]
 		}
 	}
 	// The server has answered, so clear any recorded outage, but only if no slot is free. If a slot
 	// is free, an Acquire follows and clears the outage. That is better evidence, since it also
 	// shows whether the server accepts writes.
 	if len(free) == 0 {
-		p.s.acquirer.EndOutage()
+		c.s.acquirer.EndOutage()
+		c.contended = true
 	}
-	p.sizeWatch.mostSlotsHeld.Store(2*len(free) < len(slots))
+	c.sizeWatch.mostSlotsHeld.Store(2*len(free) < len(slots))
 	queueStamp := stamps[len(slots)]
 	return free, queueStamp != 0, true
-}
-
-// noteStamp sets p.overtaken if the stamp shows that the slot has a new holder since the last
-// probe. It does nothing unless the caller holds the queue lock.
-func (p *prober) noteStamp(slot int, stamp backend.Stamp) {
-	if p.stamps == nil {
-		return
-	}
-	if last := p.stamps[slot]; last != 0 && last != stamp {
-		p.overtaken = true
-	}
-	p.stamps[slot] = stamp
 }
 
 // canKeepProbing reports whether the holder of the queue lock may keep probing instead of queueing
@@ -112,21 +83,16 @@ func (p *prober) noteStamp(slot int, stamp backend.Stamp) {
 // queueing prevents that. So a waiter stops probing once it has been overtaken and has waited for
 // rescanInterval. The result is also false if the backend has no Waiter, since Options.Wait then
 // decides when to ask again.
-func (p *prober) canKeepProbing(waited time.Duration) bool {
-	mayStarve := p.overtaken && waited >= rescanInterval
-	return p.state == probeAnswered && p.s.hasWaiter && !mayStarve
+func (c *slotCall) canKeepProbing(waited time.Duration) bool {
+	mayStarve := c.probes.overtaken && waited >= rescanInterval
+	return c.probes.answered && c.s.hasWaiter && !mayStarve
 }
 
-// pause returns the time until the next probe. It is a small part of the wait so far.
-func (p *prober) pause(waited time.Duration) time.Duration {
-	return min(time.Millisecond+waited/8, p.longestPause())
-}
-
-// longestPause returns the longest time between two probes. It grows with the number of requests
+// longestProbePause returns the longest time between two probes. It grows with the number of requests
 // that a probe of all slots takes, up to rescanInterval.
-func (p *prober) longestPause() time.Duration {
+func (c *slotCall) longestProbePause() time.Duration {
 	const mostPages = int(rescanInterval / maxProbePause)
-	pages := min(1+p.n/slotsPerProbe, mostPages)
+	pages := min(1+c.n/slotsPerProbe, mostPages)
 	return time.Duration(pages) * maxProbePause
 }
 
@@ -138,8 +104,8 @@ func (s *Session) hasUnusedLease(key string) bool {
 
 // sendProbe calls the backend's Probe. The result is only a hint, so sendProbe does not wait long
 // for the answer.
-func (p *prober) sendProbe(ctx context.Context, keys []string) (_ []backend.Stamp, err error) {
-	s := p.s
+func (c *slotCall) sendProbe(ctx context.Context, keys []string) (_ []backend.Stamp, err error) {
+	s := c.s
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -160,7 +126,7 @@ func (p *prober) sendProbe(ctx context.Context, keys []string) (_ []backend.Stam
 	s.leases.Silence.Begin(&request)
 	defer func() { // runs even if the backend panics
 		s.leases.Silence.End(&request, keys[0], err)
-		p.silence = s.leases.Silence.Err(&request, 0)
+		c.probes.silence = s.leases.Silence.Err(&request, 0)
 	}()
 	return s.stack.Probe(ctx, keys)
 }

@@ -55,7 +55,7 @@ type slotCall struct {
 	gathered        *gatheredLocks
 	queueHold       *Hold // nil until the caller has got the queue lock
 	nextSlot        int
-	probes          prober
+	probes          probeState
 	awaitsQueueLock bool // while this is set, the holder of the queue lock has priority
 	passedGate      bool // the session's slotGate counts the caller as looking for slots
 	lostRaceForSlot bool // a slot that a probe had shown to be free was refused
@@ -75,7 +75,7 @@ func (c *slotCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, erro
 	c.gathered = g
 	c.queueHold = nil
 	c.heldSlots = make(map[int]*Hold)
-	c.probes = newProber(c.Semaphore, c.sizeWatch)
+	c.probes = probeState{off: !c.s.stack.CanBatch()}
 
 	// Begin at a random slot, so that callers spread out. But a caller that wants more than half of
 	// the slots begins at slot 0. Two such callers can't both succeed, and competing for the same
@@ -217,11 +217,11 @@ func (c *slotCall) waitWithQueueLock(ctx context.Context) error {
 		scan = true
 
 		waited := time.Since(begun)
-		if c.otherSlotCount() <= smallSemaphoreSlots || !c.probes.canKeepProbing(waited) {
+		if c.otherSlotCount() <= smallSemaphoreSlots || !c.canKeepProbing(waited) {
 			if err := c.queueForSlots(ctx); err != nil {
 				return err
 			}
-		} else if !sleep.For(ctx, c.probes.pause(waited)) {
+		} else if !sleep.For(ctx, min(time.Millisecond+waited/8, c.longestProbePause())) {
 			return fail.WithKey("lock", c.key, ctx.Err())
 		}
 	}
@@ -233,17 +233,16 @@ func (c *slotCall) waitWithQueueLock(ctx context.Context) error {
 // random.
 func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
 	// Try one slot at random first. While most slots are free, that saves the probe.
-	if c.probes.state != probesOff && !c.sizeWatch.mostSlotsHeld.Load() {
+	if !c.probes.off && !c.sizeWatch.mostSlotsHeld.Load() {
 		if err := c.takeFree(ctx, slotSearch{maxRefusals: 0}); err != nil || c.hasEnough() {
 			return err
 		}
 	}
 	slots := c.nextSlots(min(c.n, slotsPerProbe))
-	free, queued, ok := c.probes.probe(ctx, slots)
+	free, queued, ok := c.probe(ctx, slots)
 	if !ok {
 		return c.takeFree(ctx, slotSearch{maxRefusals: maxNewcomerTries - 1})
 	}
-	c.contended = c.contended || len(free) == 0
 	for _, i := range free[:min(len(free), maxNewcomerTries)] {
 		if queued && slices.Index(slots, i) >= maxNewcomerTries {
 			break
@@ -347,7 +346,7 @@ type slotSearch struct {
 // For a TryAcquire, or with how.widenAfterRefusals, it starts probing after the first refusal, or
 // at once if the last probe found most slots held.
 func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
-	mayProbe := c.probes.state != probesOff
+	mayProbe := !c.probes.off
 	if mayProbe && !how.widenAfterRefusals {
 		// A slot that the session holds or awaits is refused without a request, and needs no probe.
 		mayProbe = c.try && c.hasSlots(1, func(key string) bool { return !c.s.locals.state(key).inUse })
@@ -407,15 +406,14 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 // held slots. If the probe fails, c.nextSlot does not advance.
 func (c *slotCall) probeNext(ctx context.Context, count int) (free []int, held int, ok bool) {
 	first := c.nextSlot
-	free, _, ok = c.probes.probe(ctx, c.nextSlots(count))
+	free, _, ok = c.probe(ctx, c.nextSlots(count))
 	if !ok {
 		c.nextSlot = first
 		return nil, 0, false
 	}
-	c.contended = c.contended || len(free) == 0
 	if c.awaitsQueueLock && len(free) > 0 {
 		// Let the holder of the queue lock see the free slots first.
-		sleep.For(ctx, c.probes.longestPause()*3/2)
+		sleep.For(ctx, c.longestProbePause()*3/2)
 	}
 	return free, count - len(free), true
 }
