@@ -118,27 +118,21 @@ func (s *Session) observe(ctx context.Context, e Event) (context.Context, func(e
 // never receive them.
 func observeLock[H anyHold](ctx context.Context, s *Session, e Event, get func(context.Context) (H, error)) (locks H, err error) {
 	ctx, end := s.observe(ctx, e)
-
-	// If the observer panics after the locks were acquired, unlock them. The flags detect the
-	// panic: each is set only after its step has returned.
-	var got, announced, ended bool
+	undelivered := false
 	defer func() {
-		observerPanicked := !announced || !ended
-		if got && observerPanicked {
+		if undelivered {
 			_ = locks.Unlock(ctx)
 		}
 	}()
-	defer func() {
-		end(err)
-		ended = true
+	func() {
+		defer func() { end(err) }()
+		err = fail.ErrUnknown // the outcome that the observer sees if the backend panics
+		if locks, err = get(ctx); err == nil {
+			undelivered = true
+			locks.announce(ctx)
+		}
 	}()
-	err = fail.ErrUnknown // the outcome that the observer sees if the backend panics
-	locks, err = get(ctx)
-	if err == nil {
-		got = true
-		locks.announce(ctx)
-		announced = true
-	}
+	undelivered = false
 	return locks, err
 }
 
