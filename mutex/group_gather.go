@@ -85,7 +85,9 @@ func (s *Session) gatherOnce(ctx context.Context, c collector, began time.Durati
 		return nil, true, nil
 	}
 	clear(g.holds) // the holds belong to the caller now
-	return hs.copyForCaller(), false, nil
+	out := *hs     // a copy, for the reason that copyForCaller gives
+	out.parts[0].inner.Watch(&out.handle)
+	return &out, false, nil
 }
 
 // gatheredLocks is the set of locks that a collector has acquired so far. Its methods may be called

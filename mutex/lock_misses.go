@@ -64,10 +64,6 @@ type comeback struct {
 	count  int           // missRecord.retries, plus one for this call
 }
 
-// isPrompt reports whether the call came so soon after the missed deadline that the caller may be
-// retrying in a loop.
-func (c comeback) isPrompt() bool { return c.count > 0 && c.paused <= maxLoopPause }
-
 // gracePeriod returns how long to wait for the caller's next call. ctx is the context of the call
 // that has just ended. The result is zero unless the caller loops.
 func (c comeback) gracePeriod(ctx context.Context) time.Duration {

@@ -88,7 +88,8 @@ func (t *localLockTable) passPendingOn(g localGrant) bool {
 
 // followsAbandonedCall reports whether an earlier call for the same lock has just given up.
 func (c *lockCall) followsAbandonedCall() bool {
-	return c.local.pending != nil || c.comeback.isPrompt()
+	mayBeLooping := c.comeback.count > 0 && c.comeback.paused <= maxLoopPause
+	return c.local.pending != nil || mayBeLooping
 }
 
 // HasNextCaller reports whether another call could take over this call's queue entry: either such a

@@ -14,16 +14,6 @@ import (
 // Exclusion does not depend on that decision, since a reader group admits readers only while its
 // lease is valid.
 
-// join tries to add the caller to an existing reader group, and returns the caller's hold. It
-// returns nil and nil if the caller has to acquire a new lease.
-func (c *lockCall) join(older *localReaders) (*Hold, error) {
-	if older.shared {
-		return c.joinShared(older), nil
-	}
-	// The older lease is exclusive, so the backend would refuse a second lease.
-	return c.joinExclusive(older)
-}
-
 // reacquireInterval is the time after which a reader must call Acquire again, even if Inspect shows
 // no waiting writer. Acquire can refuse readers for reasons that Inspect does not show. For
 // example, other processes may be waiting because the backend has reached its limit of readers.
@@ -49,14 +39,6 @@ func (c *writerCheck) confirm(now, openFor time.Duration) {
 	c.skipCheckUntil = now + openFor
 	c.acquireAt = now + reacquireInterval
 	c.confirmedToken = c.lastSeenToken
-}
-
-// tokenHasChanged reports whether Inspect has returned a token other than confirmedToken. If so,
-// the lease may be lost, even if a new grant still has the lease's token. That can happen during a
-// migration between two stores: the grant's token comes from only one store, and the other store
-// may have lost the lease.
-func (c *writerCheck) tokenHasChanged() bool {
-	return c.confirmedToken != 0 && c.lastSeenToken != c.confirmedToken
 }
 
 // renews reports whether leases are renewed. Without renewals, a reader that joined an older lease
@@ -146,7 +128,8 @@ func (rs *localReaders) currentDrain(now time.Duration) (left, length time.Durat
 	return left, length
 }
 
-// joinExclusive joins a reader group whose lease is not shared.
+// joinExclusive is joinShared for a lease that is not shared, beside which the backend would refuse
+// a second one.
 func (c *lockCall) joinExclusive(older *localReaders) (*Hold, error) {
 	left, length := older.currentDrain(c.s.clock.Elapsed())
 	if left == 0 {

@@ -110,11 +110,7 @@ func (c *slotCall) blockedBy(keys []string) bool {
 	return !c.try && usable < c.weight
 }
 
-// missingSlotCount returns the number of slots that the caller still needs. It is negative if there
-// is a surplus.
-func (c *slotCall) missingSlotCount() int { return c.weight - len(c.heldSlots) }
-
-func (c *slotCall) hasEnough() bool { return c.missingSlotCount() <= 0 }
+func (c *slotCall) hasEnough() bool { return len(c.heldSlots) >= c.weight }
 
 // otherSlotCount returns the number of slots that the caller does not have.
 func (c *slotCall) otherSlotCount() int { return c.n - len(c.heldSlots) }
@@ -375,7 +371,7 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 		}
 
 		// The more slots the caller has got, the more it tries at a time.
-		count := min(c.missingSlotCount(), 1+len(c.heldSlots))
+		count := min(c.weight-len(c.heldSlots), 1+len(c.heldSlots))
 		if how.widenAfterRefusals && !probing && refusals >= refusalsBeforeWidening {
 			count += refusals / 2
 		}

@@ -78,18 +78,16 @@ func (s *Store) Down() (up func()) {
 	defer s.mu.Unlock()
 	s.outages++
 	s.endUptime()
-	up = sync.OnceFunc(s.endOutage)
+	up = sync.OnceFunc(func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.outages--
+		if s.outages == 0 {
+			s.uptime, s.endUptime = context.WithCancel(context.Background())
+		}
+	})
 	s.t.Cleanup(up)
 	return up
-}
-
-func (s *Store) endOutage() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.outages--
-	if s.outages == 0 {
-		s.uptime, s.endUptime = context.WithCancel(context.Background())
-	}
 }
 
 // Lose takes the lock of key from its holder, or from all its readers. They learn of that at their
