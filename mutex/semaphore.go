@@ -252,9 +252,6 @@ func auxiliaryKey(key, suffix string) string {
 // slotNumber is the inverse of slotKey.
 func (m *Semaphore) slotNumber(key string) (int, bool) {
 	i, err := strconv.Atoi(strings.TrimPrefix(key, m.key+"#"))
-	if err != nil || i < 0 || i >= m.n {
-		return 0, false
-	}
 	// Compare with slotKey, to reject forms such as "+1" and "01" that Atoi accepts.
-	return i, key == m.slotKey(i)
+	return i, err == nil && 0 <= i && i < m.n && key == m.slotKey(i)
 }

@@ -85,7 +85,7 @@ func (c *slotCall) probe(ctx context.Context, slots []int) (free []int, queued, 
 // decides when to ask again.
 func (c *slotCall) canKeepProbing(waited time.Duration) bool {
 	mayStarve := c.probes.overtaken && waited >= rescanInterval
-	return c.probes.answered && c.s.hasWaiter && !mayStarve
+	return c.probes.answered && c.s.stack.Waiter() != nil && !mayStarve
 }
 
 // longestProbePause returns the longest time between two probes. It grows with the number of requests

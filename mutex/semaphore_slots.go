@@ -195,7 +195,7 @@ func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
 // mayKeepQueueLock reports whether this call, if it times out, could pass the queue lock on to a
 // retry. That works only if the call has no slot to release, and queues for every slot.
 func (c *slotCall) mayKeepQueueLock() bool {
-	return c.weight == 1 && c.n <= smallSemaphoreSlots && c.s.hasWaiter
+	return c.weight == 1 && c.n <= smallSemaphoreSlots && c.s.stack.Waiter() != nil
 }
 
 // waitWithQueueLock collects slots as they become free, for the holder of the queue lock. If few
