@@ -107,24 +107,24 @@ func (ms *missTable) rank(id missID) int64 {
 	return ms.byID[id].rank
 }
 
-// noteSuccess records that a call has got the lock, and clears the saved queue position. The count
-// of retries stays for missedDeadlineRetention, so that a looping caller need not miss three more
-// deadlines to be recognized again.
-func (ms *missTable) noteSuccess(id missID) {
-	ms.mu.Lock()
-	defer ms.mu.Unlock()
-	if last, ok := ms.byID[id]; ok && !last.succeededSinceMiss {
-		ms.byID[id] = missRecord{at: time.Now(), succeededSinceMiss: true, retries: last.retries}
+// noteOutcome records a call that has succeeded, or has missed the deadline of ctx. rank is the
+// call's position in the store's queue, or zero if unknown.
+func (ms *missTable) noteOutcome(ctx context.Context, id missID, succeeded bool, c comeback, rank int64) {
+	if !succeeded && !timedOut(ctx) {
+		return
 	}
-}
-
-// noteMiss records that a call has missed its deadline. rank is the call's position in the store's
-// queue, or zero if unknown.
-func (ms *missTable) noteMiss(id missID, c comeback, rank int64) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
+	last, known := ms.byID[id]
+	if succeeded {
+		// The count of retries stays for missedDeadlineRetention, so that a looping caller need not
+		// miss three more deadlines to be recognized again.
+		if known && !last.succeededSinceMiss {
+			ms.byID[id] = missRecord{at: time.Now(), succeededSinceMiss: true, retries: last.retries}
+		}
+		return
+	}
 	now := time.Now()
-	last := ms.byID[id]
 	ms.byID[id] = missRecord{at: now, rank: cmp.Or(rank, last.rank), retries: max(c.count, last.retries)}
 
 	if len(ms.byID) >= max(ms.sweepAt, minSweepSize) {
@@ -150,12 +150,8 @@ func (c *lockCall) rank() int64 {
 
 // noteOutcome records how this call has ended, for the session's next call.
 func (c *lockCall) noteOutcome(err error) {
-	switch {
-	case c.isTry(): // a try has no place in the queue to remember
-	case err == nil:
-		c.s.misses.noteSuccess(c.missID())
-	case timedOut(c.ctx):
-		c.s.misses.noteMiss(c.missID(), c.comeback, c.call.Findings().Rank)
+	if !c.isTry() { // a try has no place in the queue to remember
+		c.s.misses.noteOutcome(c.ctx, c.missID(), err == nil, c.comeback, c.call.Findings().Rank)
 	}
 }
 

@@ -177,15 +177,8 @@ func (c *slotCall) missID() missID { return missID{key: c.key} }
 // loop, the queue lock is kept for its next call. That gives it 93 % of its fair share of turns,
 // instead of 57 %.
 func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
-	if c.hasEnough() {
-		c.s.misses.noteSuccess(c.missID())
-		return
-	}
-	if !timedOut(ctx) {
-		return
-	}
-	c.s.misses.noteMiss(c.missID(), back, 0)
-	if d, hold := back.gracePeriod(ctx), c.queueHold; d > 0 && hold != nil {
+	c.s.misses.noteOutcome(ctx, c.missID(), c.hasEnough(), back, 0)
+	if d, hold := back.gracePeriod(ctx), c.queueHold; d > 0 && hold != nil && !c.hasEnough() {
 		c.gathered.remove(hold)
 		// If no caller comes in time, the release runs in the background, since ctx has ended.
 		c.sizeWatch.queueLockGrace.Store(newGrace(hold, d, func() { _ = hold.Unlock(ctx) }))
