@@ -111,12 +111,11 @@ func (t *localLockTable) resumePending(l *localLock, opts *settings) (localGrant
 // The caller must hold localLockTable.mu.
 func (t *localLockTable) takeGrace(l *localLock) (localGrant, bool) {
 	g, ok := l.grace.take()
-	if !ok {
-		return localGrant{}, false
+	if ok {
+		l.grace = nil
+		t.work.End() // stop counting the grace period as work; the caller is counted already
 	}
-	l.grace = nil
-	t.work.End() // stop counting the grace period as work; the caller is counted already
-	return g, true
+	return g, ok
 }
 
 // endGraceIfTry prepares for a call such as TryLock. If the local lock keeps an earlier caller's

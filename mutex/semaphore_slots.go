@@ -56,7 +56,6 @@ type slotCall struct {
 	queueHold       *Hold // nil until the caller has got the queue lock
 	nextSlot        int
 	probes          probeState
-	awaitsQueueLock bool // while this is set, the holder of the queue lock has priority
 	passedGate      bool // the session's slotGate counts the caller as looking for slots
 	lostRaceForSlot bool // a slot that a probe had shown to be free was refused
 
@@ -256,8 +255,6 @@ func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
 func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 	ctx, found := context.WithCancel(ctx)
 	defer found()
-	c.awaitsQueueLock = true
-	defer func() { c.awaitsQueueLock = false }()
 
 	lockQueue := func(ctx context.Context) {
 		c.queueHold, err = c.gathered.lock(ctx, request{key: c.queueLockKey(), opts: c.opts.forAuxiliaryLock(c.opts.Label), skipObserver: true})
@@ -312,7 +309,7 @@ func (c *slotCall) takeWithoutQueueLock(ctx context.Context) {
 	spare := c.n - c.weight // the number of refused slots that the caller can afford
 	how := slotSearch{maxRefusals: min(maxNewcomerTries/2-1, spare)}
 	if c.sizeWatch.claimFullScan() {
-		how = slotSearch{maxRefusals: spare, widenAfterRefusals: true}
+		how = slotSearch{maxRefusals: spare, widenAfterRefusals: true, behindQueueLock: true}
 	}
 	_ = c.takeFree(ctx, how) // after an error, the caller just keeps waiting for the queue lock
 	if !c.hasEnough() {
@@ -322,7 +319,8 @@ func (c *slotCall) takeWithoutQueueLock(ctx context.Context) {
 
 // slotSearch says how takeFree looks for slots.
 type slotSearch struct {
-	maxRefusals int // the search ends when more slots than this were held
+	maxRefusals     int  // the search ends when more slots than this were held
+	behindQueueLock bool // the holder of the queue lock has priority for the slots that a probe shows
 
 	// widenAfterRefusals makes the search try more slots at a time after many refusals. The caller
 	// may then get a few too many.
@@ -357,7 +355,7 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 		}
 		if probing && len(free) == 0 {
 			var held int
-			free, held, probing = c.probeNext(ctx, min(left, slotsPerProbe))
+			free, held, probing = c.probeNext(ctx, min(left, slotsPerProbe), how)
 			left -= held
 			refusals += held
 			continue
@@ -393,15 +391,14 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 
 // probeNext probes the next count slots. It returns the slots that look free, and the number of
 // held slots. If the probe fails, c.nextSlot does not advance.
-func (c *slotCall) probeNext(ctx context.Context, count int) (free []int, held int, ok bool) {
+func (c *slotCall) probeNext(ctx context.Context, count int, how slotSearch) (free []int, held int, ok bool) {
 	first := c.nextSlot
 	free, _, ok = c.probe(ctx, c.nextSlots(count))
 	if !ok {
 		c.nextSlot = first
 		return nil, 0, false
 	}
-	if c.awaitsQueueLock && len(free) > 0 {
-		// Let the holder of the queue lock see the free slots first.
+	if how.behindQueueLock && len(free) > 0 {
 		sleep.For(ctx, c.longestProbePause()*3/2)
 	}
 	return free, count - len(free), true
