@@ -97,26 +97,18 @@ func (s *Store) Down() (up func()) {
 // key is the name in the store: the slots of the semaphore "pool" are "pool#0", "pool#1" and so on.
 func (s *Store) Lose(key string) {
 	s.t.Helper()
-	if err := s.revoke(key); err != nil {
-		s.t.Errorf("mutextest: Lose(%q): %v", key, err)
-	}
-}
-
-func (s *Store) revoke(key string) error {
 	ctx := context.Background()
-	for {
-		seen, err := s.locks.Inspect(ctx, key)
-		if err != nil {
-			return err
+	err := backend.ErrLost
+	for errors.Is(err, backend.ErrLost) { // the key may change hands between the two calls
+		var seen backend.Inspection
+		if seen, err = s.locks.Inspect(ctx, key); seen.Held {
+			_, err = s.locks.Revoke(ctx, key, seen.Token)
+		} else if err == nil {
+			err = errors.New("nobody holds it")
 		}
-		if !seen.Held {
-			return errors.New("nobody holds it")
-		}
-		_, err = s.locks.Revoke(ctx, key, seen.Token)
-		changedHands := errors.Is(err, backend.ErrLost)
-		if !changedHands {
-			return err
-		}
+	}
+	if err != nil {
+		s.t.Errorf("mutextest: Lose(%q): %v", key, err)
 	}
 }
 
