@@ -17,22 +17,17 @@ const (
 	// counts as looping. A job that tries three times and exits does not count.
 	minLoopComebacks = 3
 
-	// A caller counts as looping only if its pause between two calls is at most half as long as its
-	// wait within a call. That half is clamped to the range from minLoopPause to maxLoopPause. A
-	// caller that pauses for longer is assumed to be letting others go first.
+	// A caller that pauses for longer between two calls is assumed to be letting others go first.
 	minLoopPause = 5 * time.Millisecond
 	maxLoopPause = 100 * time.Millisecond
 
-	// A grace period lasts for twice the caller's last pause between calls, plus minGrace. When the
-	// caller's entry reaches the front of the store's queue, the rest of the period is cut to at
-	// most minGrace.
+	// minGrace is also all that is left of a grace period once the caller's turn has come.
 	minGrace = 5 * time.Millisecond
 
 	minSweepSize = 64 // a smaller map is not searched for old entries
 )
 
-// missID is the key under which missed deadlines are recorded. Requests that look the same to the
-// store have the same ID.
+// missID is equal for requests that look the same to the store.
 type missID struct {
 	key    string
 	ttl    time.Duration
@@ -47,9 +42,8 @@ type missRecord struct {
 	retries            int       // how many misses were followed by another call within missedDeadlineRetention
 }
 
-// missTable remembers the calls that missed their deadlines, so that a retry can keep its place in
-// the store's queue. Otherwise a caller whose deadline is shorter than the wait in that queue would
-// never get the lock. The table has no timer, so that a failed Lock leaves nothing running.
+// missTable remembers the calls that missed their deadlines: see lock_pending.go. It has no timer,
+// so that a failed Lock leaves nothing running.
 type missTable struct {
 	mu      sync.Mutex
 	byID    map[missID]missRecord

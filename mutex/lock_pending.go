@@ -98,9 +98,8 @@ func (c *lockCall) HasNextCaller() bool {
 	return c.comeback.gracePeriod(c.ctx) > 0 || c.s.locals.hasNextCaller(c.local.lock, c.opts)
 }
 
-// takeInheritance returns the lease or attempt that came with the local lock, and takes over any
-// pending acquisition. From now on the call has to release what it has inherited; unlockLocal no
-// longer does.
+// takeInheritance returns what came with the local lock. From now on the call has to release that,
+// and unlockLocal no longer does.
 func (c *lockCall) takeInheritance() acquire.Inheritance {
 	inherited := c.local.inherited
 	if left := c.local.pending; left != nil {
@@ -112,8 +111,7 @@ func (c *lockCall) takeInheritance() acquire.Inheritance {
 	return inherited
 }
 
-// savePendingAcquisition runs after a call has failed. If the caller's context has ended, it stores
-// the unfinished acquisition in c.local, so that unlockLocal can pass it to the next caller.
+// savePendingAcquisition leaves the work of a caller that has given up for unlockLocal to pass on.
 func (c *lockCall) savePendingAcquisition() {
 	if c.ctx.Err() != nil {
 		c.local.pending = &pendingAcquisition{opts: c.opts, attempt: c.call.Left(), turnstile: c.turnstile}

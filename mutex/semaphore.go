@@ -126,8 +126,7 @@ func (m *Semaphore) Inspect(ctx context.Context) (SemaphoreInspection, error) {
 	return SemaphoreInspection{Held: held, Waiting: waiting}, nil
 }
 
-// inspectSlots returns the slots that are held. It asks in rounds, and stops after a round with an
-// error.
+// inspectSlots asks in rounds, so that it stops soon after an error.
 func (m *Semaphore) inspectSlots(ctx context.Context) (held map[int]backend.Inspection, failure error) {
 	held = make(map[int]backend.Inspection)
 	var mu sync.Mutex // guards the results
@@ -177,8 +176,6 @@ func (m *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Holds, 
 	})
 }
 
-// take acquires the slots. While the caller waits for them or holds them, the session watches for
-// processes that use a different n.
 func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, err error) {
 	size := m.s.sizeWatches.join(m)
 	c := &slotCall{Semaphore: m, opts: m.opts.forMany(weight), weight: weight, try: try, sizeWatch: size}

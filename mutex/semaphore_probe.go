@@ -88,8 +88,7 @@ func (c *slotCall) canKeepProbing(waited time.Duration) bool {
 	return c.probes.answered && c.s.stack.Waiter() != nil && !mayStarve
 }
 
-// longestProbePause returns the longest time between two probes. It grows with the number of requests
-// that a probe of all slots takes, up to rescanInterval.
+// longestProbePause grows with the number of requests that a probe of all slots takes.
 func (c *slotCall) longestProbePause() time.Duration {
 	const mostPages = int(rescanInterval / maxProbePause)
 	pages := min(1+c.n/slotsPerProbe, mostPages)

@@ -24,8 +24,7 @@ const (
 	// so few slots free that the queue would move even more slowly.
 	maxNewcomerTries = 8
 
-	// rescanInterval is the interval at which a waiter looks for free slots that it is not queued
-	// for.
+	// rescanInterval is how often a waiter looks for free slots that it is not queued for.
 	rescanInterval = time.Second
 
 	// maxSlotQueues limits the slots for which a caller queues at once. It is one less than
@@ -35,9 +34,7 @@ const (
 	// maxTryRounds limits how often a TryAcquire tries when other callers take the slots first.
 	maxTryRounds = 5
 
-	// refusalsBeforeWidening is the number of refused slots after which a search tries more slots
-	// at a time, if slotSearch.widenAfterRefusals is set.
-	refusalsBeforeWidening = 8
+	refusalsBeforeWidening = 8 // see slotSearch.widenAfterRefusals
 )
 
 // slotCall is the collector of one call of Semaphore.Acquire or TryAcquire.
@@ -329,9 +326,6 @@ type slotSearch struct {
 
 // takeFree tries one slot after the other, until the caller has enough, all were tried, or too many
 // were held.
-//
-// For a TryAcquire, or with how.widenAfterRefusals, it starts probing after the first refusal, or
-// at once if the last probe found most slots held.
 func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 	mayProbe := !c.probes.off
 	if mayProbe && !how.widenAfterRefusals {
@@ -435,8 +429,7 @@ func (c *slotCall) nextSlots(count int) []int {
 	return slots
 }
 
-// lockAll asks for each of the slots at the same time. It stops when the caller has
-// enough, or at the first error. A refused try does not count as an error.
+// lockAll asks for the slots at the same time, until the caller has enough or an error occurs.
 func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitFor) (failure error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
