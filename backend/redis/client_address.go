@@ -8,12 +8,18 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
+	"github.com/distmutex/distmutex/internal/nilcheck"
 	"github.com/distmutex/distmutex/internal/redisclient"
 )
 
-// checkAddresses refuses a client that has user:password@host in place of an address. Such a client
-// never connects, and errors, logs and spans would name the server by that text.
-func checkAddresses(c goredis.UniversalClient) error {
+// newSender returns the sender for a program's own client. It refuses a client that has
+// user:password@host in place of an address. Such a client never connects, and errors, logs and
+// spans would name the server by that text.
+func newSender(c goredis.UniversalClient) (*client.Client, error) {
+	if nilcheck.IsNil(c) {
+		return nil, &backend.InvalidError{Field: "client", Reason: "is nil"}
+	}
 	var addrs []string
 	switch c := redisclient.Below(c).(type) {
 	case *goredis.Client:
@@ -25,8 +31,8 @@ func checkAddresses(c goredis.UniversalClient) error {
 	}
 	for _, addr := range addrs {
 		if _, afterColon, _ := strings.Cut(addr, ":"); strings.Contains(afterColon, "@") {
-			return &backend.InvalidError{Field: "client", Reason: "has a URL where go-redis takes host:port; pass the URL to redis.Open or goredis.ParseURL"}
+			return nil, &backend.InvalidError{Field: "client", Reason: "has a URL where go-redis takes host:port; pass the URL to redis.Open or goredis.ParseURL"}
 		}
 	}
-	return nil
+	return client.New(c), nil
 }
