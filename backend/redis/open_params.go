@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -21,16 +22,13 @@ var misjoinedParam = regexp.MustCompile(`(?i)[^&_](quarantine|unguarded|replicas
 // withParams moves this package's parameters from the URLs into the options. It returns an updated
 // copy of o, and the URLs without those parameters.
 func (o *Options) withParams(urls []string) (*Options, []string, error) {
-	var opts Options
-	if o != nil {
-		opts = *o
-	}
+	opts := *cmp.Or(o, &Options{})
 	urls = slices.Clone(urls)
 	for i, u := range urls {
 		urls[i] = strings.Clone(u) // the client keeps substrings of the URL
 		base, query, _ := strings.Cut(strings.TrimSpace(u), "?")
 		if match := misjoinedParam.FindStringSubmatch(query); match != nil {
-			return nil, nil, invalidParam(i, match[1], errors.New("is not separated from the one before by &"))
+			return nil, nil, invalidURL(i, "has a parameter "+match[1]+" that is not separated from the one before by &")
 		}
 		// Refuse a malformed query, since go-redis would silently drop the parameter.
 		if _, err := url.ParseQuery(query); err != nil {
@@ -44,7 +42,7 @@ func (o *Options) withParams(urls []string) (*Options, []string, error) {
 			known, err := opts.setParam(name, value)
 			switch {
 			case err != nil:
-				return nil, nil, invalidParam(i, name, err)
+				return nil, nil, invalidURL(i, fmt.Sprintf("has a parameter %s that %v", name, err))
 			case !known:
 				others = append(others, param)
 			}
@@ -54,11 +52,6 @@ func (o *Options) withParams(urls []string) (*Options, []string, error) {
 		}
 	}
 	return &opts, urls, nil
-}
-
-// invalidParam returns the error for a parameter of the URL at index i.
-func invalidParam(i int, name string, err error) error {
-	return invalidURL(i, fmt.Sprintf("has a parameter %s that %v", name, err))
 }
 
 // invalidURL returns the error for the URL at index i.
