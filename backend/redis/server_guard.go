@@ -38,9 +38,9 @@ func (b *Backend) addGuard(o *Options) {
 	if o.Quarantine {
 		c.Mode = guard.Quarantine
 	}
-	b.stateLog = newNodeLog(b.log, o.Quorum.OnNode, b.server.advice)
-	c.OnPause = b.stateLog.note
 	b.server.guard = guard.New(c)
+	b.stateLog = newNodeLog(b.log, o.Quorum.OnNode, b.server.guard.Advice)
+	b.server.guard.OnPause = b.stateLog.note
 }
 
 // validateQuarantine refuses the settings with which Quarantine would not keep its promise.
@@ -131,20 +131,12 @@ type advisedError struct {
 
 func (e advisedError) Unwrap() error { return e.error }
 
-// advice returns what to do about the quarantine that err reports, or "".
-func (s *server) advice(err error) string {
-	if s.guard == nil {
-		return ""
-	}
-	return s.guard.Advice(err)
-}
-
 // explainQuarantine wraps err in a QuarantineError if err reports a quarantine with a known end.
 func (s *server) explainQuarantine(err error) error {
 	if err == nil || backend.UnavailableFor(err) <= 0 {
 		return err
 	}
-	if advice := s.advice(err); advice != "" {
+	if advice := s.guard.Advice(err); advice != "" {
 		return &QuarantineError{Err: advisedError{err, advice}}
 	}
 	return err
