@@ -58,16 +58,19 @@ const mgetRetryDelay = time.Minute
 // Probe reads the locks with one MGET. It returns errors.ErrUnsupported if the user may not send
 // that command, or if the keys are in several slots of a cluster. Its result is only a hint, so a
 // proxy that answers from the wrong server does no harm.
-func (b *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+func (b *Backend) Probe(ctx context.Context, keys []string) (stamps []backend.Stamp, err error) {
 	if err := backend.ValidateProbe(keys); err != nil {
 		return nil, err
 	}
-	keys = b.cloneKeys(keys)
-	stamps, err := b.probe(ctx, keys)
-	if err != nil {
-		return nil, b.wrapError(ctx, "probe", keys[0], err)
+	own := make([]string, len(keys)) // the request may outlive the call
+	for i, key := range keys {
+		own[i] = strings.Clone(key)
 	}
-	return stamps, nil
+	err = b.call(ctx, "probe", own[0], func() (err error) {
+		stamps, err = b.probe(ctx, own)
+		return err
+	})
+	return stamps, err
 }
 
 // mayProbe reports whether the server is expected to accept one MGET for keys.
@@ -84,10 +87,6 @@ func (b *Backend) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	if !b.Batches(b) || !s.mayProbe(keys) {
 		return nil, errors.ErrUnsupported
 	}
-	if err := s.Begin(); err != nil {
-		return nil, err
-	}
-	defer s.Done()
 	args := append(make([]any, 0, 1+len(keys)), "mget")
 	for _, key := range keys {
 		args = append(args, key)
