@@ -16,8 +16,6 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-var _ backend.Batcher = (*Backend)(nil)
-
 // Batches implements [backend.Batcher]. There are no batches with Options.Plain, nor on a Ring,
 // which would send the MGET of Probe to the server of its first key.
 func (b *Backend) Batches(self backend.Backend) bool {

@@ -16,8 +16,6 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-var _ backend.Lister = (*Backend)(nil)
-
 const (
 	scanCount       = 1000 // keys that the server examines for one SCAN
 	listConcurrency = 64   // keys that List inspects at a time
