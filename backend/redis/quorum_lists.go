@@ -16,14 +16,11 @@ import (
 var listsScript = newScript(loadLua("lists"), replyForms{0: newForm(notOwned, textField)})
 
 // registrar implements hooks.Registrar.
-type registrar struct {
-	node    *Backend
-	latency time.Duration // as OpenQuorum has measured it
-}
+type registrar struct{ node *Backend }
 
-func (r *registrar) Latency() time.Duration { return r.latency }
+func (r registrar) Latency() time.Duration { return r.node.latency }
 
-func (r *registrar) Address() string {
+func (r registrar) Address() string {
 	s := r.node.server
 	if s.Owned() || s.Single() {
 		return s.Name
@@ -34,7 +31,7 @@ func (r *registrar) Address() string {
 	return "" // as for a program's own client of sentinels
 }
 
-func (r *registrar) Register(ctx context.Context, lives map[string]time.Duration, oldest string) ([]string, error) {
+func (r registrar) Register(ctx context.Context, lives map[string]time.Duration, oldest string) ([]string, error) {
 	args := []any{oldest}
 	for _, name := range slices.Sorted(maps.Keys(lives)) {
 		args = append(args, name, lives[name].Milliseconds()+1)
