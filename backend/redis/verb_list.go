@@ -84,7 +84,7 @@ func (b *Backend) describedKeys(ctx context.Context, prefix string) ([]string, e
 // scan returns one page of the names of the Redis keys that store a holder's description or a set
 // of readers.
 func (b *Backend) scan(ctx context.Context, server goredis.Cmdable, prefix string, cursor uint64) (names []string, next uint64, err error) {
-	pattern := strings.TrimSuffix(sidePrefix("holder"), "\x00") + "*"
+	const pattern = sidePrefix + "holder*"
 	if b.server.Sharded() {
 		return server.Scan(ctx, cursor, pattern, scanCount).Result()
 	}
