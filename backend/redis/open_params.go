@@ -54,7 +54,6 @@ func (o *Options) withParams(urls []string) (*Options, []string, error) {
 	return &opts, urls, nil
 }
 
-// invalidURL returns the error for the URL at index i.
 func invalidURL(i int, reason string) error {
 	return &backend.InvalidError{Field: fmt.Sprintf("urls[%d]", i), Reason: reason}
 }

@@ -9,12 +9,9 @@ const (
 	// contentionLife is how long a Backend remembers what it has seen of a contended key.
 	contentionLife = time.Second
 
-	// maxGrantRoundTrip limits how far a queue ticket can be backdated. Tickets are timestamps
-	// derived from a cached reading of the server's clock, and noteGrant does not cache the reading
-	// if its round trip took longer than this.
+	// maxGrantRoundTrip limits how far a queue ticket can be backdated: see noteGrant.
 	maxGrantRoundTrip = 10 * time.Millisecond
 
-	// maxContendedKeys bounds the keys that a Backend remembers.
 	maxContendedKeys = 256
 )
 
@@ -49,9 +46,8 @@ func (c *contendedKeys) noteClock(key string, clock time.Time) {
 	})
 }
 
-// noteGrant caches the server's clock reading from a grant that was requested at start, so that a
-// later Wait can make its queue ticket without a request. It discards the reading if the reply was
-// slow, since a backdated ticket would jump the queue.
+// noteGrant is noteClock for a grant that was requested at start. It discards the reading if the
+// reply was slow, since a backdated ticket would jump the queue.
 func (c *contendedKeys) noteGrant(key string, clock, start time.Time) {
 	if time.Since(start) > maxGrantRoundTrip {
 		clock = time.Time{}
@@ -82,7 +78,6 @@ func (c *contendedKeys) get(key string) contention {
 	return c.keys[key]
 }
 
-// hadRecentWaiter reports whether a caller has waited for the key a moment ago.
 func (c *contendedKeys) hadRecentWaiter(key string) bool {
 	waitedAt := c.get(key).waitedAt
 	return !waitedAt.IsZero() && time.Since(waitedAt) < c.life

@@ -19,7 +19,6 @@ type abandonedEntries struct {
 	failedReleases map[string]backend.Lease // the leases whose Release failed, by waiter ID
 }
 
-// queueEntry is a waiter's entry in the queue of a lock.
 type queueEntry struct {
 	waiterID string
 	text     string

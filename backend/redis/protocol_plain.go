@@ -96,8 +96,7 @@ func (p plain) renew(ctx context.Context, held backend.Lease) (reply, error) {
 // can't tell whether there are waiters, it would have to publish every time, and a cluster forwards
 // each message to all nodes.
 func (p plain) release(ctx context.Context, held backend.Lease, value *secretArg, _ time.Duration) (reply, error) {
-	// Publish a wake-up, except on a cluster. Its error is ignored: the message is only a hint, and
-	// the Redis user may lack the right to publish.
+	// The error of the wake-up is ignored: it is only a hint, and the user may not be allowed to publish.
 	var wake []goredis.Cmder
 	if !p.InCluster() {
 		wake = append(wake, goredis.NewIntCmd(ctx, "publish", wakeChannel(held.Key), ""))

@@ -54,7 +54,6 @@ type reply struct {
 	sentAgain bool
 }
 
-// replyField names a field of a reply.
 type replyField uint8
 
 const (
@@ -83,13 +82,11 @@ type replyForm struct {
 
 func newForm(o outcome, fields ...replyField) replyForm { return replyForm{outcome: o, fields: fields} }
 
-// heldByReaders returns the same form for a lock that readers hold.
 func (f replyForm) heldByReaders() replyForm {
 	f.shared = true
 	return f
 }
 
-// heldByOtherLibrary returns the same form for a lock that another library holds.
 func (f replyForm) heldByOtherLibrary() replyForm {
 	f.foreign = true
 	return f

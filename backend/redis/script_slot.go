@@ -7,7 +7,6 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// clusterSlots is the number of slots of a cluster.
 const clusterSlots = 16384
 
 // slotTag returns the smallest decimal number that hashes to the same slot as key.

@@ -1,8 +1,5 @@
 package redis
 
-// This file connects a Backend to its guard, which keeps a server from granting a lock that it has
-// forgotten: see internal/guard.
-
 import (
 	"cmp"
 	"context"
@@ -19,7 +16,6 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// guardConfig describes the backend to a guard.
 func (b *Backend) guardConfig(o *Options) guard.Config {
 	s := b.server
 	probe := func(ctx context.Context, key string, t *guard.Terms) (time.Time, error) {
@@ -65,7 +61,6 @@ func (o *Options) validateQuarantine(topology client.Topology) error {
 	return &backend.InvalidError{Field: "Quarantine", Reason: reason}
 }
 
-// hasGuard reports whether the server has a guard of that mode.
 func (s *server) hasGuard(mode guard.Mode) bool { return s.guard != nil && s.guard.Mode == mode }
 
 // runGuarded runs a script under the server's guard, if it has one. If a quorum must not count the
@@ -123,7 +118,6 @@ func (e *QuarantineError) Error() string {
 
 func (e *QuarantineError) Unwrap() error { return e.Err }
 
-// advisedError adds to the error of a quarantine what to do about it.
 type advisedError struct {
 	error
 	advice string

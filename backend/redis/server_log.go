@@ -25,7 +25,6 @@ type nodeLog struct {
 	closed bool
 }
 
-// nodeLogState tracks the log lines and the state changes of one server.
 type nodeLogState struct {
 	minuteTimer *time.Timer // fires a minute after the last line
 	lines       int         // lines logged; reset after a quiet minute

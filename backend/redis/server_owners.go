@@ -83,7 +83,6 @@ func (o *ownerTracker) releaseMayArrive(l backend.Lease) bool {
 	return o.undos[id] > 0 || s != nil && s.strayRelease
 }
 
-// addUndos adds delta to the number of the owner's releases that run in the background.
 func (o *ownerTracker) addUndos(l backend.Lease, delta int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -42,8 +42,7 @@ func (s *server) readOnPrimary(ctx context.Context, key string, cmds ...goredis.
 		return s.Do(ctx, cmds...)
 	}
 	return s.onPrimary(func() error {
-		// Put a no-op write before the reads, so that a replica rejects it. The write must come
-		// first, or go-redis would keep its connection to the replica.
+		// The write must come first, or go-redis would keep its connection to a replica.
 		write := noopWrite(ctx, key)
 		if err := s.Do(ctx, append([]goredis.Cmder{write}, cmds...)...); err != nil {
 			return err

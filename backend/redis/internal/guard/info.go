@@ -31,8 +31,7 @@ func (i Info) Field(name string) string {
 // InCluster reports whether the server is a node of a cluster.
 func (i Info) InCluster() bool { return i.Field("cluster_enabled") == "1" }
 
-// Unfit returns ErrReplica or ErrReadOnlyReplica if the server is a replica, and otherwise the
-// result of CheckEviction.
+// Unfit returns an error if the server is a replica, or may evict keys.
 func (i Info) Unfit() error {
 	switch {
 	case i.Field("role") != "slave":

@@ -1,8 +1,6 @@
 -- The end of the scripts that release a writer's lease.
 --
 -- Expects tombstonesKey, owner, tombstoneLife, and holder, whose lock it was before the script.
---
--- Returns  {1} released, {0} the lock is free, {-1} it is another's, {-3} readers hold it
 
 --#include lib/tombstone
 

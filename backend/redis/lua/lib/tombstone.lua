@@ -1,5 +1,3 @@
--- Shared by the scripts that release.
---
 -- addTombstone adds a tombstone for owner, by which an acquire that arrives late is refused: for
 -- so many milliseconds, or none if that is 0. It is the last step: a server without
 -- memory refuses it, and the lock is free by then.
