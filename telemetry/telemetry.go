@@ -71,14 +71,10 @@ func New(o *Options) (*Instrumentation, error) {
 		}
 	}
 	t := &Instrumentation{usesGlobalTracer: opts.TracerProvider == nil, holders: new(sync.Map)}
-	if t.usesGlobalTracer {
-		opts.TracerProvider = otel.GetTracerProvider()
-	} else {
-		_, t.noTraces = opts.TracerProvider.(noop.TracerProvider)
-	}
+	_, t.noTraces = opts.TracerProvider.(noop.TracerProvider)
 	opts.MeterProvider = cmp.Or(opts.MeterProvider, otel.GetMeterProvider())
 	_, t.noMetrics = opts.MeterProvider.(metricnoop.MeterProvider)
-	t.tracer = opts.TracerProvider.Tracer(ScopeName)
+	t.tracer = cmp.Or(opts.TracerProvider, otel.GetTracerProvider()).Tracer(ScopeName)
 	var err error
 	t.meters, err = newMeters(opts.MeterProvider.Meter(ScopeName), &opts)
 	if err != nil {
