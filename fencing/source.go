@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
+	"sync"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -24,14 +24,15 @@ type Source interface {
 
 // Counter is a Source in memory, for backends and resources that end with the process. It uses one
 // number for all keys, so its memory does not grow. The zero Counter returns 1 first.
-type Counter struct{ last atomic.Int64 }
+type Counter struct {
+	mu   sync.Mutex
+	last Token
+}
 
 // NewCounter returns a Counter whose tokens are all larger than after. If the resource outlives the
 // process, pass time.Now().UnixMicro(), so that tokens keep rising across a restart.
 func NewCounter(after Token) *Counter {
-	c := new(Counter)
-	c.last.Store(max(0, int64(after)))
-	return c
+	return &Counter{last: max(0, after)}
 }
 
 var errNoTokenLeft = errors.New("no token is left")
@@ -45,14 +46,11 @@ func (c *Counter) Next(ctx context.Context, _ string, floor Token) (Token, error
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
-	for {
-		last := c.last.Load()
-		if last >= int64(backend.MaxToken) {
-			return 0, errNoTokenLeft
-		}
-		next := max(last+1, int64(floor))
-		if c.last.CompareAndSwap(last, next) {
-			return Token(next), nil
-		}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.last >= backend.MaxToken {
+		return 0, errNoTokenLeft
 	}
+	c.last = max(c.last+1, floor)
+	return c.last, nil
 }
