@@ -7,6 +7,7 @@
 package fencehttp
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/http"
@@ -87,12 +88,7 @@ func (t *Transport) CloseIdleConnections() {
 	}
 }
 
-func (t *Transport) base() http.RoundTripper {
-	if t.Base == nil {
-		return http.DefaultTransport
-	}
-	return t.Base
-}
+func (t *Transport) base() http.RoundTripper { return cmp.Or(t.Base, http.DefaultTransport) }
 
 // Stale returns a *fencing.StaleError if resp refuses a stale token, and nil
 // otherwise. A 412 without the Fencing-Token header is not such a refusal: it may
