@@ -12,16 +12,8 @@ type holdTable struct {
 	mu   sync.Mutex
 	byID map[holdID]*hold
 
-	sharedByKey map[string]sharedHold
-}
-
-// sharedHold is a reader's hold, whose token is reused for later readers of the same key.
-type sharedHold struct {
-	*hold
-
-	// backendToken is the backend's own token for the hold. If a later reader gets a different one,
-	// the key has been free or has had a writer in between.
-	backendToken Token
+	// sharedByKey has the reader's hold whose token is reused for later readers of the key.
+	sharedByKey map[string]*hold
 }
 
 type holdID struct{ key, owner string }
@@ -30,6 +22,10 @@ type hold struct {
 	token      Token
 	longestTTL time.Duration // the longest term that was granted
 	validUntil time.Time     // no other owner can get the key before this time
+
+	// backendToken is the backend's own token for a hold in sharedByKey. If a later reader gets a
+	// different one, the key has been free or has had a writer in between.
+	backendToken Token
 
 	// timer removes the expired hold. If validUntil was extended, it fires early and is reset.
 	timer *time.Timer
@@ -94,7 +90,7 @@ func (hs *holdTable) remember(l backend.Lease) bool {
 		h.timer = time.AfterFunc(until.Sub(now), func() { hs.expire(id, h) })
 		if hs.byID == nil {
 			hs.byID = make(map[holdID]*hold)
-			hs.sharedByKey = make(map[string]sharedHold)
+			hs.sharedByKey = make(map[string]*hold)
 		}
 		hs.byID[id] = h
 	}
@@ -109,7 +105,8 @@ func (hs *holdTable) shareToken(l backend.Lease, inner Token) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	if h := hs.byID[holdID{l.Key, l.Owner}]; h != nil {
-		hs.sharedByKey[l.Key] = sharedHold{h, inner}
+		h.backendToken = inner
+		hs.sharedByKey[l.Key] = h
 	}
 }
 
@@ -120,7 +117,7 @@ func (hs *holdTable) sharedToken(key string, inner Token) (Token, bool) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	h := hs.sharedByKey[key]
-	if inner == 0 || inner != h.backendToken || !time.Now().Before(h.validUntil) {
+	if h == nil || inner == 0 || inner != h.backendToken || !time.Now().Before(h.validUntil) {
 		return 0, false
 	}
 	return h.token, true
@@ -162,7 +159,7 @@ func (hs *holdTable) forget(l backend.Lease) {
 // remove deletes h from the table. The caller holds hs.mu.
 func (hs *holdTable) remove(id holdID, h *hold) {
 	delete(hs.byID, id)
-	if hs.sharedByKey[id.key].hold == h {
+	if hs.sharedByKey[id.key] == h {
 		delete(hs.sharedByKey, id.key)
 	}
 }
