@@ -28,8 +28,9 @@ type cluster struct {
 	client  *clientv3.Client
 	timeout time.Duration
 	links   *linkSelector
-	logins  *loginCoordinator
 	watcher *watcher
+
+	nextLogin atomic.Pointer[login] // see loginConn
 
 	// running counts the requests in flight, including those whose callers have given up.
 	running inflight.Counter
@@ -44,15 +45,16 @@ type cluster struct {
 
 func newCluster(client *clientv3.Client, timeout time.Duration) *cluster {
 	links := newLinkSelector(client)
-	return &cluster{
+	c := &cluster{
 		client:       client,
 		timeout:      timeout,
 		links:        links,
-		logins:       newLoginCoordinator(),
 		watcher:      newWatcher(links, timeout),
 		overdueSlots: make(chan struct{}, maxOverdueRequests),
 		keepAlives:   keepAliveBreaker{timeout: timeout},
 	}
+	c.nextLogin.Store(newLogin())
+	return c
 }
 
 // requestFunc sends one request on conn.
@@ -184,7 +186,7 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, by answeredBy, s
 func (c *cluster) connForRequest(l *link, by answeredBy, deadline time.Time) grpc.ClientConnInterface {
 	var conn grpc.ClientConnInterface = l.conn
 	if c.client.Username != "" {
-		conn = loginConn{conn, c.logins}
+		conn = loginConn{conn, &c.nextLogin}
 	}
 	if by == onlyLeader {
 		conn = keepAliveConn{conn}

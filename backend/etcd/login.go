@@ -11,11 +11,6 @@ import (
 	"google.golang.org/grpc"
 )
 
-// loginCoordinator lets only one request log in again when the auth token has expired. Without it,
-// etcd's client would log in once for each refused request. Each login costs a bcrypt hash, and
-// hundreds of those take longer than a lease's term.
-type loginCoordinator struct{ next atomic.Pointer[login] }
-
 // login is one attempt to replace an expired auth token.
 type login struct {
 	begun atomic.Bool
@@ -25,19 +20,18 @@ type login struct {
 	err error
 }
 
-func newLoginCoordinator() *loginCoordinator {
-	s := new(loginCoordinator)
-	s.next.Store(&login{done: make(chan struct{})})
-	return s
-}
+func newLogin() *login { return &login{done: make(chan struct{})} }
 
 // maxLogins limits how often a request waits for another request to log in.
 const maxLogins = 3
 
-// loginConn wraps the gRPC channel of a client that has a password.
+// loginConn wraps the gRPC channel of a client that has a password. It lets only one request log in
+// again when the auth token has expired. Without it, etcd's client would log in once for each
+// refused request. Each login costs a bcrypt hash, and hundreds of those take longer than a lease's
+// term.
 type loginConn struct {
 	grpc.ClientConnInterface
-	logins *loginCoordinator
+	nextLogin *atomic.Pointer[login]
 }
 
 // Invoke sends a request, and makes sure that concurrent requests whose auth token is refused cause
@@ -45,7 +39,7 @@ type loginConn struct {
 // before the client can log in for it, and is sent again after the first login.
 func (c loginConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	for range maxLogins {
-		l := c.logins.next.Load()
+		l := c.nextLogin.Load()
 		var leads, follows bool
 		call, cancel := context.WithCancel(ctx)
 		err := c.ClientConnInterface.Invoke(call, method, req, reply, append(opts, grpc.OnFinish(func(err error) {
@@ -61,7 +55,7 @@ func (c loginConn) Invoke(ctx context.Context, method string, req, reply any, op
 		cancel()
 		if leads {
 			l.err = err
-			c.logins.next.Store(&login{done: make(chan struct{})})
+			c.nextLogin.Store(newLogin())
 			close(l.done)
 		}
 		if !follows {
