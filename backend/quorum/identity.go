@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"sync"
+	"sync/atomic"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -13,45 +13,31 @@ import (
 type serverIdentity struct {
 	identifier Identifier // nil if the node can't identify its server
 
-	mu     sync.Mutex
-	server string
+	name atomic.Value // a string; written under Backend.identityMu
 
 	// verified is set when the node reports its server, and cleared when the node fails.
-	verified bool
+	verified atomic.Bool
 }
 
-// last returns the server that the node last reported, and whether that is still trusted.
-func (i *serverIdentity) last() (server string, verified bool) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	return i.server, i.verified
-}
-
-func (i *serverIdentity) set(server string, verified bool) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	i.server = server
-	i.verified = verified
+// last returns the server that the node last reported.
+func (i *serverIdentity) last() string {
+	server, _ := i.name.Load().(string)
+	return server
 }
 
 // invalidate makes the quorum ask the node for its identity again. After a failure, the node's
 // address may lead to another server.
-func (i *serverIdentity) invalidate() {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	i.verified = false
-}
+func (i *serverIdentity) invalidate() { i.verified.Store(false) }
 
 // reaches reports whether the node leads to the given server, as far as is known.
 func (i *serverIdentity) reaches(server string) bool {
-	last, verified := i.last()
-	return verified && server != "" && last == server
+	return i.verified.Load() && server != "" && i.last() == server
 }
 
 // verifyIdentity asks the node for its server's identity, unless that is verified already. So it
 // asks on first use, and again after every failure.
 func (nr nodeRequest) verifyIdentity(ctx context.Context) error {
-	if _, verified := nr.server.last(); verified || nr.server.identifier == nil {
+	if nr.server.verified.Load() || nr.server.identifier == nil {
 		return nil
 	}
 	var duplicate error
@@ -72,11 +58,12 @@ func (nr nodeRequest) verifyIdentity(ctx context.Context) error {
 func (q *Backend) identify(n *node, server string) error {
 	q.identityMu.Lock()
 	defer q.identityMu.Unlock()
-	n.server.set(server, false) // a duplicate stays unverified, so it is asked again
+	n.server.invalidate() // a duplicate stays unverified, so it is asked again
+	n.server.name.Store(server)
 	if err := q.checkDuplicate(n); err != nil {
 		return err
 	}
-	n.server.set(server, true)
+	n.server.verified.Store(true)
 	for _, later := range q.nodes[n.index+1:] {
 		if later.server.reaches(server) {
 			later.server.invalidate()
@@ -87,7 +74,7 @@ func (q *Backend) identify(n *node, server string) error {
 
 // checkDuplicate returns an error if a node with a smaller index reaches the same server.
 func (q *Backend) checkDuplicate(n *node) error {
-	server, _ := n.server.last()
+	server := n.server.last()
 	for _, earlier := range q.nodes[:n.index] {
 		if earlier.server.reaches(server) {
 			return duplicateError(earlier, n)
@@ -104,13 +91,12 @@ func duplicateError(a, b *node) error {
 // granted this attempt. Such a refusal says nothing about other clients.
 func (b *ballot) dropSelfCausedRefusals() {
 	for i, n := range b.q.nodes {
-		server, _ := n.server.last()
+		server := n.server.last()
 		if server == "" || !b.replies[i].has(isHeld) {
 			continue
 		}
 		for j, other := range b.q.nodes {
-			otherServer, _ := other.server.last()
-			if otherServer == server && b.replies[j].has(isOK) {
+			if other.server.last() == server && b.replies[j].has(isOK) {
 				b.replies[i].discard(n.wrap("acquire", b.want.Key, duplicateError(other, n)))
 			}
 		}

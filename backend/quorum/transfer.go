@@ -151,15 +151,9 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	s.collectFor(ctx, min(leastWait+time.Since(begun), q.silenceLimit()), waitForAllVotes)
 
 	var first *node
-	var firstServer string
 	for i, n := range q.nodes {
-		if !qualifies(&s.replies[i]) {
-			continue
-		}
-		server, _ := n.server.last()
-		if first == nil || server < firstServer {
+		if qualifies(&s.replies[i]) && (first == nil || n.server.last() < first.server.last()) {
 			first = n
-			firstServer = server
 		}
 	}
 	return first
