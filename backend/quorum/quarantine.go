@@ -78,10 +78,7 @@ func (n *node) checkNoLeaseLost(ctx context.Context) error {
 			return err
 		}
 	}
-	if n.clock != nil {
-		return n.q.checkSkew(n)
-	}
-	return nil
+	return n.q.checkSkew(n)
 }
 
 // recheckQuarantine asks a node that was out of use whether it is quarantined, to learn whether its
@@ -111,36 +108,37 @@ type Clock interface {
 	Clock() (ahead, within time.Duration, ok bool)
 }
 
+type clockReading struct{ ahead, within time.Duration }
+
+func (n *node) readClock() (r clockReading, known bool) {
+	if n.clock != nil {
+		r.ahead, r.within, known = n.clock.Clock()
+	}
+	return r, known
+}
+
 // checkSkew returns an error if the node's clock is ahead of the median of all known clocks by more
 // than the combined uncertainty of the two readings. If the number of clocks is even, the client's
 // clock is added to break the tie. Otherwise a clock that is behind, which is harmless, could make
 // a correct clock appear to be ahead.
 func (q *Backend) checkSkew(n *node) error {
-	type reading struct{ ahead, within time.Duration }
-	var own reading
-	ownIsKnown := false
-	all := make([]reading, 0, 8)
-	for _, other := range q.nodes {
-		if other.clock == nil {
-			continue
-		}
-		ahead, within, known := other.clock.Clock()
-		if !known {
-			continue
-		}
-		all = append(all, reading{ahead, within})
-		if other == n {
-			own = reading{ahead, within}
-			ownIsKnown = true
-		}
-	}
-	if !ownIsKnown {
+	own, known := n.readClock()
+	if !known {
 		return nil
 	}
-	if len(all)%2 == 0 {
-		all = append(all, reading{within: own.within})
+	all := append(make([]clockReading, 0, 8), own)
+	for _, other := range q.nodes {
+		if other == n {
+			continue
+		}
+		if r, known := other.readClock(); known {
+			all = append(all, r)
+		}
 	}
-	slices.SortFunc(all, func(x, y reading) int { return cmp.Compare(x.ahead, y.ahead) })
+	if len(all)%2 == 0 {
+		all = append(all, clockReading{within: own.within})
+	}
+	slices.SortFunc(all, func(x, y clockReading) int { return cmp.Compare(x.ahead, y.ahead) })
 	median := all[len(all)/2]
 	lead := own.ahead - median.ahead
 	tolerance := own.within + median.within
@@ -153,11 +151,8 @@ func (q *Backend) checkSkew(n *node) error {
 // updateQuarantine decides from the node's answer to an Acquire whether it is quarantined, records
 // that, and returns the reason.
 func (n *node) updateQuarantine(answer error) error {
-	var why error
-	switch {
-	case isQuarantined(answer):
-		why = answer
-	case n.clock != nil:
+	why := answer
+	if !isQuarantined(answer) {
 		why = n.q.checkSkew(n)
 	}
 	n.setQuarantine(why)
@@ -178,9 +173,6 @@ func (n *node) setQuarantine(why error) {
 // known.
 func (b *ballot) dropSkewedGrants() {
 	for i, n := range b.q.nodes {
-		if n.clock == nil {
-			continue
-		}
 		err := b.q.checkSkew(n)
 		if err == nil {
 			continue
