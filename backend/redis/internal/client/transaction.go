@@ -18,15 +18,12 @@ type spareClient struct {
 // Watch is like go-redis's Watch, and gives f a connection of its own. If the program is using all
 // of its client's connections, Watch uses the spare client instead of waiting, since waiting could
 // make a renewal too late.
-func (c *Client) Watch(ctx context.Context, f func(*goredis.Tx) error, keys ...string) error {
-	if c.Below == Cluster && len(keys) == 0 { // go-redis refuses this, which says nothing about the servers
-		return c.Redis.Watch(ctx, f)
-	}
+func (c *Client) Watch(ctx context.Context, f func(*goredis.Tx) error, key string) error {
 	client := c.Redis
 	if c.single != nil && !c.owned {
 		client = c.spare.choose(c.single)
 	}
-	return c.Observe(ctx, func() error { return client.Watch(ctx, f, keys...) })
+	return c.Observe(ctx, func() error { return client.Watch(ctx, f, key) })
 }
 
 // choose returns the client for a transaction. That is own, the program's client, until choose
