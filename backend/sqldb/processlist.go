@@ -3,9 +3,9 @@ package sqldb
 import (
 	"context"
 	"database/sql"
+	"regexp"
 	"slices"
 	"strings"
-	"unicode"
 )
 
 // processListTextLimit is the number of characters that SHOW PROCESSLIST shows of a statement.
@@ -33,7 +33,7 @@ var preCommitWaitStates = []string{
 // Killing a write that has begun to commit would not undo it, but only end its wait for a
 // semi-synchronous replica. Other clients could then read data that a failover may still lose.
 func (t *mysqlThread) isSafeToKill() bool {
-	verb, _ := cutVerb(t.statement.String)
+	verb, _, _ := cutVerb(t.statement.String)
 	return strings.EqualFold(verb, "SELECT") || slices.Contains(preCommitWaitStates, strings.ToLower(t.state.String))
 }
 
@@ -94,51 +94,29 @@ func listThreads(ctx context.Context, conn *sql.Conn, show string) (threads []my
 // verb. A driver may have added its own comments before or after the verb. A tag later in the text
 // does not count, since a monitoring query may quote our statement.
 func (t statementTag) isAppliedTo(text string) bool {
-	_, rest := cutVerb(text)
-	for isComment := true; isComment; rest, isComment = cutComment(rest) {
-		if strings.HasPrefix(rest, string(t)) {
-			return true
-		}
-	}
-	return false
+	_, comments, _ := cutVerb(text)
+	return slices.Contains(comments, string(t))
 }
 
 // tagMayBeTruncated reports whether SHOW PROCESSLIST has cut the statement off within its first
 // word and leading comments, where our tag would be.
 func tagMayBeTruncated(row mysqlThread) bool {
-	_, rest := cutVerb(row.statement.String)
-	rest = skipComments(rest)
+	_, _, rest := cutVerb(row.statement.String)
 	endsInComments := rest == "" || rest == "/" || rest == "-"
 	return endsInComments && len(row.statement.String) >= processListTextLimit
 }
 
-// cutVerb skips a statement's leading comments, and returns its first word and the text after that
-// word.
-func cutVerb(text string) (verb, rest string) {
-	text = skipComments(text)
-	rest = strings.TrimLeftFunc(text, unicode.IsLetter)
-	return text[:len(text)-len(rest)], strings.TrimSpace(rest)
-}
+var (
+	// sqlComment matches a comment. One without an end takes up the rest of the text.
+	sqlComment = regexp.MustCompile(`/\*(?s:.*?)(?:\*/|$)|(?:--|#).*`)
 
-// skipComments removes the comments and the white space with which text begins.
-func skipComments(text string) string {
-	text = strings.TrimSpace(text)
-	for isComment := true; isComment; {
-		text, isComment = cutComment(text)
-	}
-	return text
-}
+	commentsAndSpace = `(?:[[:space:]]|` + sqlComment.String() + `)*`
+	statementStart   = regexp.MustCompile(`^` + commentsAndSpace + `([a-zA-Z]*)(` + commentsAndSpace + `)`)
+)
 
-// cutComment removes the comment with which text begins, and the white space behind it. A comment
-// without an end takes up all of text.
-func cutComment(text string) (rest string, found bool) {
-	switch {
-	case strings.HasPrefix(text, "/*"):
-		_, rest, _ = strings.Cut(text[len("/*"):], "*/")
-	case strings.HasPrefix(text, "--"), strings.HasPrefix(text, "#"):
-		_, rest, _ = strings.Cut(text, "\n")
-	default:
-		return text, false
-	}
-	return strings.TrimSpace(rest), true
+// cutVerb skips a statement's leading comments, and returns its first word, the comments right
+// after that word, and the remaining text.
+func cutVerb(text string) (verb string, comments []string, rest string) {
+	m := statementStart.FindStringSubmatch(text) // it matches every text
+	return m[1], sqlComment.FindAllString(m[2], -1), strings.TrimSpace(text[len(m[0]):])
 }
