@@ -90,7 +90,7 @@ func (v *listsView) update(replies []reply[listing], asked time.Time) {
 			v.heard[i] = listing{r.value.names, r.value.intact, r.has(isFailed), asked}
 		}
 		names = append(names, v.heard[i].names...)
-		if slices.Contains(v.heard[i].names, v.name) {
+		if slices.Contains(r.value.names, v.name) {
 			v.oldestOn[i] = v.name // askNodes clears this if it knows an older list
 		}
 	}

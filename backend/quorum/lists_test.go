@@ -356,6 +356,28 @@ func TestInspectTrustsNoFreeNodeThatDoesNotCount(t *testing.T) {
 }
 
 // The park outlasts the process and the record of its list. It costs other keys no node.
+// What a node said before the idle time is no reason for a first place there.
+func TestIdleListStaysYoungerOnANodeThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		idle, busy := servers.start(t, "", "ABC"), servers.start(t, "", "ADE")
+		idle.want(true, "alone")
+		busy.want(false, "at first")
+		time.Sleep(2 * listEnds)
+		busy.keepLocking(listEnds)
+		idle.links['A'].delay.Store(int64(time.Hour))
+		idle.want(true, "without a common node")
+		time.Sleep(2 * time.Second)
+		idle.links['A'].delay.Store(0)
+		for range 15 {
+			_, _ = idle.Acquire(t.Context(), listLease())
+			_, _ = busy.Acquire(t.Context(), listLease())
+			time.Sleep(time.Second)
+		}
+		busy.want(true, "the list that has been in use all the time")
+	})
+}
+
 func TestParkOfAnotherListRefusesItsKey(t *testing.T) {
 	for _, left := range []time.Duration{time.Hour, time.Second} {
 		synctest.Test(t, func(t *testing.T) {
