@@ -87,7 +87,11 @@ func (v *listsView) update(replies []reply[listing], asked time.Time) {
 	names := slices.Collect(maps.Keys(v.older))
 	for i, r := range replies {
 		if !r.has(isReplyPending) && !asked.Before(v.heard[i].asked) {
-			v.heard[i] = listing{r.value.names, r.value.intact, r.has(isFailed), asked}
+			listed := r.value.names
+			if r.has(isFailed) { // the node may have its parks still when it answers again
+				listed = slices.DeleteFunc(v.heard[i].names, func(name string) bool { return !strings.HasPrefix(name, parkedPrefix) })
+			}
+			v.heard[i] = listing{listed, r.value.intact, r.has(isFailed), asked}
 		}
 		names = append(names, v.heard[i].names...)
 		if slices.Contains(r.value.names, v.name) {

@@ -379,27 +379,42 @@ func TestIdleListStaysYoungerOnANodeThatHangs(t *testing.T) {
 }
 
 func TestParkOfAnotherListRefusesItsKey(t *testing.T) {
-	for _, left := range []time.Duration{time.Hour, time.Second} {
-		synctest.Test(t, func(t *testing.T) {
-			servers := listServers{}
-			older := servers.start(t, "", "ABC")
-			parked := older.want(true, "alone")
-			if err := older.Park(t.Context(), parked, listEnds+left, backend.Holder{}); err != nil {
-				t.Fatal(err)
-			}
-			older.close()
-			time.Sleep(listEnds)
-
-			younger := servers.start(t, "", "ADE")
-			younger.links['A'].delay.Store(int64(20 * time.Millisecond))
-			rival := listLease()
-			rival.Key = parked.Key
-			if _, err := younger.Acquire(t.Context(), rival); !errors.Is(err, backend.ErrHeld) {
-				t.Errorf("a key that is parked on A, B and C for another %v: got %v, want ErrHeld", left, err)
-			}
+	for name, c := range map[string]struct {
+		left  time.Duration
+		fault func(*listClient)
+	}{
+		"for an hour":  {time.Hour, func(*listClient) {}},
+		"for a second": {time.Second, func(*listClient) {}},
+		"after a failed registration": {time.Hour, func(younger *listClient) {
 			younger.want(true, "another key")
 			younger.setCut("A", true)
-			younger.want(true, "when A has died")
+			time.Sleep(6 * time.Second)
+			younger.setCut("A", false)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				servers := listServers{}
+				older := servers.start(t, "", "ABC")
+				parked := older.want(true, "alone")
+				if err := older.Park(t.Context(), parked, listEnds+c.left, backend.Holder{}); err != nil {
+					t.Fatal(err)
+				}
+				older.close()
+				time.Sleep(listEnds)
+
+				younger := servers.start(t, "", "ADE")
+				younger.links['A'].delay.Store(int64(20 * time.Millisecond))
+				c.fault(younger)
+				rival := listLease()
+				rival.Key = parked.Key
+				if _, err := younger.Acquire(t.Context(), rival); !errors.Is(err, backend.ErrHeld) {
+					t.Errorf("a key that is parked on A, B and C: got %v, want ErrHeld", err)
+				}
+				younger.want(true, "another key")
+				younger.setCut("A", true)
+				younger.want(true, "when A has died")
+			})
 		})
 	}
 }
