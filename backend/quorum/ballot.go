@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -25,7 +26,8 @@ type ballot struct {
 	// held is the granted lease. It is set before the round is closed as successful.
 	held backend.Lease
 
-	tie tieBreak
+	tie       tieBreak
+	inspected []int // the nodes for which inspectForPark has run
 
 	anyNodeMissed atomic.Bool // a node has failed or refused; any goroutine may set it
 	acquireTally
@@ -75,11 +77,28 @@ func (b *ballot) checkOtherParks() (answered bool) {
 	answered = true
 	for _, i := range b.votes.parkedOn {
 		r := &b.replies[i]
+		if isQuarantined(r.err) && !slices.Contains(b.inspected, i) {
+			b.inspectForPark(i)
+		}
 		isOld := r.has(isHeld) && r.value.TTL > 0 && r.value.Token < b.proposed-backend.Token(b.q.maxTTL.Microseconds())
 		b.parkedElsewhere = b.parkedElsewhere || isOld || b.refusalSuggestsPark(r)
 		answered = answered && (!mayYetGrant(r) || b.q.nodes[i].health.stateAt(time.Now()).aside)
 	}
 	return answered || b.parkedElsewhere
+}
+
+// inspectForPark replaces the vote of a quarantined node with a refusal if that node has the key parked.
+// Such a node refuses nobody by itself, but it may have kept its data.
+func (b *ballot) inspectForPark(i int) {
+	quarantine, own := b.replies[i].err, b.token
+	b.inspected = append(b.inspected, i)
+	b.replies[i].replyKind = isAwaited
+	b.votes.ask(b.ctx, b.q.nodes[i], b.q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Lease, error) {
+		if seen, err := n.stack.Inspect(ctx, b.want.Key); err == nil && seen.Parked && seen.Token != own {
+			return backend.Lease{Token: seen.Token, TTL: seen.Left}, backend.ErrHeld
+		}
+		return backend.Lease{}, quarantine
+	})
 }
 
 // raiseTokens repeats the Acquire on each node that granted less than the chosen token, with that

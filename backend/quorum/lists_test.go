@@ -1,6 +1,7 @@
 package quorum_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -151,7 +152,7 @@ func (l *listLink) Address() string              { return l.address }
 func (l *listLink) Latency() time.Duration       { return l.latency }
 
 func (l *listLink) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	if err := l.travel(ctx); err != nil {
+	if err := cmp.Or(l.travel(ctx), l.Quarantined(ctx)); err != nil {
 		return backend.Lease{}, err
 	}
 	return l.Backend.Acquire(ctx, want)
@@ -391,11 +392,15 @@ func TestParkOfAnotherListRefusesItsKey(t *testing.T) {
 			time.Sleep(6 * time.Second)
 			younger.setCut("A", false)
 		}},
+		"after a restart with the data": {time.Hour, func(younger *listClient) {
+			younger.links['A'].quarantine = time.Now().Add(listsMaxTTL)
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				servers := listServers{}
 				older := servers.start(t, "", "ABC")
+				older.keepLocking(5 * time.Second) // so that the park's token is not the one that D and E grant
 				parked := older.want(true, "alone")
 				if err := older.Park(t.Context(), parked, listEnds+c.left, backend.Holder{}); err != nil {
 					t.Fatal(err)
