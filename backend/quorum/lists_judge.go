@@ -21,6 +21,10 @@ import (
 // before it, the name stands for the list's parked locks. Both are part of the stored format.
 const parkedPrefix = "parked:"
 
+// inheritedPrefix marks a list that a node has on record only from a snapshot or a former primary.
+// The node may be a copy of one of that list's nodes, so the record does not show that it is one.
+const inheritedPrefix = "inherited:"
+
 var errOlderList = fmt.Errorf("%w: processes with another list of nodes may hold locks: "+
 	"stop them and wait for MaxTTL, or use another database number if they are another application", backend.ErrUnavailable)
 
@@ -89,7 +93,7 @@ func (v *listsView) update(replies []reply[listing], asked time.Time) {
 		if !r.has(isReplyPending) && !asked.Before(v.heard[i].asked) {
 			listed := r.value.names
 			if r.has(isFailed) { // the node may have its parks still when it answers again
-				listed = slices.DeleteFunc(v.heard[i].names, func(name string) bool { return !strings.HasPrefix(name, parkedPrefix) })
+				listed = slices.DeleteFunc(v.heard[i].names, func(name string) bool { return !strings.Contains(name, parkedPrefix) })
 			}
 			v.heard[i] = listing{listed, r.value.intact, r.has(isFailed), asked}
 		}
@@ -103,6 +107,9 @@ func (v *listsView) update(replies []reply[listing], asked time.Time) {
 	counted := len(v.ids)
 	v.restriction, v.restrictsOthers = restriction{}, false
 	for _, name := range slices.Compact(names) {
+		if strings.HasPrefix(name, inheritedPrefix) {
+			continue
+		}
 		for _, i := range v.judge(name) {
 			if v.uncounted == nil {
 				v.uncounted = make([]error, len(v.ids))
@@ -124,18 +131,23 @@ func (v *listsView) judge(name string) []int {
 	half := (len(theirs) + 1) / 2 // so many of their nodes meet each of their majorities
 
 	seenBefore, isOlder := v.older[name]
-	var seenOn, others, silentOthers []int
+	var listedOn, seenOn, others, silentOthers []int
 	isAhead, intact := false, 0
 	for i, h := range v.heard {
 		at := slices.Index(h.names, name)
 		isAhead = isAhead || at >= 0 && !slices.Contains(h.names[:at+1], v.name)
+		if at >= 0 {
+			listedOn = append(listedOn, i)
+		}
+		hasTheirAddress := slices.Contains(theirs, v.ids[i])
+		mayBeCopy := !hasTheirAddress && slices.Contains(h.names, inheritedPrefix+name)
 		switch {
-		case at >= 0 || slices.Contains(seenBefore, i):
+		case at >= 0 && !mayBeCopy || slices.Contains(seenBefore, i):
 			seenOn = append(seenOn, i)
 			if h.intact {
 				intact++
 			}
-		case slices.Contains(theirs, v.ids[i]):
+		case hasTheirAddress:
 		case h.silent:
 			silentOthers = append(silentOthers, i)
 		default:
@@ -152,7 +164,7 @@ func (v *listsView) judge(name string) []int {
 
 	switch {
 	case parked && len(surplus) > 0:
-		v.parkedOn = append(v.parkedOn, seenOn...)
+		v.parkedOn = append(v.parkedOn, listedOn...)
 	case parked:
 	case isAhead || isOlder && intact < min(half, len(seenOn)):
 		// The list may have lost its link to some nodes, so it has ended only when half lack it.

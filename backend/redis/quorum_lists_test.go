@@ -18,8 +18,8 @@ import (
 
 const listsKey = "distmutex:1:lists\x00"
 
-// While A B C is in use, A B D gets no lock from B and D alone. Wrapped clients all have one name,
-// and a hand-written layer hides the methods of its node.
+// While A B C is in use, A B D gets no lock from B and D alone, although D has a copy of C's record.
+// Wrapped clients all have one name, and a hand-written layer hides the methods of its node.
 func TestSwappedNodeDoesNotCountBesideTheOlderList(t *testing.T) {
 	t.Parallel()
 	for name, wrap := range map[string]func(*goredis.Client) goredis.UniversalClient{
@@ -46,6 +46,7 @@ func TestSwappedNodeDoesNotCountBesideTheOlderList(t *testing.T) {
 			}
 			older, younger := open(s[0], s[1], s[2]), open(s[0], s[1], s[3])
 			mustAcquire(t, older, newLease("older", 30*time.Second))
+			s[3].Look().Set(t.Context(), listsKey, s[2].Look().Get(t.Context(), listsKey).Val(), time.Minute)
 			mustAcquire(t, younger, newLease("younger", 30*time.Second))
 
 			s[0].Kill()
@@ -103,9 +104,11 @@ func TestRecordOfLists(t *testing.T) {
 			}
 		}
 
+		runID := s.Look().InfoMap(t.Context(), "server").Item("Server", "run_id")
+
 		// This is the stored format. Its time lies ahead, as after the clock was set back.
-		s.Look().Set(t.Context(), listsKey, "9999999999999\n0a,0b,0c 3600000\nparked:0a,0b,0c 10800000", 3*time.Hour)
-		register("a stored record", nil, "0a,0b,0c", "parked:0a,0b,0c")
+		s.Look().Set(t.Context(), listsKey, "9999999999999\n0a,0b,0c 3600000 another\nparked:0a,0b,0c 10800000 "+runID, 3*time.Hour)
+		register("a stored record", nil, "0a,0b,0c", "parked:0a,0b,0c", "inherited:0a,0b,0c")
 		register("a short life", map[string]time.Duration{"0a,0b,0c": 1, "new": 4 * time.Hour}, "0a,0b,0c", "parked:0a,0b,0c", "new")
 		s.MoveClock(30 * time.Minute)
 		register("within the longer life", nil, "0a,0b,0c", "parked:0a,0b,0c", "new")
