@@ -191,9 +191,13 @@ func (s *store) classifyError(err error) error {
 		// Recommend s3:ListBucket too. Without that right, Amazon S3 answers AccessDenied for an
 		// object that does not exist yet.
 		return fmt.Errorf("%w; locks need s3:GetObject and s3:PutObject on their objects, and s3:ListBucket on the bucket", err)
+	case r.code == "NoSuchBucket":
+		return fmt.Errorf("%w; create the bucket, or check its name and the endpoint", err)
 	// NotFound is the SDK's code for a 404 that contains no S3 error.
 	case r.code == "NotFound" && r.operation == "GetObject":
 		return fmt.Errorf("%w; check that the endpoint is an S3 server", err)
+	case r.code == "RequestTimeTooSkewed":
+		return fmt.Errorf("%w; set this machine's clock, or let the SDK correct for it", err)
 	case r.isWrongRegion():
 		return fmt.Errorf("%w; give the client the bucket's region", err)
 	}

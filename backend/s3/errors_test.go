@@ -60,9 +60,9 @@ func TestErrorRepliesAreClassified(t *testing.T) {
 		{method: "GET", status: 501, code: "NotImplemented", mark: nil, advice: ""},
 		{method: "GET", status: 403, code: "AccessDenied", mark: nil, advice: "s3:ListBucket"},
 		{method: "GET", status: 403, code: "InvalidAccessKeyId", mark: nil, advice: ""},
-		{method: "GET", status: 403, code: "RequestTimeTooSkewed", mark: nil, advice: ""},
+		{method: "GET", status: 403, code: "RequestTimeTooSkewed", mark: nil, advice: "clock"},
 		{method: "GET", status: 301, code: "PermanentRedirect", mark: nil, advice: "region"},
-		{method: "GET", status: 404, code: "NoSuchBucket", mark: nil, advice: ""},
+		{method: "GET", status: 404, code: "NoSuchBucket", mark: nil, advice: "create the bucket"},
 		{method: "GET", status: 404, code: "NotFound", mark: nil, advice: "is an S3 server"},
 		{method: "PUT", status: 404, code: "NoSuchBucket", mark: nil, advice: ""},
 		// NoSuchKey for a PUT that creates the object must not count as a conflict, since reading
