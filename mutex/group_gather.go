@@ -115,7 +115,6 @@ func (g *gatheredLocks) lock(ctx context.Context, r request) (*Hold, error) {
 	return h, nil
 }
 
-// add adds a provisional hold to the set.
 func (g *gatheredLocks) add(h *Hold) {
 	g.mu.Lock()
 	g.holds[h] = struct{}{}
@@ -131,7 +130,6 @@ func (g *gatheredLocks) remove(h *Hold) {
 	delete(g.holds, h)
 }
 
-// except returns all locks but the given ones.
 func (g *gatheredLocks) except(parts []*Hold) []*Hold {
 	g.mu.Lock()
 	defer g.mu.Unlock()

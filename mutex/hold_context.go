@@ -113,7 +113,6 @@ func isCancelledBy(ctx context.Context, done <-chan struct{}) bool {
 	return true
 }
 
-// embeddedContext returns the context.Context that v embeds, or nil.
 func embeddedContext(v reflect.Value) context.Context {
 	if v.Kind() != reflect.Struct {
 		return nil

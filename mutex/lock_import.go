@@ -43,7 +43,6 @@ func newCredential(l backend.Lease) Credential {
 	return Credential(strings.Join([]string{credentialVersion, key, owner, token}, "."))
 }
 
-// lease returns the lease that was exported.
 func (c Credential) lease(ttl time.Duration) (backend.Lease, error) {
 	if len(c) > MaxCredential {
 		return backend.Lease{}, newInvalidError("Credential", "has %d bytes, more than %d", len(c), MaxCredential)

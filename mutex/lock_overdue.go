@@ -21,7 +21,6 @@ type overdueWatch struct {
 	notify func()
 }
 
-// overdueKeys returns the keys whose holds are over, but not unlocked.
 func (t *localLockTable) overdueKeys() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

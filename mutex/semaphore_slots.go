@@ -108,7 +108,6 @@ func (c *slotCall) blockedBy(keys []string) bool {
 
 func (c *slotCall) hasEnough() bool { return len(c.heldSlots) >= c.weight }
 
-// otherSlotCount returns the number of slots that the caller does not have.
 func (c *slotCall) otherSlotCount() int { return c.n - len(c.heldSlots) }
 
 // tryAll takes the slots if enough are free. Callers that try at the same time can each get some of
@@ -139,7 +138,6 @@ func (c *slotCall) tryAll(ctx context.Context) error {
 	}
 }
 
-// waitForAll takes the slots, and waits for them if it has to.
 func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 	if c.mayKeepQueueLock() && ctx.Err() == nil {
 		back := c.s.misses.findComeback(c.missID())
@@ -169,9 +167,8 @@ func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 // 1. The ID has no TTL, so it differs from the ID of every lock.
 func (c *slotCall) missID() missID { return missID{key: c.key} }
 
-// noteOutcome records whether the call succeeded or missed its deadline. If the caller retries in a
-// loop, the queue lock is kept for its next call. That gives it 93 % of its fair share of turns,
-// instead of 57 %.
+// noteOutcome keeps the queue lock for the next call of a caller that retries in a loop. That gives
+// it 93 % of its fair share of turns, instead of 57 %.
 func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
 	c.s.misses.noteOutcome(ctx, c.missID(), c.hasEnough(), back, 0)
 	if d, hold := back.gracePeriod(ctx), c.queueHold; d > 0 && hold != nil && !c.hasEnough() {
@@ -293,7 +290,6 @@ func (c *slotCall) lookForSlots(ctx context.Context) bool {
 	return c.hasEnough()
 }
 
-// leaveGate lets another waiter look for slots in place of this caller.
 func (c *slotCall) leaveGate() {
 	if c.passedGate {
 		c.passedGate = false
@@ -314,7 +310,6 @@ func (c *slotCall) takeWithoutQueueLock(ctx context.Context) {
 	}
 }
 
-// slotSearch says how takeFree looks for slots.
 type slotSearch struct {
 	maxRefusals     int  // the search ends when more slots than this were held
 	behindQueueLock bool // the holder of the queue lock has priority for the slots that a probe shows
@@ -340,8 +335,7 @@ func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 	)
 	for !c.hasEnough() && left > 0 && refusals <= how.maxRefusals {
 		if mayProbe && (refusals > 0 || c.sizeWatch.mostSlotsHeld.Load()) {
-			// Switch to probing, which happens at most once. Restart the search, so that the probe
-			// covers the slots that were already tried, and shows all slots at the same moment.
+			// Restart the search, so that the probe shows all slots at the same moment.
 			mayProbe = false
 			probing = true
 			left = c.otherSlotCount()
@@ -461,9 +455,7 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 		case failure == nil:
 			failure = err
 		case errors.Is(failure, ctx.Err()) && errors.Is(err, backend.ErrUnavailable):
-			// Prefer the error that names the outage to an error that only says that the context
-			// has ended.
-			failure = err
+			failure = err // it names the outage, and not only the end of the context
 		}
 		// Once the caller has enough slots, cancel the other requests only if they wait for a
 		// holder. Requests that don't wait end soon anyway, and each cancelled request would cost a
@@ -485,7 +477,6 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 	return failure
 }
 
-// giveBack releases the slots that the caller has so far.
 func (c *slotCall) giveBack(ctx context.Context) {
 	holds := slices.SortedFunc(maps.Values(c.heldSlots), compareByKey)
 	clear(c.heldSlots)
@@ -530,7 +521,6 @@ func (c *slotCall) explainError(ctx context.Context, err error) error {
 	return err
 }
 
-// hasSlots reports whether at least count slots are usable.
 func (c *slotCall) hasSlots(count int, usable func(key string) bool) bool {
 	for i := 0; i < c.n && count > 0; i++ {
 		if usable(c.slotKey(i)) {

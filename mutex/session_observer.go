@@ -136,7 +136,6 @@ func observeLock[H anyHold](ctx context.Context, s *Session, e Event, get func(c
 	return locks, err
 }
 
-// observeHold passes an event of package lease on to the observer.
 func (s *Session) observeHold(ctx context.Context, e lease.Event) (context.Context, func(error)) {
 	public := Event{
 		Op: Op(e.Op), Key: e.Key, Token: e.Token, Reader: e.Reader, Link: e.Link,
