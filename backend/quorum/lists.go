@@ -194,7 +194,7 @@ func (l *lists) askNodes() (again bool) {
 	switch {
 	case !s.agreed():
 	case wasRecorded || !writes:
-		s.collectRest(ctx, q.silenceLimit(), waitForAllVotes)
+		s.collectRest(ctx, min(q.silenceLimit(), l.interval/4), waitForAllVotes) // the record must not run out
 	default:
 		// Another list may be on record with none but the slowest node.
 		s.collectFor(ctx, patience, waitForAllVotes)

@@ -70,6 +70,10 @@ type listClient struct {
 
 // start returns a process whose list has a node for each letter. Each address begins with network.
 func (all listServers) start(t *testing.T, network, letters string) *listClient {
+	return all.startWith(t, network, letters, nil)
+}
+
+func (all listServers) startWith(t *testing.T, network, letters string, o *quorum.Options) *listClient {
 	c := &listClient{t: t, links: make(map[rune]*listLink)}
 	var nodes []backend.Backend
 	var registrars []hooks.Registrar
@@ -81,7 +85,7 @@ func (all listServers) start(t *testing.T, network, letters string) *listClient 
 		nodes, registrars = append(nodes, c.links[letter]), append(registrars, c.links[letter])
 	}
 	var err error
-	if c.Backend, err = quorum.New(nodes, nil); err != nil {
+	if c.Backend, err = quorum.New(nodes, o); err != nil {
 		t.Fatal(err)
 	}
 	hooks.RecordLists(c.Backend, registrars)
@@ -472,6 +476,20 @@ func TestOnlyTheFirstLockWaitsForASlowNode(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A registration that waited for an eighth of this time-out would let the record run out.
+func TestFrozenNodeDelaysNoLockWithALongNodeTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := listServers{}.startWith(t, "", "ABC", &quorum.Options{NodeTimeout: time.Hour})
+		c.want(true, "at first")
+		c.links['C'].delay.Store(int64(time.Hour))
+		begun := time.Now()
+		c.keepLocking(listEnds)
+		if took := time.Since(begun); took != listEnds {
+			t.Errorf("the locks have waited for %v", took-listEnds)
+		}
+	})
 }
 
 // The drift of a long MaxTTL is more than the margin of the record.
