@@ -99,6 +99,27 @@ func TestCloseLeavesTheLeaseOfARunningFunctionToExpire(t *testing.T) {
 	})
 }
 
+func TestCloseDoesNotWaitForTheReleaseOfAFunctionThatHasReturned(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnRenew(neverAnswer)
+		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
+			if l.Key == "frozen" {
+				return neverAnswer(ctx, l)
+			}
+			return n.Inner.Release(ctx, l)
+		})
+		s := newSession(t, n, &mutex.Options{Report: new(reportLog).report})
+		wantNoErr(t, s.Mutex("frozen").Do(t.Context(), func(context.Context) error {
+			time.Sleep(4 * time.Second) // a renewal is in flight now
+			mustHold(t, s.Mutex("k"))
+			time.AfterFunc(100*ms, func() { _ = s.Close(timeoutContext(t, 0)) })
+			time.AfterFunc(200*ms, func() { wantKeysFree(t, n.Inner, "k") })
+			return nil
+		}))
+	})
+}
+
 // closingObserver closes a session as soon as a hold has begun.
 type closingObserver struct {
 	backend.Backend

@@ -51,6 +51,9 @@ func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(con
 		e = h.event(op)
 	}
 	hasHold := m.hold != nil
+	if m.resumeClose != nil {
+		m.resumeClose()
+	}
 
 	m.beginCall()
 	defer m.endCall()
