@@ -197,7 +197,7 @@ func (l *lists) askNodes() (again bool) {
 		s.collectRest(ctx, min(q.silenceLimit(), l.interval/4), waitForAllVotes) // the record must not run out
 	default:
 		// Another list may be on record with none but the slowest node.
-		s.collectFor(ctx, patience, waitForAllVotes)
+		s.collectFor(ctx, min(patience, maxRegisterInterval), waitForAllVotes)
 	}
 
 	l.mu.Lock()

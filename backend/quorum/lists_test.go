@@ -492,6 +492,19 @@ func TestFrozenNodeDelaysNoLockWithALongNodeTimeout(t *testing.T) {
 	})
 }
 
+func TestNodeThatIsFrozenAtFirstDelaysOnlyOneLockWithALongNodeTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := listServers{}.startWith(t, "", "ABC", &quorum.Options{NodeTimeout: time.Hour})
+		c.links['C'].delay.Store(int64(time.Hour))
+		begun := time.Now()
+		c.want(true, "at first")
+		c.want(true, "next")
+		if took := time.Since(begun); took != 5*time.Second {
+			t.Errorf("the locks have waited for %v, want 5s", took)
+		}
+	})
+}
+
 // The drift of a long MaxTTL is more than the margin of the record.
 func TestOneRegistrationCoversALongMaxTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
