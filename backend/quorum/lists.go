@@ -187,6 +187,9 @@ func (l *lists) askNodes() (again bool) {
 		patience = max(patience, 4*l.registrars[i].Latency()) // it may have to open a connection
 		s.ask(ctx, n, q.opts.NodeTimeout, func(ctx context.Context, n *node) (listing, error) {
 			names, err := l.registrars[i].Register(ctx, lives, oldestOn[i])
+			if err == nil && n.guard != nil && n.health.stateAt(time.Now()).aside {
+				q.spawn(n.recheckQuarantine) // take it back, or the next lock would not wait for its parks
+			}
 			return listing{names: names, intact: knowsOlder && err == nil && n.checkNoLeaseLost(ctx) == nil}, err
 		})
 	}

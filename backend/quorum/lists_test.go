@@ -360,7 +360,6 @@ func TestInspectTrustsNoFreeNodeThatDoesNotCount(t *testing.T) {
 	})
 }
 
-// The park outlasts the process and the record of its list. It costs other keys no node.
 // What a node said before the idle time is no reason for a first place there.
 func TestIdleListStaysYoungerOnANodeThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -383,6 +382,7 @@ func TestIdleListStaysYoungerOnANodeThatHangs(t *testing.T) {
 	})
 }
 
+// The park outlasts the process and the record of its list. It costs other keys no node.
 func TestParkOfAnotherListRefusesItsKey(t *testing.T) {
 	for name, c := range map[string]struct {
 		left  time.Duration
@@ -395,6 +395,14 @@ func TestParkOfAnotherListRefusesItsKey(t *testing.T) {
 			younger.setCut("A", true)
 			time.Sleep(6 * time.Second)
 			younger.setCut("A", false)
+		}},
+		"after the node was set aside": {time.Hour, func(younger *listClient) {
+			younger.want(true, "another key")
+			younger.setCut("A", true)
+			younger.keepLocking(5 * time.Second)
+			time.Sleep(15 * time.Second) // no repair of those locks is left to reach A
+			younger.setCut("A", false)
+			time.Sleep(6 * time.Second)
 		}},
 		"after a restart with the data": {time.Hour, func(younger *listClient) {
 			younger.links['A'].quarantine = time.Now().Add(listsMaxTTL)
