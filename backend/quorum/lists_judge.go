@@ -49,6 +49,12 @@ func (r restriction) check(node int) error {
 	return r.uncounted[node]
 }
 
+// sightings says which nodes have had a list's record.
+type sightings struct {
+	listedOn []int
+	ownOn    []int // listedOn without the nodes that may be copies
+}
+
 // listsView is what a quorum knows of the lists on its nodes.
 type listsView struct {
 	name  string    // of the quorum's own list
@@ -59,8 +65,7 @@ type listsView struct {
 	// that place again if the node loses the record.
 	oldestOn []string
 
-	// older has the older lists that may be in use, and for each the nodes that have had its record.
-	older map[string][]int
+	older map[string]sightings // the older lists that may be in use
 
 	restriction
 	refused         bool // too few nodes count for a majority
@@ -70,7 +75,7 @@ type listsView struct {
 // newListsView makes the nodes' IDs from their addresses. A node without an address of its own gets
 // a random ID, so that no other list passes for this one.
 func newListsView(nodes []hooks.Registrar) listsView {
-	v := listsView{heard: slices.Repeat([]listing{{silent: true}}, len(nodes)), older: make(map[string][]int)}
+	v := listsView{heard: slices.Repeat([]listing{{silent: true}}, len(nodes)), older: make(map[string]sightings)}
 	v.oldestOn = make([]string, len(nodes))
 	taken := map[string]bool{"": true}
 	for _, n := range nodes {
@@ -130,20 +135,22 @@ func (v *listsView) judge(name string) []int {
 	theirs := strings.Split(ids, ",")
 	half := (len(theirs) + 1) / 2 // so many of their nodes meet each of their majorities
 
-	seenBefore, isOlder := v.older[name]
-	var listedOn, seenOn, others, silentOthers []int
-	isAhead, intact := false, 0
+	before, isOlder := v.older[name]
+	var seen sightings
+	var others, silentOthers []int
+	isAhead, allIntact, intact := false, true, 0
 	for i, h := range v.heard {
 		at := slices.Index(h.names, name)
 		isAhead = isAhead || at >= 0 && !slices.Contains(h.names[:at+1], v.name)
-		if at >= 0 {
-			listedOn = append(listedOn, i)
+		if at >= 0 || slices.Contains(before.listedOn, i) {
+			seen.listedOn = append(seen.listedOn, i)
+			allIntact = allIntact && h.intact
 		}
 		hasTheirAddress := slices.Contains(theirs, v.ids[i])
 		mayBeCopy := !hasTheirAddress && slices.Contains(h.names, inheritedPrefix+name)
 		switch {
-		case at >= 0 && !mayBeCopy || slices.Contains(seenBefore, i):
-			seenOn = append(seenOn, i)
+		case at >= 0 && !mayBeCopy || slices.Contains(before.ownOn, i):
+			seen.ownOn = append(seen.ownOn, i)
 			if h.intact {
 				intact++
 			}
@@ -163,12 +170,14 @@ func (v *listsView) judge(name string) []int {
 	}
 
 	switch {
-	case parked && len(surplus) > 0:
-		v.parkedOn = append(v.parkedOn, listedOn...)
+	case parked && len(surplus) == 0:
+	case parked && len(seen.ownOn) >= half: // a copy is not needed, and may have a park that has ended
+		v.parkedOn = append(v.parkedOn, seen.ownOn...)
 	case parked:
-	case isAhead || isOlder && intact < min(half, len(seenOn)):
+		v.parkedOn = append(v.parkedOn, seen.listedOn...)
+	case isAhead || isOlder && intact < half && !allIntact:
 		// The list may have lost its link to some nodes, so it has ended only when half lack it.
-		v.older[name] = seenOn
+		v.older[name] = seen
 		return surplus
 	case isOlder:
 		delete(v.older, name)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -45,6 +46,19 @@ func (s *listServer) loseRecord() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.names, s.quarantine = nil, time.Now().Add(listsMaxTTL)
+}
+
+// inheritRecord gives s the record of from, as a snapshot does. from may be s, which has then restarted.
+func (s *listServer) inheritRecord(from *listServer) {
+	from.mu.Lock()
+	names, ends := slices.Clone(from.names), maps.Clone(from.ends)
+	from.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.names, s.ends = names, ends
+	for _, name := range names {
+		s.names, s.ends["inherited:"+name] = append(s.names, "inherited:"+name), ends[name]
+	}
 }
 
 // listServers has a server for each letter.
@@ -309,6 +323,27 @@ func TestOlderListDoesNotEndWithALossOfData(t *testing.T) {
 	})
 }
 
+// Under another address, a node that has restarted may be a copy. It may also be the older list's own.
+func TestOlderListDoesNotEndWithTheSilenceOfARestartedNode(t *testing.T) {
+	for _, letters := range []string{"ADE", "ABD"} {
+		t.Run(letters, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				servers := listServers{}
+				older, younger := servers.start(t, "", "ABC"), servers.start(t, "other addresses ", letters)
+				older.want(true, "alone")
+				older.setCut("A", true)
+				servers['A'].inheritRecord(servers['A'])
+				younger.want(false, "beside the older list")
+				younger.setCut("A", true)
+				older.setCut("A", false)
+				older.setCut("B", true)
+				older.keepLocking(2 * listEnds)
+				younger.want(false, "without A")
+			})
+		})
+	}
+}
+
 func TestOlderListStaysOlderAfterALossOfData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		servers := listServers{}
@@ -434,6 +469,30 @@ func TestParkOfAnotherListRefusesItsKey(t *testing.T) {
 			})
 		})
 	}
+}
+
+// No release of the older list reaches a node that was seeded from one of its own.
+func TestCopyOfAnEndedParkRefusesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		older, younger := servers.start(t, "", "ABC"), servers.start(t, "", "ABD")
+		parked := older.want(true, "alone")
+		copied, err := servers['D'].Acquire(t.Context(), parked)
+		err = errors.Join(err, servers['D'].Park(t.Context(), copied, time.Hour, backend.Holder{}),
+			older.Park(t.Context(), parked, time.Hour, backend.Holder{}))
+		servers['D'].inheritRecord(servers['C'])
+		if err := errors.Join(err, older.Release(t.Context(), parked)); err != nil {
+			t.Fatal(err)
+		}
+		older.close()
+		time.Sleep(listEnds)
+
+		next := listLease()
+		next.Key = parked.Key
+		if _, err := younger.Acquire(t.Context(), next); err != nil {
+			t.Errorf("a key that A and B have free: %v", err)
+		}
+	})
 }
 
 func TestRefusedListLeavesALeaseToItsOwner(t *testing.T) {
