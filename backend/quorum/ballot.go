@@ -73,18 +73,25 @@ func (b *ballot) advance() bool {
 // checkOtherParks reports whether the nodes that may have parks of another list have answered. If one
 // has this key parked, the attempt is refused, since that list's majority may have the park. A park
 // that is about to end shows by its old token.
-func (b *ballot) checkOtherParks() (answered bool) {
-	answered = true
-	for _, i := range b.votes.parkedOn {
-		r := &b.replies[i]
-		if isQuarantined(r.err) && !slices.Contains(b.inspected, i) {
-			b.inspectForPark(i)
+func (b *ballot) checkOtherParks() bool {
+	answered, parked := true, false
+	for _, p := range b.votes.parks {
+		isOwnGrant := func(r *acquireReply) bool { return r.has(isOK) && slices.Contains(p.ownOn, r.node) }
+		if b.countFunc(isOwnGrant) >= p.half {
+			continue // no majority has a park, although a copy may have one that has ended
 		}
-		isOld := r.has(isHeld) && r.value.TTL > 0 && r.value.Token < b.proposed-backend.Token(b.q.maxTTL.Microseconds())
-		b.parkedElsewhere = b.parkedElsewhere || isOld || b.refusalSuggestsPark(r)
-		answered = answered && (!mayYetGrant(r) || b.q.nodes[i].health.stateAt(time.Now()).aside)
+		for _, i := range p.listedOn {
+			r := &b.replies[i]
+			if isQuarantined(r.err) && !slices.Contains(b.inspected, i) {
+				b.inspectForPark(i)
+			}
+			isOld := r.has(isHeld) && r.value.TTL > 0 && r.value.Token < b.proposed-backend.Token(b.q.maxTTL.Microseconds())
+			parked = parked || isOld || b.refusalSuggestsPark(r)
+			answered = answered && (!mayYetGrant(r) || b.q.nodes[i].health.stateAt(time.Now()).aside)
+		}
 	}
-	return answered || b.parkedElsewhere
+	b.parkedElsewhere = answered && parked
+	return answered
 }
 
 // inspectForPark replaces the vote of a quarantined node with a refusal if that node has the key parked.

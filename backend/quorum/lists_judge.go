@@ -38,8 +38,8 @@ type listing struct {
 
 // restriction is what other lists demand of a vote.
 type restriction struct {
-	uncounted []error // by node, why its success does not count; nil if all count
-	parkedOn  []int   // the nodes that may have parks of another list: see ballot.checkOtherParks
+	uncounted []error     // by node, why its success does not count; nil if all count
+	parks     []sightings // where other lists may have parks: see ballot.checkOtherParks
 }
 
 func (r restriction) check(node int) error {
@@ -53,6 +53,7 @@ func (r restriction) check(node int) error {
 type sightings struct {
 	listedOn []int
 	ownOn    []int // listedOn without the nodes that may be copies
+	half     int   // so many of the list's nodes meet each of its majorities
 }
 
 // listsView is what a quorum knows of the lists on its nodes.
@@ -133,10 +134,9 @@ func (v *listsView) update(replies []reply[listing], asked time.Time) {
 func (v *listsView) judge(name string) []int {
 	ids, parked := strings.CutPrefix(name, parkedPrefix)
 	theirs := strings.Split(ids, ",")
-	half := (len(theirs) + 1) / 2 // so many of their nodes meet each of their majorities
+	seen := sightings{half: (len(theirs) + 1) / 2}
 
 	before, isOlder := v.older[name]
-	var seen sightings
 	var others, silentOthers []int
 	isAhead, allIntact, intact := false, true, 0
 	for i, h := range v.heard {
@@ -164,18 +164,16 @@ func (v *listsView) judge(name string) []int {
 
 	// Only the rest of a majority may come from nodes that are not theirs.
 	surplus := indexes(len(v.ids))
-	if rest := len(v.ids)/2 + 1 - half; rest >= 0 {
+	if rest := len(v.ids)/2 + 1 - seen.half; rest >= 0 {
 		others = append(others, silentOthers...)
 		surplus = others[min(rest, len(others)):]
 	}
 
 	switch {
-	case parked && len(surplus) == 0:
-	case parked && len(seen.ownOn) >= half: // a copy is not needed, and may have a park that has ended
-		v.parkedOn = append(v.parkedOn, seen.ownOn...)
+	case parked && len(surplus) > 0:
+		v.parks = append(v.parks, seen)
 	case parked:
-		v.parkedOn = append(v.parkedOn, seen.listedOn...)
-	case isAhead || isOlder && intact < half && !allIntact:
+	case isAhead || isOlder && intact < seen.half && !allIntact:
 		// The list may have lost its link to some nodes, so it has ended only when half lack it.
 		v.older[name] = seen
 		return surplus

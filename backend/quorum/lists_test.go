@@ -495,6 +495,33 @@ func TestCopyOfAnEndedParkRefusesNothing(t *testing.T) {
 	})
 }
 
+// X is C under a new address, so it looks like a copy. Without A, only X has the park.
+func TestParkOnAMovedNodeRefusesItsKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		servers := listServers{}
+		older := servers.start(t, "", "ABC")
+		parked := older.want(true, "alone")
+		err := older.Park(t.Context(), parked, time.Hour, backend.Holder{})
+		older.close()
+		if err := errors.Join(err, servers['B'].Release(t.Context(), parked)); err != nil { // as if B had missed it
+			t.Fatal(err)
+		}
+		servers['X'] = servers['C']
+		servers['X'].inheritRecord(servers['C'])
+		time.Sleep(listEnds)
+
+		younger := servers.start(t, "", "ABXDE")
+		younger.links['X'].delay.Store(int64(20 * time.Millisecond))
+		younger.want(true, "another key")
+		younger.setCut("A", true)
+		rival := listLease()
+		rival.Key = parked.Key
+		if _, err := younger.Acquire(t.Context(), rival); !errors.Is(err, backend.ErrHeld) {
+			t.Errorf("a key that is parked on A and C: got %v, want ErrHeld", err)
+		}
+	})
+}
+
 func TestRefusedListLeavesALeaseToItsOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		servers := listServers{}
