@@ -16,7 +16,7 @@ var faultsForDeploys = []plantedFault{
 		{quorumPkg.in("judge"), "return surplus", "return nil"},
 	}},
 	{"a registration waits only for a majority", sim.Exclusion, 10 * deploysAtFullEffort, []edit{
-		{quorumPkg.in("askNodes"), "s.collectFor(ctx, patience, waitForAllVotes)", ""},
+		{quorumPkg.in("askNodes"), "s.collectFor(ctx, min(patience, maxRegisterInterval), waitForAllVotes)", ""},
 	}},
 	{"a park is not recorded", sim.Exclusion, 10 * deploysAtFullEffort, []edit{
 		{quorumPkg.in("askNodes"), "lives[parkedPrefix+l.view.name] = parkLife", ""},
