@@ -71,7 +71,9 @@ func TestConformanceOfTwoProcesses(t *testing.T) {
 		return &client{fencing.Middleware(s)(store), store, s}
 	}
 	conformance.Run(t, conformance.Harness{
-		New: func(testing.TB) backend.Backend {
+		New: func(t testing.TB) backend.Backend {
+			// The layer abandons the draw of a cancelled call, which has to end before the bubble does.
+			t.Cleanup(func() { time.Sleep(3 * time.Millisecond) })
 			return open(newTokenlessBackend(), slowSource{fencing.NewCounter(0), time.Millisecond})
 		},
 		Peer: func(_ testing.TB, b backend.Backend) backend.Backend {
