@@ -46,6 +46,7 @@ type callerStats struct {
 	process                *Process
 	locks                  []*lockUsage
 	acquisitions, failures int
+	holds                  int // 1 while the caller holds its locks
 }
 
 func (a *callerStats) addWaiters(n int) {
@@ -58,6 +59,7 @@ func (a *callerStats) addWaiters(n int) {
 }
 
 func (a *callerStats) addHolders(n int) {
+	a.holds += n
 	for _, u := range a.locks {
 		u.advance()
 		if a.isReader {
@@ -156,11 +158,15 @@ func (m *meter) figures() (Figures, error) {
 		f.Idle = max(f.Idle, u.idle.Seconds()/seconds)
 	}
 	callers := make(map[*Process]float64)
+	checks := make(map[*Process]float64)
 	for _, a := range m.accounts {
 		callers[a.process]++
+		if a.holds > 0 && a.holdTime == endlessHold {
+			checks[a.process] = a.process.HolderChecks
+		}
 	}
 	for p, n := range callers {
-		f.Requests = max(f.Requests, float64(p.requests())/n/seconds)
+		f.Requests = max(f.Requests, (float64(p.requests())/seconds-checks[p])/n)
 	}
 	return f, nil
 }

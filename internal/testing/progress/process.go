@@ -24,6 +24,10 @@ type network struct {
 type Process struct {
 	Index int // counts from zero, in the order of the calls of Open
 
+	// HolderChecks is how often in a second the backend checks its store during a hold. Those
+	// requests don't count in a process that has a hold without an end.
+	HolderChecks float64
+
 	network network
 	links   []*link
 
@@ -32,6 +36,9 @@ type Process struct {
 
 	killed chan struct{}
 }
+
+// RedisHolderChecks is the HolderChecks of a guarded Redis server, as doc/stores/redis.md states it.
+const RedisHolderChecks = 2
 
 // NewProcess returns a process for a test without a load. Its round trips take a millisecond.
 func NewProcess(index int) *Process { return newProcess(index, network{}) }

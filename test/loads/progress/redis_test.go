@@ -3,6 +3,7 @@ package progress
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"log/slog"
 	"net"
 	"strconv"
@@ -19,6 +20,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/internal/testing/progress"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
+	"github.com/distmutex/distmutex/mutex"
 )
 
 // onRedis runs the real backend, with its client and its scripts, against miniredis.
@@ -26,9 +28,27 @@ func onRedis(o redis.Options) storeStarter {
 	o.Logger = slog.New(slog.DiscardHandler)
 	return func(t *testing.T) progress.Open {
 		m := startRedis(t)
+		endFirstQuarantine(t, m, o)
 		return func(p *progress.Process) (backend.Backend, error) {
+			p.HolderChecks = progress.RedisHolderChecks
 			return redis.New(redisClient(t, p, m, 0), &o)
 		}
+	}
+}
+
+// endFirstQuarantine takes a lock on a new server, so that no load begins in its quarantine.
+func endFirstQuarantine(t *testing.T, m *miniredis.Miniredis, o redis.Options) {
+	b, err := redis.New(redisClient(t, progress.NewProcess(0), m, 0), &o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer shutDown(b)
+	s, err := mutex.NewSession(b, nil)
+	if err == nil {
+		err = errors.Join(s.Mutex("first").Lock(t.Context()), s.Close(t.Context()))
+	}
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 

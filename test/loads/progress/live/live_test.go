@@ -83,6 +83,9 @@ func TestRedis(t *testing.T) {
 	server{addr: addr, connect: func(t *testing.T, way route) (backend.Backend, error) {
 		client := goredis.NewClient(&goredis.Options{Addr: addr, Dialer: way.dialContext, PoolSize: way.maxConnections})
 		t.Cleanup(func() { client.Close() })
+		if way.process != nil {
+			way.process.HolderChecks = progress.RedisHolderChecks
+		}
 		return redis.New(client, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 	}}.checkAllLoads(t)
 }
