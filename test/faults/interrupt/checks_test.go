@@ -115,6 +115,12 @@ func (r *run) setCurrentCall(name string) {
 	r.currentCall = name
 }
 
+func (r *run) isInCall() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.currentCall != ""
+}
+
 func (r *run) noteResult(name string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -50,6 +50,9 @@ func (w *wire) redisServer(i int) redisServer {
 // guardPrefix begins the keys of the guard.
 const guardPrefix = "distmutex:1:tenures\x00{0}2:"
 
+// listsKey is where a quorum's node records the lists of nodes.
+const listsKey = "distmutex:1:lists\x00"
+
 // declareNew gives server i the record of a server that has never lost a lock, so that the first lock
 // does not wait.
 func (s redisServer) declareNew(i int) {
@@ -61,7 +64,8 @@ func (s redisServer) declareNew(i int) {
 func (s redisServer) snapshot() string {
 	var b strings.Builder
 	for _, key := range s.Keys() {
-		if strings.HasPrefix(key, guardPrefix+"checked") { // a cache, which any request may fill
+		// Any request may fill the guard's cache, and each registration prolongs the record of lists.
+		if strings.Contains(key, ":checked:") || key == listsKey {
 			continue
 		}
 		var ends time.Duration
@@ -209,7 +213,7 @@ func (c *connection) serve(requests <-chan pipeline) {
 	for p := range requests {
 		switch {
 		case lost:
-		case !p.concernsLocks():
+		case !p.concernsLocks(), p.registersList() && !c.host.r.isInCall():
 			c.host.mu.Lock()
 			c.execute(p, true)
 			c.host.mu.Unlock()
@@ -255,6 +259,12 @@ func (p pipeline) concernsLocks() bool {
 		concerns = concerns || !keyless && !slices.Contains(keylessCommands, name)
 	}
 	return concerns
+}
+
+// registersList reports whether p registers a quorum's list of nodes. An idle quorum repeats that every
+// few seconds, so only the registrations during a call are eligible for faults.
+func (p pipeline) registersList() bool {
+	return !slices.ContainsFunc(p, func(command []string) bool { return !slices.Contains(command, listsKey) })
 }
 
 // isGuardsProbe reports whether a script, given by its text or its hash, is the guard's check followed
