@@ -54,9 +54,11 @@ var acceptedGaps = []acceptedGap{
 
 	// If a retry times out, the session assumes overload and pauses for seconds. Meanwhile the key
 	// may already be granted to the session, which learns of that only from its next request.
+	// It then uses the lock. If too little of the term is left, it releases the lock, and a try is
+	// refused in favour of a waiter.
 	{"the caller backs off after two faults", func(r *run) bool {
 		timesOut := slices.ContainsFunc(r.wire.plan, func(f wireFault) bool { return f.mishap == silentTimeout })
-		return len(r.wire.plan) == 2 && timesOut && r.holderAfterGap == "the program"
+		return len(r.wire.plan) == 2 && timesOut && (r.holderAfterGap == "the program" || r.gapEndsOnRefusal)
 	}},
 }
 

@@ -38,6 +38,9 @@ type checkState struct {
 	longestGap time.Duration
 
 	holderAfterGap string // the caller that got the lock at the end of longestGap
+
+	refusedAt        time.Time // when a public call last returned ErrHeld
+	gapEndsOnRefusal bool      // longestGap has ended within one poll of that
 }
 
 func newCheckState() checkState {
@@ -126,6 +129,9 @@ func (r *run) noteResult(name string, err error) {
 	defer r.mu.Unlock()
 	if err != nil && !backend.IsDefinite(err) {
 		r.unconfirmedCalls = append(r.unconfirmedCalls, name)
+	}
+	if errors.Is(err, mutex.ErrHeld) {
+		r.refusedAt = time.Now()
 	}
 }
 
@@ -391,6 +397,9 @@ func (r *run) checkOthersCanLock() {
 // timeout, a retry, and a reservation for a waiter that has died.
 const maxUnusedLockTime = ttl / 2
 
+// longestPoll is the longest pause between two polls of a waiter.
+const longestPoll = 250 * time.Millisecond
+
 // markInUseUntil records that the lock is kept on purpose until the given time, although no caller
 // is in a critical section.
 func (r *run) markInUseUntil(until time.Time) {
@@ -415,6 +424,7 @@ func (r *run) recordLongGap(who string) {
 	defer r.mu.Unlock()
 	if gap > r.longestGap {
 		r.longestGap, r.holderAfterGap = gap, who
+		r.gapEndsOnRefusal = time.Since(r.refusedAt) <= longestPoll
 	}
 }
 
