@@ -11,9 +11,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// Today's token counters have a short life. A client of the release must continue from such a
+// Token counters have a short life. A client of the release must continue from such a
 // counter, and today's Inspect must recognize the token of that client's hold.
-func TestTokensRiseAcrossCountersOfBothLives(t *testing.T) {
+func TestTokensRiseAcrossAShortLivedCounter(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	f := redistest.Flavours()[0]
 	redistest.NeedsReal(t, f)
