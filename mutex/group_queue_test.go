@@ -77,6 +77,29 @@ func TestSingleGroupInALongQueueKeepsItsKeysAndItsPlace(t *testing.T) {
 	})
 }
 
+// Each worker begins its next transfer at once, and waits for at most two rounds of the queue.
+func TestGroupsPassTheLanesInOrder(t *testing.T) {
+	for _, workers := range []int{50, 300} {
+		runInBubble(t, func(t *testing.T) {
+			const work = 5 * ms
+			s := newSession(t, memory.New(nil), nil)
+			var all sync.WaitGroup
+			for w := range workers {
+				all.Go(func() {
+					for i := range 10 {
+						ctx := timeoutContext(t, 2*time.Duration(workers)*work)
+						wantNoErr(t, s.All(fmt.Sprint("account/", w, "/", i), "treasury").Do(ctx, func(context.Context, *mutex.Holds) error {
+							time.Sleep(work)
+							return nil
+						}))
+					}
+				})
+			}
+			all.Wait()
+		})
+	}
+}
+
 // Another process takes the accounts that the groups have given back.
 func TestGroupWhoseEarlierKeyIsTakenDoesNotBlockItsLane(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
