@@ -39,6 +39,5 @@ func ExampleCheckLayer() {
 	fmt.Println(conformance.CheckLayer(backend.Prefix("acme/")))
 	// Output:
 	// Wait is wrong: it locks ["conformance/a"] where Acquire locks "acme/conformance/a", so two may hold the lock
-	// AcquireBatch is missing: groups and semaphores need a request for each key
 	// []
 }

@@ -78,7 +78,7 @@ type Event struct {
 	// Link is nil in OpLock and OpRevoke.
 	Link context.Context
 
-	// Batched reports that this key was already requested in one batch with an earlier key of the
+	// Batched reports that this key was already requested together with an earlier key of the
 	// same Group, so this OpLock does not call the backend.
 	Batched bool
 

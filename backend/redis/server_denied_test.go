@@ -163,7 +163,10 @@ type noScriptClockHook struct{ replyRewriteHook }
 
 func (noScriptClockHook) change(cmds ...goredis.Cmder) {
 	for _, cmd := range cmds {
-		if args := cmd.Args(); cmd.Name() == "eval" {
+		switch args := cmd.Args(); cmd.Name() {
+		case "evalsha":
+			args[1] = strings.Repeat("0", 40) // the server asks for the text
+		case "eval":
 			args[1] = strings.ReplaceAll(args[1].(string), "'TIME'", "'MULTI'")
 		}
 	}

@@ -25,7 +25,6 @@ type faultyBackend struct {
 	park     func(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error
 	list     func(ctx context.Context, prefix string) ([]backend.Listing, error)
 
-	batch             batchFunc
 	probe             probeFunc
 	batchesIfEmbedded bool // Batches also returns true for a type that embeds this one
 
@@ -40,7 +39,7 @@ func newFaultyBackend(fault func(*faultyBackend)) *faultyBackend {
 	f.acquire, f.wait, f.renew, f.release = f.Backend.Acquire, f.Backend.Wait, f.Backend.Renew, f.Backend.Release
 	f.inspect, f.describe, f.revoke, f.transfer = f.Backend.Inspect, f.Backend.Describe, f.Backend.Revoke, f.Backend.Transfer
 	f.park, f.list = f.Backend.Park, f.Backend.List
-	f.batch, f.probe = batchOf(f.Acquire), f.Backend.Probe
+	f.probe = f.Backend.Probe
 	if fault != nil {
 		fault(f)
 	}

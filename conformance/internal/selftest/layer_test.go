@@ -96,7 +96,7 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 		next  = backendtest.Grant
 	)
 	const acquire, renew, release = backendtest.Acquire, backendtest.Renew, backendtest.Release
-	const optional = "-AcquireBatch -Probe -Park -Transfer -Inspect -Describe -Revoke -List"
+	const optional = "-Probe -Park -Transfer -Inspect -Describe -Revoke -List"
 	swallows := func(c ctx, l lease, n next) (lease, error) { _, _ = n(c, l); return l, nil }
 	drops := func(_ ctx, l lease, _ next) (lease, error) { return l, nil }
 	flattens := func(c ctx, l lease, n next) (lease, error) {
@@ -127,11 +127,11 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 		"only the three verbs": {layer: func(b backend.Backend) backend.Backend { return backendtest.New(b) }, want: "-Unwrap -Wait " + optional},
 		"no Wait": {
 			layer: func(b backend.Backend) backend.Backend { return backendtest.Layer{Double: backendtest.New(b)} },
-			want:  "-Wait -AcquireBatch -Probe",
+			want:  "-Wait -Probe",
 		},
 		"renames keys without Wait": {
 			layer: func(b backend.Backend) backend.Backend { return tenantLayer{b} },
-			want:  "Wait -AcquireBatch -Probe Park Transfer Inspect Describe Revoke List",
+			want:  "Wait -Probe Park Transfer Inspect Describe Revoke List",
 		},
 		"renames keys and inherits the rest": {
 			layer: faultyLayer(func(c ctx, l lease, n next) (lease, error) {
@@ -139,7 +139,7 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 				got.Key = l.Key
 				return got, err
 			}, acquire, renew, release),
-			want: "Wait AcquireBatch Probe Park Transfer Inspect Describe Revoke List",
+			want: "Wait Probe Park Transfer Inspect Describe Revoke List",
 		},
 		"refuses only in Acquire": {
 			layer: faultyLayer(func(c ctx, l lease, n next) (lease, error) {
@@ -148,7 +148,7 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 				}
 				return n(c, l)
 			}, acquire),
-			refused: []string{"system"}, want: "Wait AcquireBatch",
+			refused: []string{"system"}, want: "Wait",
 		},
 		"refuses nothing":     {layer: backend.Prefix("app/"), refused: []string{"system"}, want: "Acquire"},
 		"one key for all":     {layer: key(func(string) string { return "k" }), want: "Acquire"},
@@ -167,7 +167,7 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 			layer: faultyLayer(func(c ctx, l lease, n next) (lease, error) { got, err := n(c, l); got.Token = 1; return got, err }, acquire), want: "Acquire",
 		},
 		"shortens a park": {
-			layer: func(b backend.Backend) backend.Backend { return parkHalvingLayer{backend.Resolve(b)} }, want: "-Wait -AcquireBatch -Probe Park",
+			layer: func(b backend.Backend) backend.Backend { return parkHalvingLayer{backend.Resolve(b)} }, want: "-Wait -Probe Park",
 		},
 		"shortens a grant":          {layer: faultyLayer(shortens, acquire), want: "Acquire"},
 		"shortens a renewal":        {layer: faultyLayer(shortens, renew), want: "Renew"},

@@ -102,15 +102,6 @@ var expiryFaults = []plantedFault{
 			return f.Backend.Acquire(ctx, l)
 		}
 	})},
-	{fault: "a batch that reads the owner and then sets the expiry", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
-		f.batch = batchOf(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-			networkDelay()
-			if f.holderAfterRace(ctx, l).Owner != l.Owner {
-				return l, nil
-			}
-			return f.Backend.Acquire(ctx, l)
-		})
-	})},
 	{fault: "a Transfer that reads the owner and then writes", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.transfer = func(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 			networkDelay()

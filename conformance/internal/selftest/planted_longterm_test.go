@@ -25,7 +25,7 @@ func withTTLCap(limit time.Duration, grant backendtest.Grant) backendtest.Grant 
 var longTermFaults = []plantedFault{
 	{fault: "leases that end after 2 s", id: "term/default", plant: func(f *faultyBackend) { f.acquire = withTTLCap(2*time.Second, f.acquire) }},
 	{fault: "a Wait that grants 2 s", id: "term/default", plant: func(f *faultyBackend) { f.wait = withTTLCap(2*time.Second, f.wait) }},
-	{fault: "a batch that grants 2 s", id: "term/default", plant: func(f *faultyBackend) { f.batch = batchOf(withTTLCap(2*time.Second, f.acquire)) }},
+
 	{fault: "a Renew that grants 2 s", id: "term/default", plant: func(f *faultyBackend) {
 		f.renew = func(ctx context.Context, held backend.Lease) error {
 			held.TTL = min(held.TTL, 2*time.Second)

@@ -61,13 +61,6 @@ var modelFaults = []plantedFault{
 			return backend.Lease{}, shared.(*backend.Error)
 		})
 	}},
-	{fault: "a batch that writes to the caller's leases", id: modelCase, plant: func(f *faultyBackend) {
-		batch := f.batch
-		f.batch = func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
-			defer func() { wants[0].Token++ }()
-			return batch(ctx, wants)
-		}
-	}},
 }
 
 func TestAFailedSequenceIsShrunkToAFewCalls(t *testing.T) {

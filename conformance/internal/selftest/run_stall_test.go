@@ -106,7 +106,7 @@ func withLongStalls(h suite.Harness) suite.Harness {
 func TestStallDoesNotExcuseWhatItCannotCause(t *testing.T) {
 	for _, id := range []string{
 		"exclusion/one-holder", "exclusion/simultaneous", "term/lasts", "expiry/calls", "tokens/over-release", "raise/larger",
-		"batch/each-key", "clock/back", "raise/smaller", "renew/foreign", "acquire/grant", "acquire/start", "acquire/repeat",
+		"clock/back", "raise/smaller", "renew/foreign", "acquire/grant", "acquire/start", "acquire/repeat",
 		"renew/repeat", "renew/keeps-token", "release/taken", "inspect/holder", "list/held", "list/prefix", "errors/kinds",
 		"errors/text", "input/ttl", "cancel/dead-context", "transfer/once", "history/orders", "lost/acquire", "release/frees",
 	} {
@@ -220,7 +220,7 @@ func TestStallExcusesNoStaleSwap(t *testing.T) {
 func TestSecondGrantAfterAStallDoesNotFailTheCase(t *testing.T) {
 	for _, id := range []string{
 		"exclusion/one-holder", "raise/foreign", "renew/extends", "transfer/holder", "share/together", "share/tokens", "endings/nothing-stays",
-		"batch/each-key", "owners/whole", "raise/smaller", "renew/foreign",
+		"owners/whole", "raise/smaller", "renew/foreign",
 	} {
 		for nth := range int64(12) {
 			h := faultyHarness(func(f *faultyBackend) {

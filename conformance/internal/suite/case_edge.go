@@ -10,7 +10,7 @@ import (
 )
 
 // These cases test values exactly at the contract's limits. For the limits that are constants, the
-// cases input/…, batch/input and park/input test values just beyond them.
+// cases input/… and park/input test values just beyond them.
 var edgeChecks = []check{
 	{"edge/term", lawValidity, "Terms up to the backend's largest are granted and renewed, and none overflows into a short one.", runWithinAllowance, edgeTerm},
 	{"edge/term-beyond", lawInput, "A term just above the backend's largest is refused with an InvalidError of TTL, and changes nothing.", runWithinAllowance, edgeTermBeyond},

@@ -115,10 +115,6 @@ var backendCalls = []struct {
 		_, err := d.b.Revoke(ctx, d.lendString(key), max(d.held.Token, 1))
 		return err
 	}},
-	{"AcquireBatch", nil, func(ctx context.Context, d *directCaller) error {
-		_, err := d.b.AcquireBatch(ctx, []backend.Lease{d.lendLease(leaseOf("order-2", "a")), d.lendLease(leaseOf("order-3", "b"))})
-		return err
-	}},
 	{"Acquire of a reader", nil, func(ctx context.Context, d *directCaller) error {
 		_, err := d.b.Acquire(ctx, d.lendLease(readerOf("order-4")))
 		return err

@@ -136,9 +136,6 @@ func tryEachAcquisition(t *testing.T, b *redis.Backend, held backend.Lease) map[
 	_, errs["Wait"] = b.Wait(ctx, newLease(b, "awaited"))
 	_, errs["Wait of a reader"] = b.Wait(ctx, reader)
 	_, errs["Transfer"] = b.Transfer(ctx, held, newLease(b, held.Key))
-	results, err := b.AcquireBatch(ctx, []backend.Lease{newLease(b, "first"), newLease(b, "second")})
-	must(t, err)
-	errs["first of a batch"], errs["second of a batch"] = results[0].Err, results[1].Err
 	return errs
 }
 

@@ -130,7 +130,7 @@ func (p *Plan) drawParks() {
 	p.Parks = r.percent(50)
 }
 
-// drawBatches decides at random whether the nodes support AcquireBatch.
+// drawBatches decides at random whether the nodes are Batchers.
 func (p *Plan) drawBatches() {
 	r := newRandStream(p.Seed, 22)
 	p.Batches = r.percent(75)

@@ -25,13 +25,12 @@ const (
 	opRevoke
 	opPark
 	opInspect
-	opBatch
 	opGuard
 	opRegister
 	numOps
 )
 
-var opNames = [...]string{"acquire", "renew", "release", "wait", "sweep", "identity", "draw", "app", "wake", "transfer", "revoke", "park", "inspect", "batch", "guard", "register"}
+var opNames = [...]string{"acquire", "renew", "release", "wait", "sweep", "identity", "draw", "app", "wake", "transfer", "revoke", "park", "inspect", "guard", "register"}
 
 func (o op) String() string { return opNames[o] }
 

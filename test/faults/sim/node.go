@@ -60,7 +60,6 @@ type reply struct {
 	clock         time.Duration
 	quarantineEnd time.Duration // the end of the node's quarantine
 	lists         []string      // for a registration, the lists in use
-	parts         []reply       // for a batch, the reply for each key
 }
 
 func newNode(w *world, id int, p NodePlan) *node {

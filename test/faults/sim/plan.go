@@ -91,7 +91,7 @@ type Plan struct {
 	// renewals.
 	Parks bool
 
-	Batches bool // nodes take several keys in one message
+	Batches bool // a group asks for several keys at the same time
 	Readers bool // clients read and write one key, during and after the faults
 	Brief   bool // the run ends with the programs, without the checks of progress
 	Source  bool // tokens come from an external source, through fencing.Middleware

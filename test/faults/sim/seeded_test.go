@@ -21,7 +21,7 @@ type plantedFault struct {
 	edits    []edit
 }
 
-var plantedFaults = slices.Concat(voteFaults, tokenFaults, releaseFaults, transferFaults, revocationFaults, parkFaults, batchFaults, sharingFaults, faultsInMutex)
+var plantedFaults = slices.Concat(voteFaults, tokenFaults, releaseFaults, transferFaults, revocationFaults, parkFaults, sharingFaults, faultsInMutex)
 
 // The packages in which faults are planted, besides mutex.
 var (

@@ -7,7 +7,6 @@ import (
 	"hash/maphash"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -16,38 +15,10 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// Batches implements [backend.Batcher]. There are no batches with Options.Plain, nor on a Ring,
-// which would send the MGET of Probe to the server of its first key.
+// Batches implements [backend.Batcher]. It is false with Options.Plain, and on a Ring, which
+// would send the MGET of Probe to the server of its first key.
 func (b *Backend) Batches(self backend.Backend) bool {
 	return self == backend.Backend(b) && b.server.hasScripts && b.server.Topology != client.Ring && b.server.Topology != client.Opaque
-}
-
-// AcquireBatch makes one attempt for each lease, in one round trip. Each attempt is a script of its
-// own, unless Options.Unsharded is set. An owner whose earlier request is still in progress takes a
-// round trip of its own.
-func (b *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
-	if err := backend.ValidateBatch(wants); err != nil {
-		return nil, err
-	}
-	if !b.Batches(b) {
-		return nil, b.wrapError(ctx, "acquire", wants[0].Key, errors.ErrUnsupported)
-	}
-	results := make([]backend.Result, len(wants))
-	acquire := func(ctx context.Context, i int) { results[i].Lease, results[i].Err = b.Acquire(ctx, wants[i]) }
-	ready := make([]int, 0, len(wants))
-	var delayed sync.WaitGroup
-	for i, want := range wants {
-		if b.server.owners.state(want).abandonedDone == nil {
-			ready = append(ready, i)
-		} else {
-			// Acquire this lease by itself, so that the other leases don't wait for its owner's
-			// abandoned request.
-			delayed.Go(func() { acquire(ctx, i) })
-		}
-	}
-	b.server.Together(ctx, len(ready), func(ctx context.Context, i int) { acquire(ctx, ready[i]) })
-	delayed.Wait()
-	return results, nil
 }
 
 // mgetRetryDelay is the time for which Probe declines after the server has refused MGET.
