@@ -39,5 +39,6 @@ func ExampleCheckLayer() {
 	fmt.Println(conformance.CheckLayer(backend.Prefix("acme/")))
 	// Output:
 	// Wait is wrong: it locks ["conformance/a"] where Acquire locks "acme/conformance/a", so two may hold the lock
+	// Probe is missing: large semaphores need a request for each slot
 	// []
 }

@@ -273,7 +273,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 func TestReportIsIncompleteIfOnlyOneCaseRuns(t *testing.T) {
 	out, passed := runCasesInChild(t, "/^renew$/^extends$", "sound")
 	for _, line := range []string{
-		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 19 cases checked", "NOT CHECKED   1 exclusion", "  1 cases kept, 0 broken, ",
+		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 18 cases checked", "NOT CHECKED   1 exclusion", "  1 cases kept, 0 broken, ",
 	} {
 		if !passed || !containsWords(out, line) {
 			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)
