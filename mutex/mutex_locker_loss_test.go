@@ -2,9 +2,11 @@ package mutex_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -40,20 +42,7 @@ func TestLossUnderALockerEndsTheProgramBeforeTheKeyIsFree(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if os.Getenv("DISTMUTEX_TEST_CHILD") == "" {
-				child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
-				child.Env = append(os.Environ(), "DISTMUTEX_TEST_CHILD=1")
-				out, _ := child.CombinedOutput()
-				_, message, _ := strings.Cut(string(out), "panic: ")
-				message, _, _ = strings.Cut(message, "\n")
-				for _, want := range []string{`lost "k"`, c.cause, "Options.NoPanicOnLoss"} {
-					if !strings.Contains(message, want) {
-						t.Fatalf("want a panic with %q, got:\n%s", want, out)
-					}
-				}
-				return
-			}
-			runInBubble(t, func(t *testing.T) {
+			wantPanicInChild(t, c.cause, func(t *testing.T) {
 				store := mutextest.New(t)
 				s := store.Session(&c.o)
 				mu := lockerOf(t, s, c.reader)
@@ -69,6 +58,94 @@ func TestLossUnderALockerEndsTheProgramBeforeTheKeyIsFree(t *testing.T) {
 				time.Sleep(time.Minute)
 			})
 		})
+	}
+}
+
+// A suspension moves the session's clock and fires no timer, so only Unlock can notice the loss.
+func TestUnlockOfALockerPanicsAfterAPause(t *testing.T) {
+	for _, kind := range []string{"writer", "reader", "wrapped"} {
+		for _, closed := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s,closed=%v", kind, closed), func(t *testing.T) {
+				wantPanicInChild(t, "expired", func(t *testing.T) {
+					s := mutextest.New(t).Session(&mutex.Options{Report: func(string, error) {}})
+					mu := lockerOf(t, s, kind == "reader")
+					if kind == "wrapped" {
+						mu = mutex.Locker(t.Context(), struct{ mutex.Mutex }{s.Mutex("k")})
+					}
+					mu.Lock()
+					if closed {
+						wantNoErr(t, s.Close(t.Context()))
+					}
+					suspend(s, 12*time.Second)
+					runtime.GOMAXPROCS(1) // so that the session's own panic can't stand in for Unlock's
+					mu.Unlock()
+					os.Exit(0)
+				})
+			})
+		}
+	}
+}
+
+func TestLossInAPauseIsKnownBeforeAnyTimerFires(t *testing.T) {
+	for name, run := range map[string]func(ctx context.Context, s *mutex.Session, pause func(context.Context) error) error{
+		"Do": func(ctx context.Context, s *mutex.Session, f func(context.Context) error) error {
+			return s.Mutex("k").Do(ctx, f)
+		},
+		"RDo": func(ctx context.Context, s *mutex.Session, f func(context.Context) error) error {
+			return s.RWMutex("k").RDo(ctx, f)
+		},
+		"All": func(ctx context.Context, s *mutex.Session, f func(context.Context) error) error {
+			return s.All("j", "k").Do(ctx, func(ctx context.Context, _ *mutex.Holds) error { return f(ctx) })
+		},
+		"Unlock": func(ctx context.Context, s *mutex.Session, f func(context.Context) error) error {
+			m := s.Mutex("k")
+			return errors.Join(m.Lock(ctx), f(ctx), m.Unlock(ctx))
+		},
+		"RUnlock": func(ctx context.Context, s *mutex.Session, f func(context.Context) error) error {
+			m := s.RWMutex("k")
+			return errors.Join(m.RLock(ctx), m.RLock(ctx), f(ctx), m.RUnlock(ctx))
+		},
+		"Close": func(ctx context.Context, s *mutex.Session, f func(context.Context) error) error {
+			m := s.Mutex("k")
+			return errors.Join(m.Lock(ctx), f(ctx), s.Close(ctx), m.Unlock(ctx))
+		},
+	} {
+		runInBubble(t, func(t *testing.T) {
+			s := mutextest.New(t).Session(&mutex.Options{Report: func(string, error) {}})
+			err := run(t.Context(), s, func(context.Context) error {
+				suspend(s, 12*time.Second)
+				return nil
+			})
+			if lost, ok := errors.AsType[*mutex.LostError](err); !ok || lost.Reason != mutex.Expired {
+				t.Errorf("%s: got %v, want an expired lock", name, err)
+			}
+		})
+	}
+}
+
+// suspend makes s believe that the machine has just been suspended for d.
+func suspend(s *mutex.Session, d time.Duration) {
+	total := mutex.Suspended() + d
+	s.Mutex("k").SetSlept(func() time.Duration { return total })
+}
+
+// wantPanicInChild runs f in a bubble of another process, and wants that process to end with the
+// panic about a loss of "k" that has the given cause.
+func wantPanicInChild(t *testing.T, cause string, f func(*testing.T)) {
+	t.Helper()
+	if os.Getenv("DISTMUTEX_TEST_CHILD") != "" {
+		runInBubble(t, f)
+		return
+	}
+	child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+	child.Env = append(os.Environ(), "DISTMUTEX_TEST_CHILD=1")
+	out, _ := child.CombinedOutput()
+	_, message, _ := strings.Cut(string(out), "panic: ")
+	message, _, _ = strings.Cut(message, "\n")
+	for _, want := range []string{`lost "k"`, cause, "Options.NoPanicOnLoss"} {
+		if !strings.Contains(message, want) {
+			t.Fatalf("want a panic with %q, got:\n%s", want, out)
+		}
 	}
 }
 
