@@ -64,7 +64,7 @@ func (h *Hold) stopRunning() {
 	}
 }
 
-// StopCode interrupts all Functions, and waits until all holds under which code runs are unlocked,
+// StopCode interrupts all code that can be told to stop, and waits until all holds under which code runs are unlocked,
 // or ctx ends. Config.Work must be closed.
 func (p *Pool) StopCode(ctx context.Context) {
 	managers, _ := p.list()
