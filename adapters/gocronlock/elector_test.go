@@ -14,33 +14,45 @@ import (
 	"github.com/distmutex/distmutex/mutex/mutextest"
 )
 
-// leadAndResign lets a new host ask for one run, and close its session after the given time.
-func leadAndResign(t *testing.T, store *mutextest.Store, own mutex.LockOptions, after time.Duration) error {
-	s := store.Session(&mutex.Options{MinHold: time.Hour})
-	err := gocronlock.NewElector(s.Mutex("leader").With(own)).IsLeader(t.Context())
-	time.Sleep(after)
-	return errors.Join(err, s.Close(t.Context()))
-}
-
 func TestElectorKeepsItsKeyAtCloseOnlyAfterARunOrForItsOwnMinHold(t *testing.T) {
+	const second = time.Second
 	for name, c := range map[string]struct {
-		ttl, minHold, closeAfter, nextAfter time.Duration
-		want                                error
+		ttl, minHold, closeAfter time.Duration
+		ended                    bool          // Close's context has ended
+		closed, free             time.Duration // counted from the run
 	}{
-		"long after a run":   {closeAfter: 10 * time.Second},
-		"just after a run":   {closeAfter: time.Second, nextAfter: 5 * time.Second, want: mutex.ErrHeld},
-		"with a short TTL":   {ttl: time.Second, nextAfter: 9 * time.Second, want: mutex.ErrHeld},
-		"after the lease":    {closeAfter: time.Second, nextAfter: 10 * time.Second},
-		"within its MinHold": {minHold: time.Hour, closeAfter: time.Second, nextAfter: time.Minute, want: mutex.ErrHeld},
+		"long after a run":   {closeAfter: 4 * second, closed: 4 * second, free: 4 * second},
+		"just after a run":   {closeAfter: second, closed: 3 * second, free: 3 * second},
+		"with a short TTL":   {ttl: second, free: 3 * second},
+		"with no time":       {ended: true, free: 10 * second},
+		"within its MinHold": {minHold: time.Minute, closeAfter: second, closed: second, free: time.Minute},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			store, own := mutextest.New(t), mutex.LockOptions{TTL: c.ttl, MinHold: c.minHold}
-			if err := leadAndResign(t, store, own, c.closeAfter); err != nil {
+			store, run := mutextest.New(t), time.Now()
+			s := store.Session(&mutex.Options{MinHold: time.Hour})
+			own := mutex.LockOptions{TTL: c.ttl, MinHold: c.minHold}
+			if err := gocronlock.NewElector(s.Mutex("leader").With(own)).IsLeader(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(c.nextAfter)
-			if err := leadAndResign(t, store, own, 0); !errors.Is(err, c.want) {
-				t.Errorf("%s: the next host got %v; want %v", name, err, c.want)
+			free := make(chan time.Duration)
+			go func() {
+				next := gocronlock.NewElector(store.Session(nil).Mutex("leader"))
+				for time.Sleep(second / 20); next.IsLeader(t.Context()) != nil; {
+					time.Sleep(second / 10)
+				}
+				free <- time.Since(run).Truncate(second)
+			}()
+			time.Sleep(c.closeAfter)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			if c.ended {
+				cancel()
+			}
+			if err := s.Close(ctx); err != nil || time.Since(run) != c.closed {
+				t.Errorf("%s: Close returned %v after %v; want nil after %v", name, err, time.Since(run), c.closed)
+			}
+			if got := <-free; got != c.free {
+				t.Errorf("%s: the next host led after %v; want %v", name, got, c.free)
 			}
 		})
 	}
@@ -57,18 +69,17 @@ func (slowObserver) Observe(ctx context.Context, e mutex.Event) (context.Context
 }
 
 // The elector unlocks as soon as Close has ended its hold, and the slow observer lets it do so before
-// Close goes on. Close must not then wait for the time that the key is kept.
-func TestElectorDoesNotDelayClose(t *testing.T) {
+// Close goes on. That must not shorten the time for which the key is kept.
+func TestElectorsOwnUnlockDoesNotFreeItsKeyEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := mutex.NewSession(slowObserver{memory.New(nil)}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		err = gocronlock.NewElector(s.Mutex("leader")).IsLeader(t.Context())
-		time.Sleep(5 * time.Second)
 		begun := time.Now()
-		if err := errors.Join(err, s.Close(t.Context())); err != nil || time.Since(begun) > 100*time.Millisecond {
-			t.Errorf("Close returned %v after %v; want nil at once", err, time.Since(begun))
+		if err := errors.Join(err, s.Close(t.Context())); err != nil || time.Since(begun) != 3*time.Second {
+			t.Errorf("Close returned %v after %v; want nil after 3s", err, time.Since(begun))
 		}
 	})
 }

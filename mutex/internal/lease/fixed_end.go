@@ -13,8 +13,8 @@ import (
 // Some locks of the adapters have a fixed end, until which the key has to stay locked whatever
 // becomes of the process. The term of their lease reaches that end, or else a park does.
 
-// SetEnd is KeepAtClose for a hold that its caller will unlock at the given time, even if it is
-// lost. Once Renew has succeeded, the store keeps the key until then.
+// SetEnd says that the caller will unlock h at the given time, even if it is lost. Close leaves the
+// key locked, and once Renew has succeeded, the store keeps it until then.
 func (h *Hold) SetEnd(end time.Time) {
 	m := h.manager
 	m.mu.Lock()

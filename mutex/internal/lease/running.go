@@ -84,8 +84,7 @@ func (m *Manager) interruptFunctions() {
 	}
 }
 
-// KeepAtClose makes a Close before the given time leave the key locked until then at least, unless
-// h is unlocked.
+// KeepAtClose makes Close treat the given time as the end of MinHold, unless h is unlocked.
 func (h *Hold) KeepAtClose(until time.Time) {
 	m := h.manager
 	m.mu.Lock()
@@ -96,7 +95,7 @@ func (h *Hold) KeepAtClose(until time.Time) {
 // isInUse reports whether Close has to leave the lease to expire.
 func (m *Manager) isInUse(now clock.Moment) bool {
 	for h := range m.holds {
-		if h.running || now.At < h.keptUntil {
+		if h.running || h.hasFixedEnd && now.At < h.keptUntil {
 			return true
 		}
 	}
