@@ -27,3 +27,42 @@ func TestContextSeesTheExpiryBeforeTheTimerFires(t *testing.T) {
 		}
 	})
 }
+
+func TestUnlockAfterCloseReleasesTheKeys(t *testing.T) {
+	for name, c := range map[string]struct {
+		expiry, minHold time.Duration
+		firstFails      bool
+		want            error
+	}{
+		"within a term":   {expiry: 10 * time.Minute},
+		"parked":          {expiry: 30 * 24 * time.Hour},
+		"repeated":        {expiry: 10 * time.Minute, firstFails: true},
+		"after MinHold":   {expiry: 10 * time.Minute, minHold: time.Second},
+		"but for MinHold": {expiry: 10 * time.Minute, minHold: time.Minute, want: mutex.ErrHeld},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			store := mutextest.New(t)
+			source := Source{Session: store.Session(&mutex.Options{MinHold: c.minHold})}
+			l, err := source.Lock(t.Context(), []string{"a", "b"}, c.expiry, nil)
+			if err := errors.Join(err, source.Session.Close(t.Context())); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(2 * time.Second)
+			if c.firstFails {
+				up := store.Down()
+				_ = l.Unlock(t.Context())
+				up()
+			}
+			next := store.Session(nil).All("a", "b")
+			if _, err := next.TryHold(t.Context()); !errors.Is(err, mutex.ErrHeld) {
+				t.Errorf("%s: before Unlock, the next process got %v, want %v", name, err, mutex.ErrHeld)
+			}
+			if err := l.Unlock(t.Context()); !errors.Is(err, mutex.ErrLost) {
+				t.Errorf("%s: Unlock returned %v, want %v", name, err, mutex.ErrLost)
+			}
+			if _, err := next.TryHold(t.Context()); !errors.Is(err, c.want) {
+				t.Errorf("%s: the next process got %v, want %v", name, err, c.want)
+			}
+		})
+	}
+}

@@ -10,6 +10,7 @@ const (
 	stateUnconfirmed                 // Unlock's release got no answer, and may be repeated
 	stateMinHolding                  // the hold has ended, and MinHold keeps the key locked
 	stateDiscarded                   // the pool releases the lease in the background
+	stateLeft                        // Close has left the key locked
 	stateDone                        // the lease is released, taken or exported, or left to expire
 )
 
@@ -29,7 +30,8 @@ var stateTransitions = [...][]state{
 		stateDone,           // the key was taken, or Export has succeeded
 	},
 	stateReleasePending: {
-		stateDone,        // the release was answered, or Close leaves a lease that is in use
+		stateDone,        // the release was answered
+		stateLeft,        // Close finds the lease in use
 		stateUnconfirmed, // the release got no answer
 		stateDiscarded,   // Unlock does not wait: a lost or provisional hold, or AsyncUnlock
 		stateMinHolding,  // Close comes before the end of MinHold
@@ -42,16 +44,20 @@ var stateTransitions = [...][]state{
 	stateMinHolding: {
 		stateDiscarded,      // MinHold has passed
 		stateReleasePending, // Close notices before the timer does that MinHold has passed
-		stateDone,           // a park ends by itself, the key was lost, or Close leaves it locked
+		stateDone,           // a park ends by itself, or the key was lost
+		stateLeft,           // Close does not wait for the end of MinHold
 	},
 	stateDiscarded: {
 		stateDone, // the release was answered, or is given up
+	},
+	stateLeft: {
+		stateDone, // Unlock has released a hold with a fixed end
 	},
 	stateDone: {},
 }
 
 func (s state) String() string {
-	return [...]string{"idle", "held", "releasePending", "unconfirmed", "minHolding", "discarded", "done"}[s]
+	return [...]string{"idle", "held", "releasePending", "unconfirmed", "minHolding", "discarded", "left", "done"}[s]
 }
 
 // awaitsRelease reports whether it is up to Unlock or Close to release the lease.
