@@ -3,6 +3,7 @@ package mutex_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -75,6 +76,42 @@ func BenchmarkHoldUnlock(b *testing.B) {
 		}
 		if err := h.Unlock(context.Background()); err != nil {
 			b.Fatal(err)
+		}
+	}
+}
+
+// BenchmarkRUnlockAmongReaders locks and unlocks many readers, each with a mutex of its own. The time
+// for each reader should hardly grow with their number.
+func BenchmarkRUnlockAmongReaders(b *testing.B) {
+	for _, through := range []string{"fresh", "oldest", "newest"} {
+		for _, n := range []int{2_000, 20_000} {
+			b.Run(fmt.Sprint(through, "/", n), func(b *testing.B) {
+				s, err := mutex.NewSession(memory.New(nil), nil)
+				if err != nil {
+					b.Fatal(err)
+				}
+				readers := make([]*mutex.RWMutex, n)
+				for b.Loop() {
+					for i := range readers {
+						readers[i] = s.RWMutex("k")
+						if err := readers[i].RLock(b.Context()); err != nil {
+							b.Fatal(err)
+						}
+					}
+					if through == "newest" {
+						slices.Reverse(readers)
+					}
+					for _, m := range readers {
+						if through == "fresh" {
+							m = s.RWMutex("k")
+						}
+						if err := m.RUnlock(b.Context()); err != nil {
+							b.Fatal(err)
+						}
+					}
+				}
+				b.ReportMetric(float64(b.Elapsed())/float64(b.N*n), "ns/reader")
+			})
 		}
 	}
 }

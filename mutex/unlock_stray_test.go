@@ -66,3 +66,28 @@ func TestReadersThatUnlockByKeyMixWithOthers(t *testing.T) {
 		wantErr(t, first.RUnlock(ctx), mutex.ErrNotLocked)
 	})
 }
+
+// In a bubble, all of these holds have the same latest end.
+func TestReadersUnlockInAnyOrderThroughTheirOwnAndFreshMutexes(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := newDouble()
+		s := newSession(t, b, &mutex.Options{Report: func(string, error) {}})
+		readers := make([]*mutex.RWMutex, 100)
+		for i := range readers {
+			readers[i] = s.RWMutex("k")
+			wantNoErr(t, readers[i].RLock(t.Context()))
+		}
+		for n := range readers {
+			m := readers[n*37%len(readers)]
+			if n >= 50 && n%2 == 0 {
+				m = s.RWMutex("k")
+			}
+			wantErr(t, newMutex(t, b, nil).TryLock(t.Context()), mutex.ErrHeld)
+			wantNoErr(t, m.RUnlock(t.Context()))
+			if n < 50 {
+				wantErr(t, m.RUnlock(t.Context()), mutex.ErrNotLocked)
+			}
+		}
+		wantKeyFree(t, b)
+	})
+}
