@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,6 +46,7 @@ type fakeEtcdServer struct {
 
 	mu      sync.Mutex
 	dialled []string
+	down    []string // the endpoints that refuse connections
 }
 
 // answersInOrder returns an answer function that gives these errors one by one, and then nil.
@@ -113,7 +115,11 @@ func (m *fakeEtcdServer) connect(t *testing.T, endpoints ...string) *cluster {
 		grpc.WithContextDialer(func(ctx context.Context, endpoint string) (net.Conn, error) {
 			m.mu.Lock()
 			m.dialled = append(m.dialled, endpoint)
+			refuses := slices.Contains(m.down, endpoint)
 			m.mu.Unlock()
+			if refuses {
+				return nil, syscall.ECONNREFUSED
+			}
 			return listener.DialContext(ctx)
 		}),
 	}}

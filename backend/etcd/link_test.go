@@ -9,6 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/connectivity"
+
+	"github.com/distmutex/distmutex/backend"
 )
 
 func isClosed(l *link) bool { return l.conn.GetState() == connectivity.Shutdown }
@@ -75,6 +77,33 @@ func TestRedialRotatesMembersAndClosesUnusedConnections(t *testing.T) {
 		wantEqual(t, "whether the last link is closed", isClosed(last), true)
 		wantEqual(t, "whether the client's is closed", isClosed(s.shared), false)
 	})
+}
+
+func TestRequestsSucceedWithinASecondOfALongOutagesEnd(t *testing.T) {
+	const outage = 10 * time.Minute
+	for _, members := range [][]string{{"a"}, {"a", "b", "c"}} {
+		for _, pause := range []time.Duration{time.Second / 4, outage / 2} {
+			synctest.Test(t, func(t *testing.T) {
+				m := &fakeEtcdServer{answer: answersInOrder(), down: members}
+				c := m.connect(t, members...)
+				for range outage / pause {
+					_, _, err := c.txn(t.Context(), &pb.TxnRequest{})
+					wantErrorIs(t, "txn in the outage", err, backend.ErrUnavailable)
+					time.Sleep(pause)
+				}
+				m.mu.Lock()
+				m.down = members[:len(members)-1]
+				dials := len(m.dialled)
+				m.mu.Unlock()
+				if most := len(members) * int(outage.Seconds()+30); dials > most {
+					t.Errorf("got %d dials, want at most %d", dials, most)
+				}
+				time.Sleep(time.Second)
+				_, _, err := c.txn(t.Context(), &pb.TxnRequest{})
+				wantErrorIs(t, "txn after the outage", err, nil)
+			})
+		}
+	}
 }
 
 func TestRedialledConnectionCanLogInByItself(t *testing.T) {
