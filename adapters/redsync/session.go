@@ -67,7 +67,8 @@ func (h *sessionHold) extend(ctx context.Context, s *settings) (bool, error) {
 	if err := old.Extend(ctx, s.expiry); !errors.Is(err, mutex.ErrLost) {
 		return err == nil, translateError(err)
 	}
-	if !s.retakeOnExtend {
+	// After Close the key is still ours, and could not be locked again once released.
+	if !s.retakeOnExtend || old.EndedByClose() {
 		return false, translateError(mutex.ErrHeld)
 	}
 	// The old lock has ended, but wait for its release, which may still be in flight.

@@ -116,3 +116,18 @@ func TestExpiryThatTheStoreCantKeepIsRefused(t *testing.T) {
 		wantHeld(t, store, false, "k")
 	})
 }
+
+func TestExtendAfterCloseLeavesTheKeyLocked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := memory.New(nil)
+		s := newSession(t, store)
+		m := mustLock(t, redsync.On(s).NewMutex("k", redsync.WithSetNXOnExtend()))
+		if err := s.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if ok, _ := m.Extend(); ok {
+			t.Error("Extend succeeded after Close")
+		}
+		wantHeld(t, store, true, "k")
+	})
+}
