@@ -189,7 +189,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 		"sound": {passed: true, lines: []string{
 			"conformance of *memory.Backend: the contract is kept, ",
 			"cases%20checked-green)",
-			"IN PART       1 exclusion      19 of 25 cases checked, with only one client",
+			"IN PART       1 exclusion      18 of 24 cases checked, with only one client",
 			"IN PART       8 prompt cancel",
 			"NOT CHECKED  11 sick minority",
 			"KEPT         13 waking",
