@@ -51,7 +51,7 @@ type listeningStore struct {
 var _ cas.Watcher = (*listeningStore)(nil)
 
 func newListeningStore(s *store, listen ListenFunc) *listeningStore {
-	return &listeningStore{entryStore: entryStore{s}, listen: listen, waiters: make(map[string]chan struct{})}
+	return &listeningStore{entryStore: entryStore{s, &serverSurvey{}}, listen: listen, waiters: make(map[string]chan struct{})}
 }
 
 func (l *listeningStore) Watch(ctx context.Context, _, _, waiter string) error {

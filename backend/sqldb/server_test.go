@@ -475,7 +475,7 @@ func TestWriteSucceedsIfNotifyFails(t *testing.T) {
 		} {
 			time.Sleep(step.after)
 			writeErr = step.err
-			r.wantErrorIs(r.update(t.Context(), step.waiter, "{}", "next", []byte("k"), "v"), step.err)
+			r.wantErrorIs(r.update(t.Context(), updateRowSQL, step.waiter, "{}", "next", []byte("k"), "v"), step.err)
 			if notifications != step.notifications || len(r.reports) != step.reports {
 				t.Fatalf("%+v: got %d notifications and the reports %v", step, notifications, r.reports)
 			}

@@ -17,8 +17,8 @@
 // On MySQL the backend ends a statement that it has given up with KILL QUERY, and counts it against
 // the size of the pool until the server no longer lists it.
 //
-// The database must not lose a committed write, and all statements must go to the primary.
-// Package cas has the rules of the locks.
+// All statements must go to the primary, and no committed write may be lost, except in a failover of
+// PostgreSQL: new locks then pause for their TTL. Package cas has the rules of the locks.
 package sqldb
 
 import (
@@ -112,7 +112,7 @@ func New(db *sql.DB, d Dialect, o *Options) (*cas.Backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	var records cas.Store = entryStore{s}
+	var records cas.Store = entryStore{s, &serverSurvey{}}
 	if d == MySQL {
 		records = s
 	} else if opts.Listen != nil {

@@ -129,6 +129,10 @@ func TestDoctorDiagnosesPostgreSQL(t *testing.T) {
 	mustExec(t, db, "GRANT INSERT, UPDATE ON distmutex_locks TO app", "ALTER USER app SET synchronous_commit = off",
 		"CREATE SCHEMA other", "CREATE TABLE other.distmutex_locks (LIKE distmutex_locks INCLUDING ALL)")
 	h.wantDoctorReport(0, "AT RISK .*GRANT DELETE", "healthy +keeps its locks over a crash", `AT RISK .*also in other: give all hosts \?table=public.distmutex_locks`)
+	mustExec(t, db, "REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn() FROM PUBLIC", "GRANT DELETE ON distmutex_locks TO app")
+	h.wantDoctorReport(0, "unknown +is not guarded.*pg_current_wal_lsn", "healthy +a lock was taken")
+	var timeline string // doctor's test of the rights must spare this row
+	must(t, db.QueryRow("SELECT version FROM distmutex_locks WHERE name = '' AND version <> ''").Scan(&timeline))
 	mustExec(t, db, "ALTER TABLE other.distmutex_locks SET UNLOGGED")
 	h.withURL("postgres://postgres@"+pg.Addr+"/postgres?table=other.distmutex_locks").wantDoctorReport(0, "AT RISK .*ALTER TABLE other.distmutex_locks SET LOGGED")
 	h.withURL("postgres://postgres@"+pg.Addr+"/postgres?default_transaction_read_only=on").wantDoctorReport(69, "BROKEN +is read-only")

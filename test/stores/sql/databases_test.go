@@ -58,6 +58,8 @@ func TestPostgreSQL(t *testing.T) {
 	d := newServerDatabase(sqldb.PostgreSQL, pg, pg)
 	d.runUnpooledTests(t)
 	d.run(t, "lazy commits", testSwitchToAsyncCommit)
+	d.run(t, "stored timeline", testStoredTimeline)
+	d.run(t, "hidden timeline", testServerThatHidesItsTimeline)
 	d.run(t, "listen", testListen)
 	d.run(t, "closed pool of pgx", testClosedPgxPool)
 	d.run(t, "errors", testPostgreSQLErrors)

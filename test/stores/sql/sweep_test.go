@@ -59,11 +59,11 @@ func testListAndSweep(t *testing.T, d *database) {
 	mustExec(t, db, fmt.Sprintf("UPDATE %s SET record = %s WHERE name = "+literal, table, old, "distmutex-control"))
 	next := d.newBackend(t, db, sqldb.Options{Table: table, Report: func(err error) { t.Error(err) }})
 	mustAcquire(t, next, "new", "a")
-	used := len(keys) + 2
+	used, records := len(keys)+2, table+" WHERE length(name) > 0" // without the row of the timeline
 	// Wait for 1,000 deleted rows at a time, each step with its own time limit, since the time for
 	// the whole sweep depends on the machine.
 	for left := unused; left > 0; left -= 1000 {
-		eventually(t, "the sweep goes on", func() bool { return countRows(t, db, table) <= used+left })
+		eventually(t, "the sweep goes on", func() bool { return countRows(t, db, records) <= used+left })
 	}
-	eventually(t, "only used rows are left", func() bool { return countRows(t, db, table) == used })
+	eventually(t, "only used rows are left", func() bool { return countRows(t, db, records) == used })
 }

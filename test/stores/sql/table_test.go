@@ -65,7 +65,7 @@ func testBadRows(t *testing.T, d *database) {
 	b := d.newBackend(t, db, sqldb.Options{Table: table})
 	mustAcquire(t, b, "k", "a")
 	for _, change := range []string{"record = 'text'", "record = '" + strings.Repeat("x", 20000) + "'", `record = '{"format":2}'`, "version = ''"} {
-		mustExec(t, db, "UPDATE "+table+" SET "+change)
+		mustExec(t, db, "UPDATE "+table+" SET "+change+" WHERE length(name) > 0")
 		_, err := b.Acquire(t.Context(), newLease("k", "b"))
 		wantError(t, err, cas.ErrBadRecord)
 		wantError(t, b.Release(t.Context(), newLease("k", "a")), cas.ErrBadRecord)

@@ -70,15 +70,21 @@ func (d *sqlChecker) checkOtherTables(ctx context.Context, schema string) {
 	}
 }
 
-// checkStandbys checks whether a failover can lose locks. It counts the rows of pg_stat_replication
-// to find standbys, which needs no special privilege.
+// checkStandbys checks whether a failover can lose locks, and whether the backend would notice one.
+// It counts the rows of pg_stat_replication to find standbys, which needs no special privilege.
 func (d *sqlChecker) checkStandbys(ctx context.Context, waits bool) {
+	unguarded := d.exec(ctx, "SELECT pg_walfile_name(pg_current_wal_lsn()), pg_postmaster_start_time(), timeline_id FROM pg_control_checkpoint()")
+	if unguarded != nil {
+		d.add(Unknown, "is not guarded, since it does not tell its timeline (%v): new locks don't pause after a failover, which therefore must lose no commit", driverError(unguarded))
+	}
 	var n int
 	switch err := d.DB.QueryRowContext(ctx, "SELECT count(*) FROM pg_stat_replication").Scan(&n); {
 	case err != nil:
 		d.add(Unknown, "does not say whether it has standbys: %v", err)
 	case waits:
 		d.add(Healthy, "keeps its locks over a failover to a synchronous standby")
+	case n > 0 && unguarded == nil:
+		d.add(Healthy, "pauses new locks for their TTL after a failover, since it does not wait for its standbys; longer and parked locks can still be lost")
 	case n > 0:
 		d.add(AtRisk, "does not wait for its standbys, so a failover can lose a lock: set synchronous_standby_names and synchronous_commit = on")
 	}

@@ -122,9 +122,9 @@ func (d *sqlChecker) checkTable(ctx context.Context) bool {
 	}
 	table := d.quotedTable()
 	read := d.emptySelect()
-	// noRow matches no row, since no lock has an empty name. It tests the key column because
-	// MySQL's sql_safe_updates requires that.
-	const noRow = " WHERE name = ''"
+	// noRow matches no row, since no name is less than the empty one. It tests the key column
+	// because MySQL's sql_safe_updates requires that.
+	const noRow = " WHERE name < ''"
 	var denied []string
 	for _, statement := range []string{
 		read,
