@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/fencing"
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
@@ -249,5 +250,12 @@ func TestMiddlewareOfANilSourcePanics(t *testing.T) {
 			}()
 			fencing.Middleware(source)
 		}()
+	}
+}
+
+func TestLayerOffersBatchesOnlyIfTheBackendDoes(t *testing.T) {
+	layer := fencing.Middleware(fencing.NewCounter(0))
+	if backend.Resolve(layer(newTokenlessWaiter())).CanBatch() || !backend.Resolve(layer(memory.New(nil))).CanBatch() {
+		t.Error("want batches above memory, and none above a backend without them")
 	}
 }

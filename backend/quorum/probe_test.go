@@ -3,7 +3,6 @@ package quorum_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -50,21 +49,6 @@ func giveKeyToRival(t *testing.T, key string, token backend.Token, nodes ...*bat
 		}
 	}
 	return l
-}
-
-// leasesOf returns a lease for each key, with owners that begin with prefix.
-func leasesOf(prefix string, keys ...string) (all []backend.Lease) {
-	for _, key := range keys {
-		all = append(all, backend.Lease{Key: key, Owner: prefix + key, TTL: 8 * time.Second, Start: time.Now()})
-	}
-	return all
-}
-
-func numberedKeys(n int) (keys []string) {
-	for i := range n {
-		keys = append(keys, fmt.Sprint("key", i))
-	}
-	return keys
 }
 
 func TestBatchingRequiresSupportOnAllNodes(t *testing.T) {
