@@ -56,7 +56,7 @@ func (l cannedServer) reply(args []string) []byte {
 	// The test locks the key "first" only so that the backend finds out whether the server has
 	// native delete commands. Give that call fixed replies.
 	if slices.Contains(args, "first") {
-		return map[string][]byte{"set": []byte("+OK\r\n"), "pttl": []byte(":1\r\n"), "get": []byte("$-1\r\n"), "eval": []byte("*0\r\n")}[strings.ToLower(args[0])]
+		return map[string][]byte{"set": []byte("+OK\r\n"), "pttl": []byte(":1\r\n"), "get": []byte("$-1\r\n"), "evalsha": []byte("*0\r\n")}[strings.ToLower(args[0])]
 	}
 	return l.answer
 }
