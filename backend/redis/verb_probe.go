@@ -47,7 +47,7 @@ func (s *server) mayProbe(keys []string) bool {
 	if refused := s.mgetRefusedAt.Load(); refused != nil && time.Since(*refused) < mgetRetryDelay {
 		return false
 	}
-	inOtherSlot := func(key string) bool { return keySlot(key) != keySlot(keys[0]) }
+	inOtherSlot := func(key string) bool { return client.KeySlot(key) != client.KeySlot(keys[0]) }
 	return s.Topology != client.Cluster || !slices.ContainsFunc(keys, inOtherSlot)
 }
 

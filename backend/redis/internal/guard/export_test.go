@@ -51,7 +51,7 @@ func Judge(s Snapshot, generation string, serverTime, localTime time.Time, maxTT
 		serverTime: s.Server, localTime: s.Local, text: s.Marker, record: parseRecord(s.Marker),
 		flushed: snapshotOf(Info(s.Info), 0).flushed,
 	}
-	known := lastSeen{record{generation: generation}, serverTime, localTime}
+	known := lastSeen{record: record{generation: generation}, seenAt: serverTime, seenAtLocal: localTime}
 	got := state.judge(viewpoint{mode: Node, maxTTL: maxTTL, ttl: maxTTL, durable: true, known: known})
 	return got.String(), max(0, QuarantineLength(got.maxTTL)-state.intactFor(got, known))
 }
@@ -74,9 +74,9 @@ func (w *ClockWatch) Observe(low, high time.Duration, now time.Time, length time
 }
 
 // ReadInfo returns what the guard reads from a reply to INFO.
-func ReadInfo(info string) (runID string, uptime time.Duration, promoted bool, unfitness error) {
+func ReadInfo(info string) (uptime time.Duration, promoted bool, unfitness error) {
 	s := snapshotOf(Info(info), 0)
-	return s.runID, s.uptime, s.promoted, Info(info).Unfit()
+	return s.uptime, s.promoted, Info(info).Unfit()
 }
 
 // ReadMarker parses a marker and formats it again.
@@ -88,7 +88,7 @@ func ReadMarker(text string) (again string, maxTTL time.Duration) {
 // NewCheckedGuard returns a Guard that has just identified its server as "run", and can't reach it.
 func NewCheckedGuard(c *client.Client) *Guard {
 	g := NewNodes([]Config{{Client: c, MaxTTL: time.Second}})[0]
-	_, _ = g.accept(&g.sole, MarkerKey, snapshotOf("run_id:run", 0), viewpoint{})
+	_, _ = g.accept(&g.sole, MarkerKey, snapshot{runID: "run"}, viewpoint{})
 	return g
 }
 

@@ -1,7 +1,6 @@
 package guard_test
 
 import (
-	"cmp"
 	"strconv"
 	"strings"
 	"testing"
@@ -69,16 +68,16 @@ func FuzzInfo(f *testing.F) {
 			}
 			return ""
 		}
-		runID, uptime, promoted, unfit := guard.ReadInfo(info)
-		if runID != cmp.Or(has("run_id:"), "-") || promoted != (strings.Trim(has("master_replid2:"), "0") != "") {
-			t.Errorf("%q: run_id %q, promoted %v", info, runID, promoted)
+		uptime, promoted, unfit := guard.ReadInfo(info)
+		if promoted != (strings.Trim(has("master_replid2:"), "0") != "") {
+			t.Errorf("%q: promoted %v", info, promoted)
 		}
 		seconds, err := strconv.ParseInt(has("uptime_in_seconds:"), 10, 64)
 		if err == nil && (seconds > 0) != (uptime > 0) {
 			t.Errorf("%q: an uptime of %v", info, uptime)
 		}
 		evicts := has("maxmemory:") != "" && has("maxmemory:") != "0" && has("maxmemory_policy:") != "noeviction"
-		if (unfit != nil) != (evicts || has("role:") == "slave") {
+		if (unfit != nil) != (evicts || has("role:") == "slave" || has("role:") == "replica") {
 			t.Errorf("%q: %v", info, unfit)
 		}
 	})

@@ -34,7 +34,7 @@ func (i Info) InCluster() bool { return i.Field("cluster_enabled") == "1" }
 // Unfit returns an error if the server is a replica, or may evict keys.
 func (i Info) Unfit() error {
 	switch {
-	case i.Field("role") != "slave":
+	case i.Field("role") != "slave" && i.Field("role") != "replica": // Dragonfly has both words
 		return i.CheckEviction()
 	case i.Field("slave_read_only") == "1":
 		return ErrReadOnlyReplica

@@ -50,6 +50,16 @@ func evicts(s *situation)       { s.memory = memoryEvicted }
 func tight(s *situation)        { s.memory = memoryTight }
 func declared(s *situation)     { s.record.serverTime, s.record.primarySince = time.Time{}, time.Time{} }
 
+func inCluster(s *situation) {
+	s.info, s.mayBePromoted, s.viewpoint.sharded = "cluster_enabled:1", true, true
+}
+func lossless(s *situation)    { s.viewpoint.takeover.isLossless = true }
+func knewProcess(s *situation) { s.viewpoint.known.knewProcess = true }
+
+func tookOver(d time.Duration) change {
+	return func(s *situation) { s.viewpoint.takeover.doneBy = ago(d) }
+}
+
 func up(d time.Duration) change        { return func(s *situation) { s.uptime = d } }
 func holding(d time.Duration) change   { return func(s *situation) { s.viewpoint.heldSince = ago(d) } }
 func ownTTL(d time.Duration) change    { return func(s *situation) { s.viewpoint.ttl = d } }
@@ -78,7 +88,7 @@ func ledger(d time.Duration, exists bool) change {
 // used says that the client has used another generation of the given process until d ago.
 func used(runID string, d time.Duration) change {
 	return func(s *situation) {
-		s.viewpoint.known = lastSeen{record{generation: "former", runID: runID, maxTTL: usualTTL}, ago(d), ago(d)}
+		s.viewpoint.known = lastSeen{record: record{generation: "former", runID: runID, maxTTL: usualTTL}, seenAt: ago(d), seenAtLocal: ago(d)}
 	}
 }
 
@@ -122,6 +132,14 @@ func TestPauseFollowsTheEvidence(t *testing.T) {
 		"a durable server restarts empty":                     {[]change{noRecord, justStarted, durable, used("earlier", s)}, whole, restarted},
 		"a failover":                                          {[]change{otherProcess, promoted}, whole, failedOver},
 		"a failover of a durable server":                      {[]change{otherProcess, promoted, durable}, whole, failedOver},
+		"a failover that has lost nothing":                    {changes: []change{otherProcess, promoted, inCluster, lossless}},
+		"a failover of a shard":                               {[]change{otherProcess, promoted, inCluster}, whole, failedOver},
+		"a record has moved with its slot":                    {[]change{otherProcess, inCluster}, reportTime, noLoss},
+		"a failover an hour ago":                              {[]change{otherProcess, promoted, used("earlier", 2*time.Hour), tookOver(time.Hour)}, reportTime, noLoss},
+		"the former primary has served since":                 {[]change{otherProcess, promoted, used("earlier", 4*s), tookOver(time.Hour)}, whole - 4*s, failedOver},
+		"an evicted record":                                   {[]change{noRecord, evicts, used("run", s), knewProcess}, reportTimeAfterFlush, noLoss},
+		"another client's TTL of an hour":                     {[]change{otherProcess, justStarted, storedTTL(time.Hour)}, outlasting(longLease), restarted},
+		"the same, with a MaxTTL of a minute":                 {[]change{otherProcess, justStarted, storedTTL(time.Hour), func(c *situation) { c.viewpoint.maxTTL = time.Minute }}, outlasting(time.Minute), restarted},
 		"a former primary is promoted":                        {[]change{promoted}, whole, failedOver},
 		"sentinels elect a primary again":                     {[]change{elected, sentinels}, whole, failedOver},
 		"a switch to an old, empty server":                    {[]change{noRecord, used("other", s)}, whole, failedOver},
@@ -188,6 +206,16 @@ func TestPrimaryStaysCutOffUntilAReplicaOrAnOperatorSpeaks(t *testing.T) {
 		s.replicas, s.elections = step.replicas, step.elections
 		if s.record = s.judge(s.viewpoint); (s.record.cutOff > 0) != step.cutOff {
 			t.Fatalf("%+v: got the record %v", step, s.record)
+		}
+	}
+}
+
+func TestShardGoesOnOnceItHasDroppedItsSilentReplicas(t *testing.T) {
+	s := usualSituation()
+	inCluster(s)
+	for _, s.replicas = range []replicaState{replicasSilent, "unknown"} {
+		if s.record = s.judge(s.viewpoint); (s.record.cutOff > 0) != (s.replicas == replicasSilent) {
+			t.Errorf("%s: got the record %v", s.replicas, s.record)
 		}
 	}
 }

@@ -11,6 +11,7 @@ func TestCountReplicas(t *testing.T) {
 		"slave1:ip=10.0.0.1,port=6379,state=online,offset=0,lag=1":               {addresses: 1, connections: 2},
 		"slave1:ip=10.0.0.2,port=6379,state=online,offset=0,lag=40,type=replica": {addresses: 1, connections: 1},
 		"slave1:ip=10.0.0.2,port=6379,state=wait_bgsave,offset=0,lag=0":          {addresses: 1, connections: 1},
+		"slave1:ip=10.0.0.2,port=6379,state=online,lag=40":                       {addresses: 2, connections: 2},
 		"slave1:ip=10.0.0.2,port=6379,state=online":                              {addresses: 2, connections: 2},
 	} {
 		if got := countReplicas(first + second); got != want {

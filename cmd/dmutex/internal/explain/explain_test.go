@@ -36,7 +36,7 @@ func TestErrorsAreRewordedByTypeNotByText(t *testing.T) {
 		{errors.New("call DeclareNew\nor revoke the token"), "call DeclareNew\nor revoke the token"},
 		{fmt.Errorf("not run: %w", &backend.InvalidError{Field: "TTL", Reason: "is long"}), "not run: invalid --ttl: it is long"},
 		{&backend.InvalidError{Field: "Credential", Reason: "is no Hold"}, "invalid credential: it is not what dmutex acquire printed"},
-		{&redis.QuarantineError{Err: cause}, "refused (wait for that; next time you set up new servers, run dmutex declare-new before their first use)"},
+		{&redis.QuarantineError{Err: cause}, "refused (for a server of tests, run dmutex declare-new --disposable in their set-up; otherwise wait for that; next time you set up new servers, run dmutex declare-new before their first use)"},
 		{leftover, leftover.Error() + " (to do that, run dmutex revoke --token 7 NAME; it frees the nodes that answer, even if it then fails for the others)"},
 		{
 			&backend.QuorumError{Op: "acquire", Key: "a", Need: 2, Nodes: []error{noCertificate("x"), nil, noCertificate("z")}},

@@ -48,7 +48,7 @@ local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50)
   -- isAnyAccepted returns whether the client accepts a record that it has not judged.
   local function isAnyAccepted()
     local ttl = string.match(rules, 'any=(%d+)')
-    if ttl and names == ARGV and locate(1) then
+    if ttl and names == ARGV and (locate(1) or {})[1] then
       record = redis.pcall('GET', recordKey)
     end
     -- If the accepted record has moved, the client has to learn its new name.
@@ -58,9 +58,9 @@ local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50)
   -- isCurrent returns whether the record describes this server, and whether INFO has shown that.
   local function isCurrent(replication)
     local runID, replID = string.match(record, '^(%S+) (%S+)')
-    local id, want = field(replication, 'master_replid'), replID
+    local id, want = idIn(replication, 'master_replid'), replID
     if not id then
-      id, want = field(info('server'), 'run_id'), runID
+      id, want = idIn(info('server'), 'run_id'), runID
     end
     if has('replicas') and (number('cutoff') > 0 or replicaState(replication) == 'silent') then
       return false
@@ -75,8 +75,8 @@ local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50)
 
   local passes = isKnown or isAnyAccepted()
   local cacheKey = passes and checkedKey and cacheKeyOf(record)
-  local left = cacheKey and not has('recheck') and redis.call('PTTL', cacheKey)
-  if not (left and left >= 0 and left <= 50) then
+  local left = cacheKey and not has('recheck') and redis.pcall('PTTL', cacheKey)
+  if not (type(left) == 'number' and left >= 0 and left <= 50) then
     local replication, seen = info('replication'), false
     if field(replication, 'role') == 'slave' then
       return redis.error_reply('READONLY this server is a replica')
