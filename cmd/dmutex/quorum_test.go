@@ -139,6 +139,20 @@ func TestErrorOnAFreshQuorumSuggestsDeclareNew(t *testing.T) {
 	startDmutex(t, runArgs(backendFlags(servers...), "--patience", "0", "a", "--", "true")...).wantExit(0, "")
 }
 
+func TestDisposableServersGrantLocksAtOnceAlthoughTheyWereUsed(t *testing.T) {
+	skipIfShort(t)
+	if ranInSubprocess(t) {
+		return
+	}
+	f := redistest.Flavours()[0]
+	redistest.NeedsReal(t, f)
+	flags := backendFlags(redistest.Start(t, f, 3)...)
+	run := runArgs(flags, "--verbose", "--patience", "0", "a", "--", "true")
+	startDmutex(t, run...).wantExit(69, "dmutex declare-new --disposable")
+	startCommand(t, "declare-new", append(flags, "--disposable")).wantExit(0, "")
+	startDmutex(t, run...).wantExit(0, "declared disposable")
+}
+
 // newQuorum starts three servers and declares them new, so that they grant locks without a
 // quarantine.
 func newQuorum(t *testing.T) []*redistest.Server {

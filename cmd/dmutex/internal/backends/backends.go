@@ -113,6 +113,19 @@ func (c Config) DeclareNew(ctx context.Context) error {
 	return servers.declareNew(ctx)
 }
 
+// DeclareDisposable declares that the servers are for tests. If they are not Redis servers, the error is
+// errors.ErrUnsupported. During a move it declares the new store.
+func (c Config) DeclareDisposable(ctx context.Context) error {
+	if c.moveTo != nil {
+		return c.moveTo.DeclareDisposable(ctx)
+	}
+	servers, ok := c.target.(redisTarget)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	return servers.declareDisposable(ctx)
+}
+
 // newConfig returns a Config for the URLs, which must all name the same kind of store.
 func newConfig(urls []setting) (c Config, err error) {
 	for _, u := range urls {

@@ -12,6 +12,7 @@ import (
 
 func declareNewCommand() *cli.Command {
 	var flags backends.Flags
+	var disposable bool
 	const usage = "dmutex declare-new [options]"
 	return &cli.Command{
 		Name:      "declare-new",
@@ -21,7 +22,10 @@ func declareNewCommand() *cli.Command {
 			"With this command you promise that its servers have never held a lock. Run it once, by hand, before anything else uses them. " +
 			"Never put it into a start script: after a restart of the servers, two processes could get the same lock. " +
 			"With --move-to it declares the new store.",
-		Flags: backendFlags(&flags),
+		Flags: append(backendFlags(&flags), &cli.BoolFlag{
+			Name: "disposable", Destination: &disposable,
+			Usage: "for servers of tests, new or not: locks never pause there until they restart, not even after a flush",
+		}),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Present() {
 				return exitErrorf(codeUsage, "write: %s", usage)
@@ -30,8 +34,11 @@ func declareNewCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			result := "the servers are declared new, and grant locks from now on"
-			if err := config.DeclareNew(ctx); errors.Is(err, errors.ErrUnsupported) {
+			declare, result := config.DeclareNew, "the servers are declared new, and grant locks from now on"
+			if disposable {
+				declare, result = config.DeclareDisposable, "the servers are declared disposable, and their locks never pause until they restart"
+			}
+			if err := declare(ctx); errors.Is(err, errors.ErrUnsupported) {
 				result = "nothing to do: only a quorum has to be declared new, or a URL with quarantine=true"
 			} else if err != nil {
 				return withPasswordHint(config, toExitError(err))

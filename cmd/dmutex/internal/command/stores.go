@@ -30,7 +30,7 @@ After a restart or a failover, new locks pause until forgotten ones have expired
    max_ttl          the longest --ttl, alike for all clients (default: 30s)
    quarantine=true  a new or restarted server waits for max_ttl + 2s
    replicas         how many confirm each lock; implies quarantine
-   unguarded=true   no pause, for tests; a lock can get two holders
+   unguarded=true   no pause; a lock can get two holders
 
 postgres://USER@HOST/DATABASE
 The URL is that of psql. PGHOST, PGPASSWORD, PGSERVICE, libpq's other variables and ~/.pgpass supply what it leaves out. Of several hosts, as in postgres://a,b/app, dmutex uses the one that takes writes. A waiter opens a second connection, on which it is woken; behind PgBouncer it polls.
