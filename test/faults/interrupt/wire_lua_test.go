@@ -160,6 +160,10 @@ func writeLua(client *resp.Peer, value lua.LValue) {
 			client.WriteError(err.String())
 			return
 		}
+		if status := value.RawGetString("ok"); status != lua.LNil {
+			client.WriteInline(status.String())
+			return
+		}
 		n := 0
 		for value.RawGetInt(n+1) != lua.LNil {
 			n++
