@@ -143,7 +143,7 @@ func TestRestartOfPostgreSQLCausesNoPause(t *testing.T) {
 	mustAcquire(t, b, "after", "a")
 }
 
-// The rows have format 1, and the server is on its first timeline.
+// The rows have the format of commit de2bd398, and the server is on its first timeline.
 func testStoredTimeline(t *testing.T, d *database) {
 	db := d.openPool(t, "")
 	for row, pauses := range map[string]bool{
