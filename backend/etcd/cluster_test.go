@@ -44,9 +44,10 @@ type fakeEtcdServer struct {
 	logins   atomic.Int64
 	token    atomic.Value // the string that a login returns; logins fail while it is empty
 
-	mu      sync.Mutex
-	dialled []string
-	down    []string // the endpoints that refuse connections
+	mu          sync.Mutex
+	dialled     []string
+	down        []string      // the endpoints that refuse connections
+	connectTime time.Duration // how long it takes to accept a connection
 }
 
 // answersInOrder returns an answer function that gives these errors one by one, and then nil.
@@ -116,10 +117,12 @@ func (m *fakeEtcdServer) connect(t *testing.T, endpoints ...string) *cluster {
 			m.mu.Lock()
 			m.dialled = append(m.dialled, endpoint)
 			refuses := slices.Contains(m.down, endpoint)
+			connectTime := m.connectTime
 			m.mu.Unlock()
 			if refuses {
 				return nil, syscall.ECONNREFUSED
 			}
+			sleep.For(ctx, connectTime)
 			return listener.DialContext(ctx)
 		}),
 	}}

@@ -2,6 +2,8 @@ package etcd
 
 import (
 	"context"
+	"runtime"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -104,6 +106,57 @@ func TestRequestsSucceedWithinASecondOfALongOutagesEnd(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestRequestsReturnToTheClientsLinkAfterAnOutage(t *testing.T) {
+	for _, connectTime := range []time.Duration{0, testTimeout / 2} {
+		synctest.Test(t, func(t *testing.T) {
+			members := []string{"a", "b", "c"}
+			m := &fakeEtcdServer{answer: answersInOrder(), down: members}
+			c := m.connect(t, members...)
+			for range 100 {
+				_, _, _ = c.txn(t.Context(), &pb.TxnRequest{})
+				time.Sleep(time.Second / 4)
+			}
+			m.mu.Lock()
+			m.down, m.connectTime = nil, connectTime
+			m.mu.Unlock()
+			for began := time.Now(); time.Since(began) < 3*time.Minute; time.Sleep(time.Second / 4) {
+				_, _, _ = c.txn(t.Context(), &pb.TxnRequest{})
+			}
+			wantEqual(t, "whether it is back on the client's link", c.links.current == c.links.shared, true)
+			_, _, err := c.txn(t.Context(), &pb.TxnRequest{})
+			wantErrorIs(t, "txn after the outage", err, nil)
+		})
+	}
+}
+
+func TestDialledMemberIsLeftWhenTheClientDropsIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := new(fakeEtcdServer).connect(t, "a").links
+		s.redial(s.shared)
+		s.client.SetEndpoints("b", "a")
+		wantEqual(t, "whether it keeps a member that is still listed", s.take() != s.shared, true)
+		s.client.SetEndpoints("b")
+		wantEqual(t, "whether it is back on the client's link", s.take() == s.shared, true)
+	})
+}
+
+// Only the race detector can fail this test.
+func TestDialDoesNotRaceWithSetEndpoints(t *testing.T) {
+	s := new(fakeEtcdServer).connect(t, "a").links
+	defer s.close()
+	var running sync.WaitGroup
+	running.Go(func() {
+		for range 1000 {
+			s.client.SetEndpoints("a")
+			runtime.Gosched()
+		}
+	})
+	for range 1000 {
+		s.redial(s.current)
+	}
+	running.Wait()
 }
 
 func TestRedialledConnectionCanLogInByItself(t *testing.T) {
