@@ -3,10 +3,13 @@ package expiring
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/mutex/mutextest"
 )
@@ -26,6 +29,39 @@ func TestContextSeesTheExpiryBeforeTheTimerFires(t *testing.T) {
 			t.Errorf("got the cause %v, want %v", got, mutex.ErrLost)
 		}
 	})
+}
+
+func TestUnlockAfterCloseWaitsOneTTLForASilentStore(t *testing.T) {
+	const ttl = 10 * time.Second
+	silence := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Op != backend.OpRelease {
+			return c.Next(ctx)
+		}
+		<-ctx.Done()
+		return backend.Reply{}, ctx.Err()
+	}})
+	for _, n := range []int{1, 1000} {
+		synctest.Test(t, func(t *testing.T) {
+			s, err := mutex.NewSession(silence(memory.New(nil)), &mutex.Options{TTL: ttl})
+			if err != nil {
+				t.Fatal(err)
+			}
+			var keys []string
+			for i := range n {
+				keys = append(keys, fmt.Sprint(i))
+			}
+			source := Source{Session: s}
+			l, err := source.Lock(t.Context(), keys, 10*time.Minute, nil)
+			if err := errors.Join(err, s.Close(t.Context())); err != nil {
+				t.Fatal(err)
+			}
+			began := time.Now()
+			err = l.Unlock(t.Context())
+			if took := time.Since(began); took != ttl || err == nil {
+				t.Errorf("%d keys: Unlock returned %.200v after %v, want an error after %v", n, err, took, ttl)
+			}
+		})
+	}
 }
 
 func TestUnlockAfterCloseReleasesTheKeys(t *testing.T) {
@@ -50,7 +86,9 @@ func TestUnlockAfterCloseReleasesTheKeys(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			if c.firstFails {
 				up := store.Down()
-				_ = l.Unlock(t.Context())
+				if err := l.Unlock(t.Context()); err == nil || errors.Is(err, mutex.ErrLost) {
+					t.Errorf("%s: in an outage, Unlock returned %v, want the store's error", name, err)
+				}
 				up()
 			}
 			next := store.Session(nil).All("a", "b")
