@@ -83,12 +83,19 @@ func BenchmarkHoldUnlock(b *testing.B) {
 // BenchmarkRUnlockAmongReaders locks and unlocks many readers, each with a mutex of its own. The time
 // for each reader should hardly grow with their number.
 func BenchmarkRUnlockAmongReaders(b *testing.B) {
-	for _, through := range []string{"fresh", "oldest", "newest"} {
+	for _, through := range []string{"fresh", "oldest", "newest", "behind Lockers"} {
 		for _, n := range []int{2_000, 20_000} {
 			b.Run(fmt.Sprint(through, "/", n), func(b *testing.B) {
 				s, err := mutex.NewSession(memory.New(nil), nil)
 				if err != nil {
 					b.Fatal(err)
+				}
+				if through == "behind Lockers" {
+					l := mutex.RWLocker(b.Context(), s.RWMutex("k"))
+					for range n {
+						l.RLock()
+						defer l.RUnlock()
+					}
 				}
 				readers := make([]*mutex.RWMutex, n)
 				for b.Loop() {
@@ -102,7 +109,7 @@ func BenchmarkRUnlockAmongReaders(b *testing.B) {
 						slices.Reverse(readers)
 					}
 					for _, m := range readers {
-						if through == "fresh" {
+						if through == "fresh" || through == "behind Lockers" {
 							m = s.RWMutex("k")
 						}
 						if err := m.RUnlock(b.Context()); err != nil {
