@@ -9,7 +9,7 @@ import (
 )
 
 // Group is the guards of one quorum, without servers.
-type Group struct{ all []*Guard }
+type Group struct{ all []*Node }
 
 func NewGroup(servers int, maxTTL time.Duration) Group {
 	return Group{NewNodes(slices.Repeat([]Config{{Client: new(client.Client), MaxTTL: maxTTL, Log: slog.Default()}}, servers))}
@@ -24,7 +24,7 @@ func (f Group) See(server int, ahead time.Duration) {
 // Ahead lists the servers that are quarantined because their clocks ran ahead.
 func (f Group) Ahead() (servers []int) {
 	for i, g := range f.all {
-		if time.Now().Before(g.node.skewedUntil) {
+		if time.Now().Before(g.skewedUntil) {
 			servers = append(servers, i)
 		}
 	}
@@ -52,7 +52,7 @@ func Judge(s Snapshot, generation string, serverTime, localTime time.Time, maxTT
 		flushed: snapshotOf(Info(s.Info), 0).flushed,
 	}
 	known := lastSeen{record: record{generation: generation}, seenAt: serverTime, seenAtLocal: localTime}
-	got := state.judge(viewpoint{mode: Node, maxTTL: maxTTL, ttl: maxTTL, durable: true, known: known})
+	got := state.judgeMarker(viewpoint{maxTTL: maxTTL, ttl: maxTTL, durable: true, known: known})
 	return got.String(), max(0, QuarantineLength(got.maxTTL)-state.intactFor(got, known))
 }
 
@@ -85,10 +85,10 @@ func ReadMarker(text string) (again string, maxTTL time.Duration) {
 	return m.String(), m.maxTTL
 }
 
-// NewCheckedGuard returns a Guard that has just identified its server as "run", and can't reach it.
-func NewCheckedGuard(c *client.Client) *Guard {
+// NewCheckedGuard returns a Node that has just identified its server as "run", and can't reach it.
+func NewCheckedGuard(c *client.Client) *Node {
 	g := NewNodes([]Config{{Client: c, MaxTTL: time.Second}})[0]
-	_, _ = g.accept(&g.sole, MarkerKey, snapshot{runID: "run"}, viewpoint{})
+	g.accept(snapshot{runID: "run"}, lastSeen{})
 	return g
 }
 
@@ -96,6 +96,6 @@ func NewCheckedGuard(c *client.Client) *Guard {
 // reported the given MaxTTL.
 func (f Group) PeekAtUnmarked(uptime, reported time.Duration, flushed bool) error {
 	g, now := f.all[0], time.Now()
-	raise(&g.node.clocks.maxTTL, reported)
+	raise(&g.clocks.maxTTL, reported)
 	return g.quarantineOf(snapshot{runID: "run", uptime: uptime, flushed: flushed, serverTime: now, localTime: now}, now)
 }

@@ -1,9 +1,13 @@
 package guard
 
 import (
+	"context"
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
+
+	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -26,13 +30,12 @@ const (
 // keyNames are the guard's keys on one server. A node of a quorum has no ledger.
 type keyNames struct{ record, floor, checked, ledger string }
 
-// defaultKeys returns the keys that a server has unless lua/observe.lua has to choose other names.
-func (g *Guard) defaultKeys() keyNames {
-	if g.Mode == Node {
-		return keyNames{record: MarkerKey, floor: MarkerKey + "floor", checked: MarkerKey + ":checked:"}
-	}
-	return keyNames{keyPrefix + "record", keyPrefix + "floor", keyPrefix + "checked:", keyPrefix + "ledger"}
-}
+func (k keyNames) hasLedger() bool { return k.ledger != "" }
+
+var (
+	guardKeys = keyNames{keyPrefix + "record", keyPrefix + "floor", keyPrefix + "checked:", keyPrefix + "ledger"}
+	nodeKeys  = keyNames{record: MarkerKey, floor: MarkerKey + "floor", checked: MarkerKey + ":checked:"}
+)
 
 // unknownID stands for an ID that a client was not allowed to read.
 const unknownID = "-"
@@ -166,4 +169,50 @@ func earlier(a, b time.Time) time.Time {
 		return a
 	}
 	return b
+}
+
+// The rest of this file reads the stored format that precedes the record: a list of tenures, each of which is one
+// server's unbroken time as a primary. It spares a server a quarantine that it has had already.
+
+// tenuresTimeout limits the reading of tenures, since a cluster's common list may be on a shard that
+// does not answer.
+const tenuresTimeout = time.Second
+
+// readTenures returns when the server's tenure began according to a stored list, or nil.
+func (g *Guard) readTenures(ctx context.Context, s snapshot) *time.Time {
+	ctx, cancel := context.WithTimeout(ctx, tenuresTimeout)
+	defer cancel()
+	keys := []string{tenuresKey}
+	if s.info.InCluster() {
+		tagged, _, _ := strings.Cut(s.keys.record, "}")
+		keys = []string{tagged + "}", tenuresKey} // the shard's own list, and the common one
+	}
+	for _, key := range keys {
+		get := goredis.NewStringCmd(ctx, "get", key)
+		if g.Client.Do(ctx, get) != nil {
+			return nil
+		}
+		if since := s.tenureIn(get.Val(), g.Replicas); since != nil {
+			return since
+		}
+	}
+	return nil
+}
+
+// tenureIn returns when the server's tenure began according to a list, or nil if the list does not
+// have the tenure. A zero time means that the server was declared new.
+func (s snapshot) tenureIn(list string, replicas int) *time.Time {
+	newest := func(name string) (int64, bool) {
+		_, rest, _ := strings.Cut(list, name+" ")
+		digits, _, whole := strings.Cut(rest, "\n")
+		n, err := strconv.ParseInt(digits, 10, 50)
+		return n, whole && err == nil
+	}
+	name := fmt.Sprintf("%s/%d", s.replID, replicas)
+	millis, listed := newest(name)
+	elections, counted := newest(name + "/elections")
+	if electedAgain := counted && s.elections != 0 && int64(s.elections) != elections; !listed || electedAgain {
+		return nil
+	}
+	return new(timeFromMicros(millis * 1000))
 }

@@ -3,9 +3,11 @@
 --
 -- Expects the variables of terms.lua.
 
--- A longer life means that the clock was set back.
-local cachedFor = checkedKey and not ledgerKey and not find(rules, 'recheck', 1, true) and redis.pcall('PTTL', checkedKey)
-local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50) and (function()
+-- A client with a ledger has to see that the ledger still exists.
+local mayUseCache = checkedKey and not ledgerKey and not find(rules, 'recheck', 1, true)
+local cachedFor = mayUseCache and redis.pcall('PTTL', checkedKey)
+local isCached = type(cachedFor) == 'number' and cachedFor >= 0 and cachedFor <= 50 -- more: the clock was set back
+local refused = not isCached and (function()
   local function has(rule)
     return find(rules, rule, 1, true)
   end
@@ -21,7 +23,8 @@ local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50)
     local replication = redis.pcall('INFO', 'replication')
     if type(replication) == 'string' and find(replication, 'master_replid:' .. string.match(record, '^%S+ (%S+)') .. '\r', 1, true) then
       noteClock(floorKey)
-      if cachedFor and not ARGV.floor then
+      local clockWasSetBack = ARGV.floor
+      if mayUseCache and not clockWasSetBack then
         cache(checkedKey, '2')
       end
       return nil
@@ -31,8 +34,8 @@ local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50)
   if has('node') then
     -- A snapshot may have brought back the cached check of a client that has accepted the record.
     redis.pcall('DEL', type(record) == 'string' and cacheKeyOf(record) or checkedKey)
-    checkedKey = nil -- the rest is as strict as with Quarantine
   end
+  local isStrict = has('strict') or has('node')
   local function number(name)
     return (string.match(record, ' ' .. name .. '=(%d+)') or 0) + 0
   end
@@ -48,7 +51,7 @@ local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50)
   -- isAnyAccepted returns whether the client accepts a record that it has not judged.
   local function isAnyAccepted()
     local ttl = string.match(rules, 'any=(%d+)')
-    if ttl and names == ARGV and (locate(1) or {})[1] then
+    if ttl and not has('declared') and (locate(1) or {})[1] then
       record = redis.pcall('GET', recordKey)
     end
     -- If the accepted record has moved, the client has to learn its new name.
@@ -62,21 +65,25 @@ local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50)
     if not id then
       id, want = idIn(info('server'), 'run_id'), runID
     end
-    if has('replicas') and (number('cutoff') > 0 or replicaState(replication) == 'silent') then
-      return false
-    elseif not id then
-      return checkedKey, false
-    elseif id ~= want or has('elections') and elections() ~= number('elections') then
+    local isCutOff = has('replicas') and (number('cutoff') > 0 or replicaState(replication) == 'silent')
+    if isCutOff or not id then
+      return not isCutOff and not isStrict, false
+    end
+    local wasElected = has('elections') and elections() ~= number('elections')
+    if id ~= want or wasElected then
       return false
     end
-    local memory = checkedKey and number('evicted') == 0 and memoryState()
-    return memory ~= 'evicted' and (memory ~= 'tight' or number('ledger') > 0), true
+    local memory = not isStrict and number('evicted') == 0 and memoryState()
+    local needsLedger = memory == 'tight' and number('ledger') == 0
+    return memory ~= 'evicted' and not needsLedger, true
   end
 
   local passes = isKnown or isAnyAccepted()
-  local cacheKey = passes and checkedKey and cacheKeyOf(record)
+  local cacheKey = passes and not isStrict and cacheKeyOf(record)
   local left = cacheKey and not has('recheck') and redis.pcall('PTTL', cacheKey)
-  if not (type(left) == 'number' and left >= 0 and left <= 50) then
+  local recordIsCached = type(left) == 'number' and left >= 0 and left <= 50
+  local hasLedger = passes and not isStrict and number('ledger') > 0
+  if not recordIsCached then
     local replication, seen = info('replication'), false
     if field(replication, 'role') == 'slave' then
       return redis.error_reply('READONLY this server is a replica')
@@ -86,13 +93,15 @@ local refused = (type(cachedFor) ~= 'number' or cachedFor < 0 or cachedFor > 50)
     if passes then
       noteClock(floorKey)
     end
-    if passes and seen and cacheKey and not ARGV.floor and (ledgerKey or number('ledger') == 0) then
+    local clockWasSetBack, ignoresLedger = ARGV.floor, hasLedger and not ledgerKey
+    if passes and seen and cacheKey and not clockWasSetBack and not ignoresLedger then
       cache(cacheKey, '50')
     end
   end
-  if passes and (not checkedKey or number('ledger') == 0 or ledgerExists(record)) or accepted == '' and isSimulated() then
+  local isUnidentified = accepted == ''
+  if passes and (not hasLedger or ledgerExists(record)) or isUnidentified and isSimulated() then
     return nil
-  elseif checkedKey and has('recheck') then
+  elseif not isStrict and has('recheck') then
     redis.pcall('DEL', cacheKey or checkedKey)
   end
   return redis.error_reply('UNCHECKED the client has to identify this server')

@@ -11,7 +11,8 @@ local function noteClock(floorKey)
   local floor, inUse = string.match(type(text) == 'string' and text or '', '^(%d+)(!?)$')
   local now = time[1] * 1000000 + time[2]
   local lead = (floor or 0) - now
-  if lead > (inUse == '!' and 0 or 32e6) and lead < 86400e6 then
+  local clockWasSetBack = lead > (inUse == '!' and 0 or 32e6) and lead < 86400e6
+  if clockWasSetBack then
     ARGV.floor, ARGV.floorKey = floor, floorKey
     return inUse == '!' or not redis.pcall('SET', floorKey, floor .. '!', 'KEEPTTL').err
   elseif lead < 31e6 or lead > 32e6 then
