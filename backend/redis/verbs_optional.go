@@ -35,7 +35,11 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	if b.scripted == nil {
 		return b.wrapError(ctx, "park", held.Key, errors.ErrUnsupported)
 	}
-	return b.extend(ctx, "park", held, func() (server.Reply, error) { return b.scripted.Park(ctx, held, d, text) })
+	err = b.extend(ctx, "park", held, func() (server.Reply, error) { return b.scripted.Park(ctx, held, d, text) })
+	if err == nil {
+		b.guard.StopProtecting(held) // another process may take the lease over, and end it unseen
+	}
+	return err
 }
 
 // Transfer makes to.Owner the holder in place of from.Owner, in one round trip. With Options.Plain

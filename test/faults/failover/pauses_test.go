@@ -53,46 +53,85 @@ func TestLongLeaseOfAnotherClientDoesNotLengthenAPause(t *testing.T) {
 	})
 }
 
-func TestHolderOfALongLeaseBlocksItsKeyUntilItReleases(t *testing.T) {
+// blockers returns for how many owners a key is blocked for most of ten minutes.
+func blockers(t *testing.T, s *redistest.Server, key string) int {
+	ids, isBlocked := strings.CutPrefix(s.Look().Get(t.Context(), key).Val(), "\x00lost\x00")
+	if !isBlocked || s.Look().PTTL(t.Context(), key).Val() < 8*time.Minute {
+		return 0
+	}
+	return len(ids) / 40
+}
+
+func mustRead(t *testing.T, b *redis.Backend, key string) backend.Lease {
+	want := newLease(b, key)
+	want.Reader = true
+	return mustAcquire(t, b, want)
+}
+
+func TestHolderOfALongLeaseBlocksItsKeyWhileItNeedsIt(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		s, ctx := redistest.StartNew(t, f), t.Context()
 		b := mustOpen(t, urlOf(s)+longTerms+"&max_retries=3")
-		read := func() backend.Lease {
-			want := newLease(b, "read")
-			want.Reader = true
-			return mustAcquire(t, b, want)
-		}
-		survivor, earlierReader := mustBeGranted(t, b, "survivor"), read()
-		mustDo(t, s, "set", "replaced", "an earlier holder", "PX", 300_000)
+		survivor := mustBeGranted(t, b, "survivor")
 		mustDo(t, s, "save")
-		mustDo(t, s, "del", "replaced")
-		must(t, b.Release(ctx, earlierReader))
-		writer, firstReader, secondReader := mustBeGranted(t, b, "written"), read(), read()
-		mustBeGranted(t, b, "replaced")
+		writer, told, parked := mustBeGranted(t, b, "written"), mustBeGranted(t, b, "told"), mustBeGranted(t, b, "parked")
+		firstReader, secondReader := mustRead(t, b, "read"), mustRead(t, b, "read")
+		must(t, b.Park(ctx, parked, time.Minute, backend.Holder{}))
 		s.Restart()
-
-		blockers := func(key string) int {
-			ids, isBlocked := strings.CutPrefix(s.Look().Get(ctx, key).Val(), "\x00lost\x00")
-			if !isBlocked || s.Look().PTTL(ctx, key).Val() < 8*time.Minute {
-				return 0
-			}
-			return len(ids) / 40
-		}
 		eventually(t, "the lost keys are blocked", func() bool {
-			return blockers("written") == 1 && blockers("read") == 2 && s.Look().PTTL(ctx, "replaced").Val() > 8*time.Minute
+			return blockers(t, s, "written") == 1 && blockers(t, s, "told") == 1 && blockers(t, s, "read") == 2
 		})
 		must(t, b.Renew(ctx, survivor))
-		if err := b.Renew(ctx, writer); !errors.Is(err, backend.ErrLost) {
-			t.Errorf("Renew: got %v, want ErrLost", err)
+		if err := b.Renew(ctx, told); !errors.Is(err, backend.ErrLost) || s.Look().PTTL(ctx, "told").Val() > 10*time.Second {
+			t.Errorf("Renew: got %v, want ErrLost, and a block that ends within ten seconds", err)
 		}
 		_, _ = b.Release(ctx, writer), b.Release(ctx, firstReader) // they report the loss
-		if blockers("read") != 1 {
+		if blockers(t, s, "read") != 1 {
 			t.Error("the second reader's block has ended with the first reader's")
 		}
 		_ = b.Release(ctx, secondReader)
-		if n := s.Look().Exists(ctx, "written", "read").Val(); n != 0 {
-			t.Errorf("%d keys are blocked after their releases", n)
+		if n := s.Look().Exists(ctx, "written", "read", "parked").Val(); n != 0 {
+			t.Errorf("%d keys are blocked although nobody relies on them", n)
 		}
+	})
+}
+
+func TestLongLeaseIsProtectedFromTheHoldersOfASnapshot(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s, ctx := redistest.StartNew(t, f), t.Context()
+		b := mustOpen(t, urlOf(s)+longTerms+"&max_retries=3")
+		mustRead(t, b, "read")
+		mustDo(t, s, "set", "written", "an earlier holder", "PX", 300_000)
+		mustDo(t, s, "save")
+		mustDo(t, s, "del", "written")
+		mustBeGranted(t, b, "written")
+		laterReader := mustRead(t, b, "read")
+		s.Restart()
+		eventually(t, "the keys are protected", func() bool {
+			return blockers(t, s, "read") > 0 && s.Look().PTTL(ctx, "written").Val() > 8*time.Minute
+		})
+		_ = b.Release(ctx, laterReader) // reports the loss
+		if s.Look().PTTL(ctx, "read").Val() < 8*time.Minute {
+			t.Error("the key is free under the reader that the snapshot has")
+		}
+		mustDo(t, s, "del", "written") // the earlier holder has repeated its release
+		eventually(t, "the key is blocked", func() bool { return blockers(t, s, "written") == 1 })
+	})
+}
+
+func TestLongLeaseFromAReplacedShardIsBlockedOnItsSuccessor(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		c := redistest.StartCluster(t, f, 3, 1, "--repl-diskless-sync-delay", "0").DeclareNew()
+		key, former, replica := keyOn(c, 0), c.Masters[0], c.Replicas[0]
+		eventually(t, "the replica has the record", func() bool { return len(replica.Look().Keys(t.Context(), "*2:record").Val()) > 0 })
+		mustDo(t, former, "acl", "setuser", "default", "-psync", "-sync")
+		mustDo(t, former, "client", "kill", "type", "replica")
+		b := mustOpen(t, c.URL()+longTerms)
+		want := newLease(b, key)
+		_, err := b.Acquire(t.Context(), want)
+		must(t, err)
+		mustDo(t, replica, "cluster", "failover", "takeover")
+		eventually(t, "the key is blocked", func() bool { return blockers(t, replica, key) == 1 })
 	})
 }
 
