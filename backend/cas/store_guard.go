@@ -14,22 +14,27 @@ type guardedStore interface {
 	ForNewLease(ctx context.Context) (s Store, failedOver time.Time, err error)
 }
 
+// maxPausedTTL limits the pause after a failover, so that it ends within a session's default
+// Patience. The pause may begin long after the failover, since the store can't always date that.
+const maxPausedTTL = 30 * time.Second
+
 // pauseError refuses a new lease after a failover. Its value is the rest of the pause.
 type pauseError time.Duration
 
 func (pauseError) Error() string {
-	return "another server has taken over and may lack locks, so new locks pause for their TTL"
+	return "another server has taken over and may lack locks, so new locks pause for their TTL, at most 30 s"
 }
 
 // storeFor returns the store to which s is written. It refuses a new lease until a lease with the
-// same term, which a failover may have lost, has ended.
+// same term, or with maxPausedTTL if that is less, has ended. A failover may have lost such a lease.
 func (b *Backend) storeFor(ctx context.Context, s *state) (Store, error) {
 	guarded, ok := b.store.(guardedStore)
 	if !ok || s.newLeaseTTL == 0 {
 		return b.store, nil
 	}
 	store, failedOver, err := guarded.ForNewLease(ctx)
-	if left := time.Until(failedOver.Add(s.newLeaseTTL + backend.Drift(s.newLeaseTTL))); left > 0 {
+	ttl := min(s.newLeaseTTL, maxPausedTTL)
+	if left := time.Until(failedOver.Add(ttl + backend.Drift(ttl))); left > 0 {
 		return nil, backend.Unavailable(pauseError(left))
 	}
 	return store, err

@@ -51,6 +51,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got bac
 			return s.confirmLost(taker, to.TTL)
 		}
 		got, err = s.grant(taker, to)
+		s.newLeaseTTL = 0 // the lock goes on, so a failover does not pause its transfer
 		return err
 	})
 	if err != nil {

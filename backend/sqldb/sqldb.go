@@ -18,7 +18,8 @@
 // the size of the pool until the server no longer lists it.
 //
 // All statements must go to the primary, and no committed write may be lost, except in a failover of
-// PostgreSQL: new locks then pause for their TTL. Package cas has the rules of the locks.
+// PostgreSQL: new locks then pause for their TTL, but at most 30 s. Package cas has the rules of the
+// locks.
 package sqldb
 
 import (

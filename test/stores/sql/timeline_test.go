@@ -35,7 +35,7 @@ func copyToStandby(t *testing.T, pg *sqltest.Server) (replace func()) {
 	}
 }
 
-// wantPause checks that Acquire of want, whose TTL is an hour, has to wait for most of that hour. It
+// wantPause checks that Acquire of want, whose TTL is an hour, has to wait for at most 30 s. It
 // repeats calls that fail on the connections to the former server.
 func wantPause(t *testing.T, b *cas.Backend, want backend.Lease) {
 	t.Helper()
@@ -43,8 +43,8 @@ func wantPause(t *testing.T, b *cas.Backend, want backend.Lease) {
 		_, err := b.Acquire(t.Context(), want)
 		wantError(t, err, backend.ErrUnavailable)
 		left := backend.UnavailableFor(err)
-		if left > 0 && (left < 50*time.Minute || left > time.Hour+backend.Drift(time.Hour)) {
-			t.Fatalf("got a pause of %v, want about an hour", left)
+		if left > 0 && (left < 5*time.Second || left > 30*time.Second+backend.Drift(30*time.Second)) {
+			t.Fatalf("got a pause of %v, want the rest of 30 s", left)
 		}
 		return left > 0
 	})
@@ -78,6 +78,7 @@ func TestNewLeasesPauseAfterAFailover(t *testing.T) {
 	open(pg.Open(t), "idle")
 	mustExec(t, pg.Open(t), "DELETE FROM emptied")
 	kept := mustAcquire(t, holder, "kept", "holder")
+	given := mustAcquire(t, holder, "given", "holder")
 	shared, err := holder.Acquire(ctx, newReaderLease("shared", "holder"))
 	must(t, err)
 	replace := copyToStandby(t, pg)
@@ -110,6 +111,8 @@ func TestNewLeasesPauseAfterAFailover(t *testing.T) {
 		must(t, holder.Renew(ctx, l))
 		must(t, holder.Release(ctx, l))
 	}
+	_, err = early.Transfer(ctx, given, newLease("given", "taker"))
+	must(t, err)
 	short := backend.Lease{Key: "short", Owner: "a", TTL: time.Second}
 	eventually(t, "the pause of a short TTL ends", func() bool {
 		_, err := holder.Acquire(ctx, short)
@@ -123,7 +126,7 @@ func TestNewLeasesPauseAfterAFailover(t *testing.T) {
 	mustExec(t, pg.Open(t), "CHECKPOINT")
 	mustAcquire(t, newProcess("locks"), "lost", "a")
 
-	// If the clock goes back, the pause is no longer than the TTL.
+	// If the clock goes back, the pause is no longer than usual.
 	pg.MoveClock(t, -24*time.Hour)
 	wantPause(t, newProcess("locks"), newLease("k", "a"))
 }

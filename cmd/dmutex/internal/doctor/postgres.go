@@ -84,7 +84,7 @@ func (d *sqlChecker) checkStandbys(ctx context.Context, waits bool) {
 	case waits:
 		d.add(Healthy, "keeps its locks over a failover to a synchronous standby")
 	case n > 0 && unguarded == nil:
-		d.add(Healthy, "pauses new locks for their TTL after a failover, since it does not wait for its standbys; longer and parked locks can still be lost")
+		d.add(Healthy, "pauses new locks for their TTL, at most 30 s, after a failover, since it does not wait for its standbys; longer and parked locks can still be lost")
 	case n > 0:
 		d.add(AtRisk, "does not wait for its standbys, so a failover can lose a lock: set synchronous_standby_names and synchronous_commit = on")
 	}
