@@ -15,6 +15,8 @@ func (c *Client) obtainOnSession(ctx context.Context, keys []string, _ string, t
 		return nil, fmt.Errorf("redislock: Options.Token for %q on a session: %w: use redislock.New, or Export and Import of package mutex",
 			keys[0], errors.ErrUnsupported)
 	}
+	ctx, cancel := withDefaultTimeout(ctx, ttl)
+	defer cancel()
 	l, err := c.source.Lock(ctx, keys, ttl, func() (time.Duration, bool) {
 		pause := o.RetryStrategy.NextBackoff()
 		return pause, pause > 0
