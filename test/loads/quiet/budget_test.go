@@ -25,13 +25,14 @@ func (r requestsByStore) on(s storeKind) float64 {
 // allowance is an upper limit on a count, such as requests or log lines. It grows with the number
 // of calls and the elapsed time, so that it does not depend on the machine's speed.
 type allowance struct {
-	perCall   float64
-	perSecond float64 // allowed for each client
-	fixed     float64 // allowed for each client
+	perCall       float64
+	perConnection float64 // allowed for each connection that was opened
+	perSecond     float64 // allowed for each client
+	fixed         float64 // allowed for each client
 }
 
 func (r allowance) limit(u usage) int64 {
-	return int64(r.perCall*float64(u.calls) + clientsPerProcess*(r.perSecond*u.took.Seconds()+r.fixed))
+	return int64(r.perCall*float64(u.calls) + r.perConnection*float64(u.opened) + clientsPerProcess*(r.perSecond*u.took.Seconds()+r.fixed))
 }
 
 // budget holds the upper limits on a process's log lines, connections, requests and spans.

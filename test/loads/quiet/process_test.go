@@ -93,9 +93,10 @@ func (p *childProcess) pollUntil(from snapshot, done func(snapshot) bool) (to sn
 	return to, stall
 }
 
-// awaitCalls returns when n calls have ended since the start.
-func (p *childProcess) awaitCalls(n int64) {
-	p.pollUntil(p.takeSnapshot(), func(r snapshot) bool { return r.Calls >= n })
+// awaitCalls returns when n calls have ended since the start, with the longest stall meanwhile.
+func (p *childProcess) awaitCalls(n int64) (stall time.Duration) {
+	_, stall = p.pollUntil(p.takeSnapshot(), func(r snapshot) bool { return r.Calls >= n })
+	return stall
 }
 
 // measureUsage returns the usage from now until atLeast has passed and the given number of calls

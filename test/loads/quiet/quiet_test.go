@@ -39,6 +39,11 @@ func budgetOf(c callBudget, s storeKind, h health) budget {
 		// pipelines, and two spare connections.
 		opened: allowance{fixed: 5 * s.serversPerLock()},
 	}
+	if s != postgreSQL && s != etcdMember {
+		// Slow replies make a pool grow at any time. go-redis greets the server with three commands on
+		// each new connection, and may ask a sentinel first.
+		b.requests.perConnection = 4
+	}
 	switch c.program {
 	case idleProgram:
 		b.requests.perSecond = 1
@@ -141,8 +146,10 @@ func checkProgram(t *testing.T, d deployment, p program, h health, b budget) {
 	case p == idleProgram:
 		firstCalls = clientsPerProcess
 	}
-	process.awaitCalls(firstCalls)
-	before := process.measureUsage(time.Second, 0)
+	// Remember the stalls of the whole start. A stall can cost a connection, and the subscription is
+	// then replaced at its next heartbeat, up to three seconds later.
+	earlierStall := process.awaitCalls(firstCalls)
+	earlierStall = max(earlierStall, process.measureUsage(time.Second, 0).longestStall)
 	if h != healthy {
 		victim := d.pickVictim(proxies)
 		victim.Refuse(true)
@@ -150,7 +157,7 @@ func checkProgram(t *testing.T, d deployment, p program, h health, b budget) {
 		// fails.
 		victim.Lead(redistest.Unused(t))
 		victim.Cut()
-		before = process.measureUsage(settlingTime, 0)
+		earlierStall = max(earlierStall, process.measureUsage(settlingTime, 0).longestStall)
 	}
 	if h == storeDown {
 		calls = 0
@@ -166,13 +173,13 @@ func checkProgram(t *testing.T, d deployment, p program, h health, b budget) {
 		if len(excess) == 0 {
 			return
 		}
-		if max(before.longestStall, u.longestStall) < harmlessStallLimit {
+		if max(earlierStall, u.longestStall) < harmlessStallLimit {
 			for _, text := range excess {
 				t.Error(text)
 			}
 			return
 		}
-		before = u
+		earlierStall = u.longestStall
 	}
 	t.Skipf("not checked: the machine stalls too often to judge %q", excess)
 }
