@@ -4,8 +4,10 @@ package live
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -37,6 +39,9 @@ var loadNames = []string{"deadlines", "reads after a slow hold", "standbys", "de
 // slowMachineThreshold is the time for an uncontended lock and unlock above which the machine
 // counts as too slow for timing checks.
 const slowMachineThreshold = 10 * time.Millisecond
+
+// stallThreshold is the time for a single such cycle above which the machine counts as stalled.
+const stallThreshold = 2 * time.Second
 
 // server is a running store.
 type server struct {
@@ -141,18 +146,23 @@ func (s server) requestsPerSecond(t *testing.T) int {
 	defer session.Close(t.Context())
 	began := time.Now()
 	var running sync.WaitGroup
+	var errs [callers]error
+	var longest [callers]time.Duration
 	for i := range callers {
 		m := session.Mutex("capacity" + strconv.Itoa(i))
 		running.Go(func() {
 			for range cycles {
-				if err := m.Do(t.Context(), func(context.Context) error { return nil }); err != nil {
-					t.Error(err)
+				sent := time.Now()
+				errs[i] = m.Do(t.Context(), func(context.Context) error { return nil })
+				longest[i] = max(longest[i], time.Since(sent))
+				if errs[i] != nil {
 					return
 				}
 			}
 		})
 	}
 	running.Wait()
+	stopAtErrors(t, slices.Max(longest[:]), errs[:]...)
 	return int(2 * callers * cycles / time.Since(began).Seconds())
 }
 
@@ -188,10 +198,8 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 		dial, connections := p.RemoteDialer(s.dial)
 		return s.open(t, route{dial, connections, p}), nil
 	})
-	mean, worst := stopWatching()
-	if err != nil {
-		t.Fatal(err)
-	}
+	mean, worst, monitorErr := stopWatching()
+	stopAtErrors(t, worst, err, monitorErr)
 	t.Logf("%v; a free lock took %v, and at worst %v", got, mean, worst)
 
 	for _, miss := range load.Judge(got, progress.Ordered|progress.Sharing) {
@@ -202,11 +210,27 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 		switch {
 		case miss.Figure == progress.Idle && miss.Got <= s.idleBound(load, miss.Bound, min(mean, slowMachineThreshold)):
 		case miss.Figure == progress.Requests && miss.Got <= s.maxWaiterRequests:
-		case timed && slow, worst > 2*time.Second:
+		case timed && slow, worst > stallThreshold:
 			defer t.Skipf("not checked: the machine is too slow to judge %v", miss)
 		default:
 			t.Error(miss)
 		}
+	}
+}
+
+// stopAtErrors ends the test if a call has failed. On a stalled machine, a call that got no answer in
+// time leaves the load unchecked. Any other error, such as two holders, fails it on every machine.
+func stopAtErrors(t *testing.T, worstCycle time.Duration, errs ...error) {
+	t.Helper()
+	for _, err := range errs {
+		typed, ok := errors.AsType[backend.TypedError](err)
+		tooSlow := errors.Is(err, backend.ErrUnavailable) || ok && typed.ErrorType() == "late"
+		if err != nil && (!tooSlow || worstCycle <= stallThreshold) {
+			t.Fatal(err)
+		}
+	}
+	if err := cmp.Or(errs...); err != nil {
+		t.Skipf("not checked: the machine is so slow that a free lock took %v: %v", worstCycle, err)
 	}
 }
 
@@ -242,8 +266,9 @@ func (s server) open(t *testing.T, way route) backend.Backend {
 }
 
 // monitorMachineSpeed measures how fast the CPU and the disk are, by locking and unlocking an
-// uncontended key in a loop. Calling stop ends the loop, and returns the mean and the worst time.
-func (s server) monitorMachineSpeed(t *testing.T) (stop func() (mean, worst time.Duration)) {
+// uncontended key in a loop. Calling stop ends the loop, and returns the mean and the worst time,
+// and the first error.
+func (s server) monitorMachineSpeed(t *testing.T) (stop func() (mean, worst time.Duration, err error)) {
 	const pause = 50 * time.Millisecond
 	session, err := mutex.NewSession(s.open(t, route{dial: s.dial}), nil)
 	if err != nil {
@@ -252,7 +277,9 @@ func (s server) monitorMachineSpeed(t *testing.T) (stop func() (mean, worst time
 	cycle := func() error {
 		return session.Mutex("free").Do(t.Context(), func(context.Context) error { return nil })
 	}
+	began := time.Now()
 	err = cycle() // connects, and creates what the store needs
+	stopAtErrors(t, time.Since(began), err)
 
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -268,12 +295,9 @@ func (s server) monitorMachineSpeed(t *testing.T) (stop func() (mean, worst time
 			cycles++
 		}
 	}()
-	return func() (mean, worst time.Duration) {
+	return func() (mean, worst time.Duration, _ error) {
 		cancel()
 		<-done
-		if err := cmp.Or(err, session.Close(t.Context())); err != nil {
-			t.Error(err)
-		}
-		return total / time.Duration(max(cycles, 1)), longest
+		return total / time.Duration(max(cycles, 1)), longest, cmp.Or(err, session.Close(t.Context()))
 	}
 }
