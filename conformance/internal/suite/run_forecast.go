@@ -164,7 +164,8 @@ var timeLimitedLoads = map[string]struct {
 	"size/keys":         {calls: 3 * largeLoadSize / loadWorkers, limit: 3 * fillTimeLimit},
 }
 
-// waitTimeByCase is how long each listed case spends waiting, however fast the store is.
+// waitTimeByCase is how long each listed case spends waiting, however fast the store is. Where that
+// depends on how a client polls or reconnects, it lies between the times of Redis and PostgreSQL.
 var waitTimeByCase = map[string]time.Duration{
 	"store/clock-bounds":  1500 * time.Millisecond,
 	"store/scan-limit":    5 * time.Second,
@@ -175,7 +176,14 @@ var waitTimeByCase = map[string]time.Duration{
 	"model/leases":        6 * time.Second,
 	"size/waits":          3 * pauseBetweenCalls,
 	"history/lapses":      3 * time.Second,
-	"history/long":        2 * time.Second,
+	"history/long":        4 * time.Second,
+	"history/orders":      3 * time.Second,
+	"history/lossy":       4 * time.Second,
+	"endings/cut-off":     promptCallLimit + time.Second,
+	"exclusion/abandoned": 1500 * time.Millisecond,
+	"late/every-request":  1500 * time.Millisecond,
+	"line/dead-head":      1500 * time.Millisecond,
+	"wait/woken":          1500 * time.Millisecond,
 	"share/writer-waits":  2 * time.Second,
 	"share/writer-leaves": 2 * time.Second,
 }
