@@ -164,8 +164,12 @@ func (t *trial) conclude() {
 	}
 }
 
-// cleanUp prints the history after a failure, and releases what the case may have left locked.
+// cleanUp prints the retries and the history after a failure, and releases what the case may have
+// left locked.
 func (t *trial) cleanUp() {
+	if t.Failed() {
+		t.out.showRetries(t)
+	}
 	if t.out.failed() {
 		showHistory(t)
 	}

@@ -134,6 +134,7 @@ func (w *watchdog) judge(t *testing.T, c check, why string, o *outcome) {
 	last := w.trial.Load()
 	if last != nil {
 		verb = last.history.PendingVerb()
+		last.out.showRetries(t)
 	}
 	switch {
 	case last != nil && last.out.failed():

@@ -2,6 +2,7 @@ package suite
 
 import (
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 )
@@ -19,6 +20,7 @@ type trialOutput struct {
 	mu             sync.Mutex
 	countByFormat  map[string]int
 	headingPrinted bool
+	retries        []string // one message for each call that was repeated
 }
 
 func newOutput(tb testing.TB) *trialOutput {
@@ -31,6 +33,27 @@ func (o *trialOutput) log(format string, args ...any) {
 	defer o.mu.Unlock()
 	if text, ok := o.admit(format, args...); ok {
 		o.tb.Logf("%s", text)
+	}
+}
+
+// noteRetry records that a call is repeated after err. Injected faults cause many such errors, so
+// only a case that fails prints them.
+func (o *trialOutput) noteRetry(err error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if text, ok := o.admit("repeated after %v", err); ok {
+		o.retries = append(o.retries, text)
+	}
+}
+
+// showRetries prints what noteRetry has recorded.
+func (o *trialOutput) showRetries(tb testing.TB) {
+	tb.Helper()
+	o.mu.Lock()
+	text := strings.Join(o.retries, "\n")
+	o.mu.Unlock() // tb may print through o
+	if text != "" {
+		tb.Logf("%s", text)
 	}
 }
 
