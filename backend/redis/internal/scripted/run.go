@@ -91,7 +91,7 @@ func (e ScriptError) Unwrap() error { return e.error }
 
 // runOnTerms runs a script, or its guarded variant if there are terms. It sends the hash, and then the
 // text if the server lacks the script: after SCRIPT FLUSH or a restart, or on another node of a
-// cluster.
+// cluster. One caller of a burst sends the text, and the others wait for that and send the hash again.
 func (s *Protocol) runOnTerms(ctx context.Context, script *script, t *guard.Terms, keys []string, owner *server.Secret, args []any) (server.Reply, error) {
 	if t != nil {
 		script = script.guarded
@@ -102,15 +102,29 @@ func (s *Protocol) runOnTerms(ctx context.Context, script *script, t *guard.Term
 		replicas = s.Replicas
 	}
 	args = append(append(make([]any, 0, 16), owner), args...)
+	send := func(use scriptUse) ([]any, error) {
+		return s.sendScript(ctx, script.command(t, use, keys, args), keys[0], owner, replicas)
+	}
 	use := s.noteUse(script)
-	values, err := s.sendScript(ctx, script.command(t, use, keys, args), keys[0], owner, replicas)
+	values, err := send(use)
 	if isNoScript(err) {
 		if use == repeatedUse {
 			s.usedScripts.Clear() // the server has lost the other scripts too
 			s.noteUse(script)
 		}
-		owner.NoteAnswered()
-		values, err = s.sendScript(ctx, script.command(t, afterNoScript, keys, args), keys[0], owner, replicas)
+		id, loaded := loadID{script, s.Route(keys[0])}, make(chan struct{})
+		if other, isLoading := s.loads.LoadOrStore(id, loaded); !isLoading {
+			defer close(loaded)
+			defer s.loads.Delete(id)
+		} else if !script.isUrgent {
+			limited, cancel := context.WithTimeout(ctx, maxLoadWait)
+			defer cancel()
+			_ = client.WaitFor(limited, other.(chan struct{}))
+			values, err = send(firstUse)
+		}
+	}
+	if isNoScript(err) {
+		values, err = send(afterNoScript)
 	}
 	if client.IsReply(err) {
 		return server.Reply{}, ScriptError{script.text, err}
@@ -119,6 +133,15 @@ func (s *Protocol) runOnTerms(ctx context.Context, script *script, t *guard.Term
 	}
 	return script.forms.parse(values)
 }
+
+// loadID names a script on one primary.
+type loadID struct {
+	script  *script
+	primary *client.Node
+}
+
+// maxLoadWait is how long a caller waits for another's text, whose connection may be dead.
+const maxLoadWait = 750 * time.Millisecond
 
 // scriptUse says what the client knows of the server's copy of a script that it is about to send.
 type scriptUse int
@@ -166,7 +189,7 @@ func (s *Protocol) sendScript(ctx context.Context, command []any, key string, ow
 			return err
 		}
 		values, err = valuesOf(cmd)
-		if client.IsReadOnly(err) {
+		if client.IsReadOnly(err) || isNoScript(err) {
 			owner.NoteAnswered()
 		}
 		return err
