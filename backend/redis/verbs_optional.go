@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,14 +22,10 @@ import (
 //
 // With Options.Plain, Park returns errors.ErrUnsupported.
 func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
-	held = b.clone(held)
 	if err := backend.ValidatePark(held, d); err != nil {
 		return err
 	}
-	if err := b.validate(held); err != nil {
-		return err
-	}
-	text, err := encodeHolder(by)
+	text, err := b.acceptWithHolder(&held, by)
 	if err != nil {
 		return err
 	}
@@ -45,17 +42,14 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 // Transfer makes to.Owner the holder in place of from.Owner, in one round trip. With Options.Plain
 // it returns errors.ErrUnsupported: without tokens, the previous holder could still write.
 func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-	from, to = b.clone(from), b.clone(to)
 	if b.scripted == nil {
 		return backend.Lease{}, b.wrapError(ctx, "transfer", to.Key, errors.ErrUnsupported)
 	}
 	if err := backend.ValidateTransfer(from, to); err != nil {
 		return backend.Lease{}, err
 	}
-	for _, l := range []backend.Lease{from, to} {
-		if err := b.validate(l); err != nil {
-			return backend.Lease{}, err
-		}
+	if err := cmp.Or(b.accept(&from), b.accept(&to)); err != nil {
+		return backend.Lease{}, err
 	}
 	b.server.DialSoon()
 	value := b.scripted.Value(to)
@@ -68,8 +62,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	case r.Outcome != server.Succeeded:
 		return backend.Lease{}, b.wrapError(ctx, "transfer", to.Key, b.endRefusedAttempt(to, backend.ErrLost))
 	}
-	to.Token = r.Token
-	to.First = r.Token
+	to.Token, to.First = r.Token, r.Token
 	b.guard.NoteEnded(from)
 	b.guard.NoteHeld(to)
 	return to, nil
@@ -96,11 +89,7 @@ func (b *Backend) Inspect(ctx context.Context, key string) (seen backend.Inspect
 // hold the key, it keeps the description that was stored last. With Options.Plain it returns
 // errors.ErrUnsupported.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
-	held = b.clone(held)
-	if err := b.validate(held); err != nil {
-		return err
-	}
-	text, err := encodeHolder(by)
+	text, err := b.acceptWithHolder(&held, by)
 	if err != nil {
 		return err
 	}
@@ -113,7 +102,11 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	})
 }
 
-func encodeHolder(by backend.Holder) (string, error) {
+// acceptWithHolder is like accept, and returns the holder's description as it is stored.
+func (b *Backend) acceptWithHolder(l *backend.Lease, by backend.Holder) (string, error) {
+	if err := b.accept(l); err != nil {
+		return "", err
+	}
 	text, err := json.Marshal(by)
 	if err != nil { // Marshal fails for a time after the year 9999
 		return "", &backend.InvalidError{Field: "Holder", Reason: err.Error()}
@@ -131,10 +124,10 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	}
 	err = b.callScripted(ctx, "revoke", key, func() error {
 		r, err := b.scripted.Revoke(ctx, key, token)
-		switch {
+		switch neverExpires := r.Left < 0; {
 		case r.Outcome == server.NotOwned:
 			return fmt.Errorf("%w: no hold with token %d has the lock", backend.ErrLost, token)
-		case r.Left < 0:
+		case neverExpires:
 			return server.ErrNoExpiry
 		}
 		left = r.Left
@@ -163,8 +156,8 @@ func (b *Backend) List(ctx context.Context, prefix string) (held []backend.Listi
 	return held, err
 }
 
-// Batches implements [backend.Batcher]. It is false with Options.Plain, and on a Ring, which
-// would send the MGET of Probe to the server of its first key.
+// Batches implements [backend.Batcher]. It is false with Options.Plain, for a wrapped client, and
+// on a Ring, which would send the MGET of Probe to the server of its first key.
 func (b *Backend) Batches(self backend.Backend) bool {
 	return self == backend.Backend(b) && b.scripted != nil && b.server.Topology != client.Ring && b.server.Topology != client.Opaque
 }

@@ -66,6 +66,9 @@ type record struct {
 	evicted     bool      // the server has evicted keys
 }
 
+func (r record) wasDeclaredNew() bool { return r.serverTime.IsZero() }
+func (r record) isCutOff() bool       { return r.cutOff > 0 }
+
 // lossCause says why a server may have lost locks. Its values are stored.
 type lossCause int
 

@@ -81,7 +81,7 @@ func (s *Protocol) RunCheck(ctx context.Context, key string, t *guard.Terms) (ti
 	return r.Time, err
 }
 
-// ScriptError is a server's refusal of a script, with the text in which it names a line.
+// ScriptError is a server's refusal of a script, with the script's source, of which the refusal may name a line.
 type ScriptError struct {
 	Text string
 	error

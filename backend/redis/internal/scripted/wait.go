@@ -147,15 +147,16 @@ func (s *Protocol) chooseInbox(ctx context.Context, key string) (reachable bool)
 		slices.Reverse(channels)
 	}
 	r, err := s.runScript(ctx, publishProbeScript, []string{key}, &server.Secret{}, channels...)
-	switch {
+	// The reply's Position is the index of the first channel that works.
+	switch noneWorks, onlyTheOtherWorks := r.Position < 0, r.Position > 0; {
 	case err != nil:
-	case r.Position < 0:
+	case noneWorks:
 		if !s.inboxes.warned.Swap(true) {
 			s.MainSubscriber.Log.WarnContext(ctx, "distmutex: the server does not let scripts publish, so waiters poll: "+
 				"allow +publish +subscribe +unsubscribe +ping and &distmutex:1:wake*", "server", s.Name)
 		}
 		return false
-	case r.Position > 0:
+	case onlyTheOtherWorks:
 		s.inboxes.perLock.Store(!perLock)
 	case !perLock:
 		s.inboxes.publishSucceededAt.Store(new(time.Now()))

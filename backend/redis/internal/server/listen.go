@@ -105,7 +105,7 @@ func (r *Reply) pollDelay() time.Duration {
 	return d
 }
 
-// DelayOutsideQueue returns the pause of a waiter that is in no queue, after the reply r.
+// DelayOutsideQueue returns the pause of a waiter after the reply r. DelayInQueue may shorten it.
 func (l Listener) DelayOutsideQueue(r Reply) time.Duration {
 	if l.PublishDenied || !l.Live() {
 		r.Position = -1 // poll often, since no notifications arrive

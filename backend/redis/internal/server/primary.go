@@ -12,7 +12,7 @@ import (
 // a replica that may lag. Existing connections still lead to that replica, although its address now
 // leads to the new primary. So the client trusts an answer only if the request included a write,
 // which a replica refuses. If necessary, the client adds a write that changes nothing.
-// lua/lib/primary.lua does that for scripts.
+// lua/lib/primary.lua in package scripted does that for scripts.
 
 // OnPrimary repeats a request while a replica refuses it. go-redis closes the connection after each
 // refusal. OnPrimary allows more attempts than there are open connections, so that the last attempt

@@ -44,7 +44,8 @@ local refused = not isCached and (function()
   local function isSettled(ttl)
     local began, longest = string.match(record, '^%S+ %S+ %S+ (%d+) %d+ (%d+)')
     local now = redis.call('TIME')[1] * 1000000
-    local pausesEnd = began and math.max(began + 2000 * ttl, number('lost') + 2000 * math.max(ttl, number('lostTTL')))
+    local twiceInMicros = 2000 -- for each millisecond of a TTL
+    local pausesEnd = began and math.max(began + twiceInMicros * ttl, number('lost') + twiceInMicros * math.max(ttl, number('lostTTL')))
     return began and longest + 0 >= ttl and pausesEnd <= now
   end
 

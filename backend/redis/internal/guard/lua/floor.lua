@@ -1,6 +1,6 @@
 -- Remembers the latest time that the server's clock has shown, so that tokens go on rising if it is set
 -- back. The key has the floor: a token that is 31 to 32 s ahead of that time, and so above every token
--- whose counter may expire early. See lib/counter.lua in package redis.
+-- whose counter may expire early. See lib/counter.lua in package scripted.
 
 -- noteClock raises the floor, and returns whether the server allows that. If the clock has been set back
 -- by less than a day, it sets ARGV.floor and ARGV.floorKey instead. Tokens then reach the floor, so a "!"

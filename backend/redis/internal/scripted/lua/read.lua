@@ -72,7 +72,8 @@ end
 
 -- reservedFor returns for how many milliseconds a free lock is kept for others, or nil.
 local function reservedFor()
-  if redis.call('GET', gapKey) == text then
+  local isLeftToWriters = redis.call('GET', gapKey) == text
+  if isLeftToWriters then
     return math.min(redis.call('PTTL', gapKey), gap / 5) -- the writer may be gone before the gap is
   end
   local turn, next = redis.call('GET', turnKey), first(queueKey)

@@ -18,7 +18,8 @@ local function known(value, counter, description)
   if hash == redis.sha1hex(bare(value)) then
     return token, text
   end
-  if last == token or not isOurs(value, redis.call('PTTL', lockKey), counter) then
+  local counterIsOfEarlierHolder = last == token
+  if counterIsOfEarlierHolder or not isOurs(value, redis.call('PTTL', lockKey), counter) then
     return '0', ''
   end
   return last, ''
