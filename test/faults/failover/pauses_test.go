@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -76,14 +77,19 @@ func TestHolderOfALongLeaseBlocksItsKeyWhileItNeedsIt(t *testing.T) {
 		mustDo(t, s, "save")
 		writer, told, parked := mustBeGranted(t, b, "written"), mustBeGranted(t, b, "told"), mustBeGranted(t, b, "parked")
 		firstReader, secondReader := mustRead(t, b, "read"), mustRead(t, b, "read")
+		toldReader, lastReader := mustRead(t, b, "shared"), mustRead(t, b, "shared")
 		must(t, b.Park(ctx, parked, time.Minute, backend.Holder{}))
 		s.Restart()
 		eventually(t, "the lost keys are blocked", func() bool {
-			return blockers(t, s, "written") == 1 && blockers(t, s, "told") == 1 && blockers(t, s, "read") == 2
+			return blockers(t, s, "written") == 1 && blockers(t, s, "told") == 1 && blockers(t, s, "read") == 2 && blockers(t, s, "shared") == 2
 		})
 		must(t, b.Renew(ctx, survivor))
 		if err := b.Renew(ctx, told); !errors.Is(err, backend.ErrLost) || s.Look().PTTL(ctx, "told").Val() > 10*time.Second {
 			t.Errorf("Renew: got %v, want ErrLost, and a block that ends within ten seconds", err)
+		}
+		_, _ = b.Renew(ctx, toldReader), b.Release(ctx, lastReader) // they report the loss
+		if left := s.Look().PTTL(ctx, "shared").Val(); left <= 0 || left > 10*time.Second {
+			t.Errorf("the reader that was told has %v to stop, want up to ten seconds", left)
 		}
 		_, _ = b.Release(ctx, writer), b.Release(ctx, firstReader) // they report the loss
 		if blockers(t, s, "read") != 1 {
@@ -102,13 +108,16 @@ func TestLongLeaseIsProtectedFromTheHoldersOfASnapshot(t *testing.T) {
 		b := mustOpen(t, urlOf(s)+longTerms+"&max_retries=3")
 		mustRead(t, b, "read")
 		mustDo(t, s, "set", "written", "an earlier holder", "PX", 300_000)
+		earlier := mustBeGranted(t, b, "passed on")
 		mustDo(t, s, "save")
+		must(t, b.Release(ctx, earlier))
+		mustBeGranted(t, b, "passed on")
 		mustDo(t, s, "del", "written")
 		mustBeGranted(t, b, "written")
 		laterReader := mustRead(t, b, "read")
 		s.Restart()
 		eventually(t, "the keys are protected", func() bool {
-			return blockers(t, s, "read") > 0 && s.Look().PTTL(ctx, "written").Val() > 8*time.Minute
+			return blockers(t, s, "read") > 0 && blockers(t, s, "passed on") == 1 && s.Look().PTTL(ctx, "written").Val() > 8*time.Minute
 		})
 		_ = b.Release(ctx, laterReader) // reports the loss
 		if s.Look().PTTL(ctx, "read").Val() < 8*time.Minute {
@@ -182,6 +191,32 @@ func TestBlockThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 		if s.Look().Exists(ctx, "k").Val() != 0 {
 			t.Error("a late copy of the request has blocked the key again")
 		}
+	})
+}
+
+func TestBlockThatArrivesAfterAKnownLossIsShortened(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s, ctx := redistest.StartNew(t, f), t.Context()
+		client, blocking, told := s.Client(), make(chan struct{}, 1), make(chan struct{})
+		client.AddHook(scriptHook{func(cmd goredis.Cmder, _ string) {
+			if slices.Contains(cmd.Args(), any("block")) && len(blocking) == 0 {
+				blocking <- struct{}{}
+				<-told
+			}
+		}})
+		b := backendOn(t, client, redis.Options{MaxTTL: 10 * time.Minute})
+		held := mustBeGranted(t, b, "k")
+		s.Wipe()
+		eventually(t, "the block is on its way", func() bool { return len(blocking) == 1 })
+		err := b.Renew(ctx, held)
+		close(told)
+		if !errors.Is(err, backend.ErrLost) {
+			t.Fatalf("Renew: got %v, want ErrLost", err)
+		}
+		eventually(t, "the block ends within ten seconds", func() bool {
+			left := s.Look().PTTL(ctx, "k").Val()
+			return left > 0 && left <= 10*time.Second
+		})
 	})
 }
 

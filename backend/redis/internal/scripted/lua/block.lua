@@ -3,9 +3,11 @@
 
 local lockKey = KEYS[1]
 local tombstonesKey = KEYS[2] -- only for 'block'
+local counterKey = KEYS[3]    -- only for 'block'
 local owner = ARGV[1]         -- as the lock's own scripts get it
 local verb = ARGV[2]          -- 'block' or 'unblock'
 local term = ARGV[3] + 0      -- for how many more milliseconds the owner may use the key
+local token = ARGV[4]         -- only for 'block'
 
 -- Returns  {1} done, {2} the key has another value, {3} there is nothing to do
 
@@ -16,10 +18,14 @@ local others = value and string.sub(value, 1, #prefix) == prefix and string.gsub
 if verb == 'unblock' then
   if not others then
     return {3}
-  elseif others ~= prefix then
-    redis.call('SET', lockKey, others, 'KEEPTTL')
+  end
+  -- An owner that leaves before the others notes its time to stop, which the last one allows for.
+  local timeToStop = math.max(term, tonumber(string.match(others, '<(%d+)>')) or 0)
+  others = string.gsub(others, '<%d+>', '')
+  if others ~= prefix then
+    redis.call('SET', lockKey, others .. '<' .. timeToStop .. '>', 'KEEPTTL')
   else
-    redis.call('PEXPIRE', lockKey, math.min(term, left)) -- which deletes it if that is 0
+    redis.call('PEXPIRE', lockKey, math.min(timeToStop, left)) -- which deletes it if that is 0
   end
   return {1}
 end
@@ -34,11 +40,14 @@ end
 if value and string.find(value, '\0reader', 1, true) then
   others = prefix .. 'readers'
 end
-if not value or others then
+-- An older copy of the data may have an earlier holder, whose repeated release would pass the key on.
+local lastToken = tonumber(redis.call('GET', counterKey))
+local holderIsEarlier = lastToken and lastToken <= token + 0
+if not value or others or holderIsEarlier then
   redis.call('SET', lockKey, (others or prefix) .. id, 'PX', string.format('%.0f', math.max(term, left)))
   return {1}
 end
-if left + 100 < term then -- an older copy of the data has an earlier holder, whose term ends too soon
+if left + 100 < term then -- the holder has no token to tell whether it is earlier, and its term ends too soon
   redis.call('PEXPIRE', lockKey, ARGV[3])
 end
 return {2}
