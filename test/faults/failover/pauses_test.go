@@ -107,6 +107,7 @@ func TestLongLeaseIsProtectedFromTheHoldersOfASnapshot(t *testing.T) {
 		s, ctx := redistest.StartNew(t, f), t.Context()
 		b := mustOpen(t, urlOf(s)+longTerms+"&max_retries=3")
 		mustRead(t, b, "read")
+		must(t, b.Release(ctx, mustBeGranted(t, b, "written"))) // leaves a counter, which other libraries don't raise
 		mustDo(t, s, "set", "written", "an earlier holder", "PX", 300_000)
 		earlier := mustBeGranted(t, b, "passed on")
 		mustDo(t, s, "save")
@@ -122,6 +123,9 @@ func TestLongLeaseIsProtectedFromTheHoldersOfASnapshot(t *testing.T) {
 		_ = b.Release(ctx, laterReader) // reports the loss
 		if s.Look().PTTL(ctx, "read").Val() < 8*time.Minute {
 			t.Error("the key is free under the reader that the snapshot has")
+		}
+		if blockers(t, s, "written") != 0 {
+			t.Error("a block has replaced the lock of another library")
 		}
 		mustDo(t, s, "del", "written") // the earlier holder has repeated its release
 		eventually(t, "the key is blocked", func() bool { return blockers(t, s, "written") == 1 })

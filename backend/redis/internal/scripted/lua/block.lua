@@ -11,6 +11,8 @@ local token = ARGV[4]         -- only for 'block'
 
 -- Returns  {1} done, {2} the key has another value, {3} there is nothing to do
 
+--#include lib/foreign
+
 local prefix, id = '\0lost\0', redis.sha1hex(owner)
 local value, left = redis.call('GET', lockKey), redis.call('PTTL', lockKey)
 local others = value and string.sub(value, 1, #prefix) == prefix and string.gsub(value, id, '')
@@ -41,8 +43,9 @@ if value and string.find(value, '\0reader', 1, true) then
   others = prefix .. 'readers'
 end
 -- An older copy of the data may have an earlier holder, whose repeated release would pass the key on.
+-- The counter says nothing about the holder of another library.
 local lastToken = tonumber(redis.call('GET', counterKey))
-local holderIsEarlier = lastToken and lastToken <= token + 0
+local holderIsEarlier = value and lastToken and lastToken <= token + 0 and isOurs(value, left, counterKey)
 if not value or others or holderIsEarlier then
   redis.call('SET', lockKey, (others or prefix) .. id, 'PX', string.format('%.0f', math.max(term, left)))
   return {1}
