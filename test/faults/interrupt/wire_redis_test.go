@@ -30,7 +30,7 @@ func (w *wire) redisServer(i int) redisServer {
 		m.ClockTTL(true)
 		_ = must(m.Dial()).Close() // the first Dial starts the server
 		info := fmt.Sprintf("redis_version:8.4.0\r\nrun_id:%040d\r\nuptime_in_seconds:1000\r\nrole:master\r\n"+
-			"master_replid:%040[1]d\r\nsecond_repl_offset:-1\r\n", i+1)
+			"master_replid:%040[1]d\r\nmaster_replid2:%040d\r\nsecond_repl_offset:-1\r\n", i+1, 0)
 		commands := m.Server()
 		commands.SetPreHook(func(c *resp.Peer, command string, args ...string) (served bool) {
 			switch {
