@@ -379,6 +379,24 @@ func TestClientThatKnowsTheServerWaitsBrieflyForAnEvictedRecord(t *testing.T) {
 	})
 }
 
+func TestSlowSecondSurveyDoesNotFailTheWaitForHolders(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := redistest.Start(t, f, 1)[0]
+		p := redistest.NewProxy(t, s.Addr)
+		b := mustOpen(t, "redis://"+p.Addr+defaultTerms)
+		acquired := make(chan error, 1)
+		go func() { _, err := b.Acquire(t.Context(), newLease(b, "first")); acquired <- err }()
+		eventually(t, "the server has a record", func() bool { return s.Look().Exists(t.Context(), recordKey).Val() == 1 })
+		_ = tryAtOnce(t, mustOpen(t, urlOf(s)+longTerms), "second") // its longer TTL changes the record
+		p.Delay(0, 200*time.Millisecond)
+		unheld := newLease(b, "third")
+		unheld.Token = 1
+		_ = b.Renew(t.Context(), unheld) // finds the change, and surveys again
+		p.Delay(0, 0)
+		must(t, <-acquired)
+	})
+}
+
 func TestKeyOutsideTheUsersPatternsFailsAtOnce(t *testing.T) {
 	for _, patterns := range [][]any{{"~app:*", "~distmutex:1:*"}, {"~k", "~distmutex:1:tenures*", "~distmutex:1:node*", "~distmutex:1:lists*"}} {
 		for _, servers := range []int{1, 3} {
