@@ -226,7 +226,12 @@ func (f *fakeSQL) Connect(context.Context) (driver.Conn, error) { return f, nil 
 func (f *fakeSQL) Driver() driver.Driver                        { return nil }
 func (f *fakeSQL) Close() error                                 { return nil }
 
-func (f *fakeSQL) ExecContext(ctx context.Context, _ string, _ []driver.NamedValue) (driver.Result, error) {
+func (f *fakeSQL) ExecContext(ctx context.Context, query string, _ []driver.NamedValue) (driver.Result, error) {
+	for part, r := range f.answers {
+		if strings.Contains(query, part) && r == nil {
+			return nil, errors.New("refused")
+		}
+	}
 	select {
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -275,16 +280,17 @@ func examineSQL(t *testing.T, dialect sqldb.Dialect, delay time.Duration, change
 
 func TestDoctorReportsDatabaseProblems(t *testing.T) {
 	type changes = map[string]fakeRows
-	const lagging = "at_risk does not wait for its standbys"
+	const lagging, unguarded = "at_risk does not wait for its standbys", "unknown is not guarded"
 	for name, c := range map[string]struct {
 		dialect sqldb.Dialect
 		changes changes
 		want    []string
 	}{
 		"PostgreSQL":           {sqldb.PostgreSQL, nil, nil},
-		"asynchronous standby": {sqldb.PostgreSQL, changes{"pg_stat_replication": {{1}}}, []string{lagging}},
+		"asynchronous standby": {sqldb.PostgreSQL, changes{"pg_stat_replication": {{1}}}, nil},
+		"no timeline":          {sqldb.PostgreSQL, changes{"pg_stat_replication": {{1}}, "pg_walfile_name": nil}, []string{unguarded, lagging}},
 		"synchronous standby":  {sqldb.PostgreSQL, changes{"pg_stat_replication": {{1}}, "pg_is_in_recovery": {{false, false, true, "on", "*"}}}, nil},
-		"local commit":         {sqldb.PostgreSQL, changes{"pg_stat_replication": {{1}}, "pg_is_in_recovery": {{false, false, true, "local", "*"}}}, []string{lagging}},
+		"local commit":         {sqldb.PostgreSQL, changes{"pg_stat_replication": {{1}}, "pg_is_in_recovery": {{false, false, true, "local", "*"}}, "pg_walfile_name": nil}, []string{unguarded, lagging}},
 		"no settings":          {sqldb.PostgreSQL, changes{"pg_is_in_recovery": nil}, []string{"unknown does not tell its settings"}},
 		"no catalog": {sqldb.PostgreSQL, changes{"relpersistence": nil, "pg_stat_replication": nil, "clock_timestamp": nil}, []string{
 			"unknown does not say whether the table survives", "unknown does not say whether it has standbys", "unknown does not tell its time",
