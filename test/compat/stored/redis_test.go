@@ -140,7 +140,7 @@ const longTimeouts = "?dial_timeout=1m&read_timeout=1m"
 
 func openRedis(t *testing.T, o redis.Options, urls ...string) backend.Backend {
 	t.Helper()
-	o.MaxTTL = ttl
+	o.MaxTTL = max(o.MaxTTL, ttl)
 	o.Logger = slog.New(slog.DiscardHandler)
 	o.Quorum = quorum.Options{NodeTimeout: redistest.Patience}
 	b, err := redis.Open(t.Context(), &o, urls...)
@@ -284,7 +284,8 @@ func TestRedisGuardsRecordOpens(t *testing.T) {
 			wantHeld(t, b, "held")
 		})
 		t.Run("paused", func(t *testing.T) {
-			b := open(t, redistest.Start(t, f, 1)[0], redis.Options{}, redisKey{name: recordKey, value: pausedRecord})
+			// A client pauses for no longer than its own MaxTTL, or 30 s.
+			b := open(t, redistest.Start(t, f, 1)[0], redis.Options{MaxTTL: storedTerm}, redisKey{name: recordKey, value: pausedRecord})
 			_, err := b.Acquire(t.Context(), newLease("free", "next"))
 			if backend.UnavailableFor(err) < storedTerm/2 || !strings.Contains(err.Error(), "has restarted") {
 				t.Errorf("got %v, want a pause of about %v after a restart", err, storedTerm)
