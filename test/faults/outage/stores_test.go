@@ -122,7 +122,7 @@ func (s *redisServer) startProcess(startedAt time.Time) {
 	mustSucceed(s.t, err)
 	first.Close()
 
-	const info = "run_id:%s\r\nuptime_in_seconds:%d\r\nrole:master\r\nmaster_replid:%[1]s\r\n"
+	const info = "run_id:%s\r\nuptime_in_seconds:%d\r\nrole:master\r\nmaster_replid:%[1]s\r\nmaster_replid2:0\r\n"
 	runID := rand.Text()
 	s.process.Server().SetPreHook(func(c *resp.Peer, command string, _ ...string) (served bool) {
 		if command == "INFO" {
