@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	goredis "github.com/redis/go-redis/v9"
+
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
@@ -71,6 +73,22 @@ func TestDurableServersCountAfterARestart(t *testing.T) {
 			t.Errorf("without the operator's word: told %+v", told)
 		}
 	}, redistest.Durable()...)
+}
+
+func TestQuarantineOutlastsTheDefaultMaxTTL(t *testing.T) {
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
+		o := &redis.Options{Logger: slog.New(slog.DiscardHandler), Quorum: quorum.Options{NodeTimeout: longTimeout}}
+		q, err := redis.NewQuorum([]goredis.UniversalClient{s[0].Client(), s[1].Client(), s[2].Client()}, o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer mustClose(t, q)
+		began := time.Now()
+		_, err = q.Acquire(t.Context(), newLease("k", time.Second))
+		if lasts := backend.UnavailableFor(err) + time.Since(began); lasts < backend.MaxTTLOf(q) {
+			t.Errorf("got %v, want a quarantine that outlasts a lease of %v", err, backend.MaxTTLOf(q))
+		}
+	})
 }
 
 // A quarantine must last for the largest MaxTTL of all clients, since a lost lock may have a longer
