@@ -428,6 +428,34 @@ func patientOptions() *redis.Options {
 	return o
 }
 
+// The call has spent nearly all its time on the wait for holders, so it does not blame the server.
+func TestCallThatEndsJustAfterTheWaitForHoldersNamesTheQuarantine(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		p := redistest.NewProxy(t, startServers(t, f, 1)[0].Addr)
+		b := mustOpen(t, "redis://"+p.Addr+defaultTerms)
+		left := backend.UnavailableFor(tryAtOnce(t, b, "other"))
+		want := newLease(b, "k")
+		sent := p.KeepReply(1, want.Owner)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		go func() {
+			select {
+			case <-sent:
+				cancel()
+			case <-ctx.Done():
+			}
+		}()
+		began := time.Now()
+		_, err := b.Acquire(ctx, want)
+		if took := time.Since(began); took < time.Second || took > left+time.Second/2 {
+			t.Skip("not checked: the machine has stalled")
+		}
+		if wantError(t, err, "quarantined"); !errors.Is(err, context.Canceled) || backend.Unsent(err) {
+			t.Errorf("got %v, want a cancelled call that may have taken the lock", err)
+		}
+	})
+}
+
 func TestShortPatienceDoesNotCallANewServerSilent(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		b := mustOpen(t, urlOf(startServers(t, f, 1)[0])+defaultTerms)
