@@ -1,6 +1,7 @@
 package redis_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -79,21 +80,55 @@ func TestClientRetryAfterLostReplyIsIdempotent(t *testing.T) {
 	})
 }
 
+// timeoutConn lets one request time out: the first that contains match, as soon as a proxy has kept its
+// reply. With a short ReadTimeout, other requests would time out too on a busy machine, and each of them
+// would leave the state of an owner behind.
+type timeoutConn struct {
+	net.Conn
+	match    string
+	used     *atomic.Bool // shared by the connections of a client
+	kept     <-chan struct{}
+	timesOut bool
+}
+
+func (c *timeoutConn) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte(c.match)) && !c.used.Swap(true) {
+		c.timesOut = true
+	}
+	return c.Conn.Write(p)
+}
+
+func (c *timeoutConn) Read(p []byte) (int, error) {
+	if c.timesOut {
+		<-c.kept
+		_ = c.SetReadDeadline(time.Now())
+	}
+	return c.Conn.Read(p)
+}
+
 // The server runs an acquire, but go-redis times out and retries before the reply arrives. The
 // acquire must succeed, and a duplicate that arrives after the release must be refused.
 func TestClientRetryAfterTimeoutIsIdempotent(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		b := newBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.ReadTimeout = 150 * time.Millisecond }))
+		want := newLease("k", 20*time.Second)
+		kept := p.KeepReply(1, want.Owner)
+		var used atomic.Bool
+		b := newBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) {
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				c, err := new(net.Dialer).DialContext(ctx, network, addr)
+				if err != nil {
+					return nil, err
+				}
+				return &timeoutConn{Conn: c, match: want.Owner, used: &used, kept: kept}, nil
+			}
+		}))
 		warmUp(t, b)
-		kept := p.KeepReply(1, "eval")
-		held := mustAcquireRetrying(t, b, newLease("k", 20*time.Second))
+		held := mustAcquire(t, b, want)
 		<-kept
 		if b.OwnerStates() != 1 {
 			t.Error("nothing is known of the request that is on its way")
 		}
-		if err := retryWhileUnknown(t, func() error { return b.Release(t.Context(), held) }); err != nil {
-			t.Errorf("release: %v", err)
-		}
+		mustRelease(t, b, held)
 		if b.OwnerStates() != 0 {
 			t.Error("the owner's state outlives its release")
 		}
