@@ -3,6 +3,7 @@
 package backends
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,28 +103,20 @@ func (c Config) Examine(ctx context.Context, lock string) []doctor.Finding {
 
 // DeclareNew declares that the servers have never held a lock. If the backend has no quarantine,
 // the error is errors.ErrUnsupported. During a move it declares the new store.
-func (c Config) DeclareNew(ctx context.Context) error {
-	if c.moveTo != nil {
-		return c.moveTo.DeclareNew(ctx)
-	}
-	servers, ok := c.target.(redisTarget)
-	if !ok {
-		return errors.ErrUnsupported
-	}
-	return servers.declareNew(ctx)
-}
+func (c Config) DeclareNew(ctx context.Context) error { return c.declare(ctx, redisTarget.declareNew) }
 
 // DeclareDisposable declares that the servers are for tests. If they are not Redis servers, the error is
 // errors.ErrUnsupported. During a move it declares the new store.
 func (c Config) DeclareDisposable(ctx context.Context) error {
-	if c.moveTo != nil {
-		return c.moveTo.DeclareDisposable(ctx)
-	}
-	servers, ok := c.target.(redisTarget)
+	return c.declare(ctx, redisTarget.declareDisposable)
+}
+
+func (c Config) declare(ctx context.Context, how func(redisTarget, context.Context) error) error {
+	servers, ok := cmp.Or(c.moveTo, &c).target.(redisTarget)
 	if !ok {
 		return errors.ErrUnsupported
 	}
-	return servers.declareDisposable(ctx)
+	return how(servers, ctx)
 }
 
 // newConfig returns a Config for the URLs, which must all name the same kind of store.

@@ -43,8 +43,7 @@ func loadCertificates(ca, cert, key pemFile) (*certificates, error) {
 // withEnvDefaults returns c, with its missing files taken from the store's own environment
 // variables. The arguments are the names of those variables. c may be nil.
 func (c *certificates) withEnvDefaults(ca, cert, key string) (*certificates, error) {
-	variable := func(name string) pemFile { return pemFile{setting: flagSetting(name, os.Getenv(name))} }
-	all := [...]pemFile{variable(ca), variable(cert), variable(key)}
+	all := [...]pemFile{{setting: variableSetting(ca)}, {setting: variableSetting(cert)}, {setting: variableSetting(key)}}
 	if c.hasAuthority() {
 		all[0] = c.ca
 	}

@@ -45,11 +45,8 @@ type etcdTarget struct {
 // parseEtcd reads etcd://user:password@host,host/prefix. The variables of etcdctl supply what the
 // URL and the flags leave out.
 func parseEtcd(c Config) (target, error) {
-	l, err := c.parseURL()
+	l, err := c.parseURLWithParams("clock-tokens")
 	if err != nil {
-		return nil, err
-	}
-	if err := l.allowOnlyParams("clock-tokens"); err != nil {
 		return nil, err
 	}
 	clockTokens, err := l.boolParam("clock-tokens", true)
@@ -137,10 +134,7 @@ func (t etcdTLS) Clone() credentials.TransportCredentials { return t }
 // setEndpoints reads the hosts, and decides whether they use TLS. The etcd client would decide that
 // from the first host alone.
 func (e *etcdTarget) setEndpoints(certificateGiven bool) error {
-	hosts := setting{e.hosts, e.origin}
-	if hosts.value == "" {
-		hosts = setting{os.Getenv("ETCDCTL_ENDPOINTS"), "ETCDCTL_ENDPOINTS"}
-	}
+	hosts := cmp.Or(flagSetting(e.origin, e.hosts), variableSetting("ETCDCTL_ENDPOINTS"))
 	if hosts.value == "" {
 		return e.errorf("the URL names no host, and ETCDCTL_ENDPOINTS is not set: write etcd://host:2379,host:2379")
 	}

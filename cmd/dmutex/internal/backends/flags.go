@@ -101,12 +101,15 @@ func (s settings) config() (Config, error) {
 	return c, err
 }
 
+// flagSetting returns the zero setting if value is empty, so that cmp.Or passes over it.
 func flagSetting(name, value string) setting {
 	if value == "" {
 		return setting{}
 	}
 	return setting{value, name}
 }
+
+func variableSetting(name string) setting { return flagSetting(name, os.Getenv(name)) }
 
 // readFirstSource returns the settings of the first source that names a backend. It does not merge
 // sources, so the password in a config file is never sent to servers that were named elsewhere.

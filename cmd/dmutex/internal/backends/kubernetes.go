@@ -28,11 +28,8 @@ type kubernetesTarget struct {
 // parseKubernetes reads kubernetes://NAMESPACE, and finds the cluster as kubectl does: in a
 // kubeconfig, or else by the pod's service account.
 func parseKubernetes(c Config) (target, error) {
-	l, err := c.parseURL()
+	l, err := c.parseURLWithParams("context", "kubeconfig")
 	if err != nil {
-		return nil, err
-	}
-	if err := l.allowOnlyParams("context", "kubeconfig"); err != nil {
 		return nil, err
 	}
 	if !plainName.MatchString(l.hosts) || l.user+l.password+l.path != "" {

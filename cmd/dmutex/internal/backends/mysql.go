@@ -16,11 +16,8 @@ import (
 
 // parseMySQL reads mysql://user:password@host:port/database, and the variables of MySQL's clients.
 func parseMySQL(c Config) (target, error) {
-	l, err := c.parseURL()
+	l, err := c.parseURLWithParams("table", "socket", "ssl-mode", "allowCleartextPasswords", "rejectReadOnly")
 	if err != nil {
-		return nil, err
-	}
-	if err := l.allowOnlyParams("table", "socket", "ssl-mode", "allowCleartextPasswords", "rejectReadOnly"); err != nil {
 		return nil, err
 	}
 	d, err := newSQLTarget(l, sqldb.MySQL)

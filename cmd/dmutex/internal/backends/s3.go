@@ -35,11 +35,8 @@ type s3Target struct {
 // parseS3 parses s3://BUCKET/PREFIX. The SDK reads further settings from the AWS environment
 // variables and ~/.aws.
 func parseS3(c Config) (target, error) {
-	l, err := c.parseURL()
+	l, err := c.parseURLWithParams("region", "profile", "endpoint", "path-style", "sse", "sse-kms-key-id")
 	if err != nil {
-		return nil, err
-	}
-	if err := l.allowOnlyParams("region", "profile", "endpoint", "path-style", "sse", "sse-kms-key-id"); err != nil {
 		return nil, err
 	}
 	switch {

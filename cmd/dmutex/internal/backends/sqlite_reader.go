@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // sqliteReader is a driver.Connector that reads a database file without creating other files beside
@@ -70,10 +72,8 @@ func awaitReadLock(ctx context.Context, file *os.File) error {
 		if locked, err := tryReadLock(file); locked || err != nil {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, 5*time.Millisecond) {
 			return ctx.Err()
-		case <-time.After(5 * time.Millisecond):
 		}
 	}
 }

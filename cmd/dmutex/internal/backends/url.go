@@ -1,6 +1,7 @@
 package backends
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -60,6 +61,12 @@ func (c Config) parseURL() (l parsedURL, err error) {
 	l.scheme, l.hosts = scheme, authority[at+1:]
 	l.user, l.password, _ = strings.Cut(authority[:max(at, 0)], ":")
 	return l, l.parseTail(strings.TrimPrefix(tail, "/"))
+}
+
+// parseURLWithParams is like parseURL, but refuses all parameters except the given ones.
+func (c Config) parseURLWithParams(names ...string) (parsedURL, error) {
+	l, err := c.parseURL()
+	return l, cmp.Or(err, l.allowOnlyParams(names...))
 }
 
 // freeTextParam matches query parameters whose values often contain a legitimate @, so that the @
@@ -191,10 +198,7 @@ func withDefaultPort(host, defaultPort string) (string, bool) {
 	if m == nil {
 		return "", false
 	}
-	port := defaultPort
-	if m[3] != "" {
-		port = m[3]
-	}
+	port := cmp.Or(m[3], defaultPort)
 	n, err := strconv.ParseUint(port, 10, 16)
 	return net.JoinHostPort(m[1]+m[2], port), err == nil && n > 0
 }
