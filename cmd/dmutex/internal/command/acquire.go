@@ -29,11 +29,10 @@ type acquireRequest struct {
 
 func acquireCommand() *cli.Command {
 	var a acquireRequest
-	const usage = "dmutex acquire --for TIME [options] NAME"
 	return &cli.Command{
 		Name:      "acquire",
 		Usage:     "take a lock for a time, without a process that holds it",
-		UsageText: usage,
+		UsageText: "dmutex acquire --for TIME [options] NAME",
 		Description: "Takes the lock NAME, prints a credential, and exits. The lock lasts until dmutex release gets that " +
 			"credential, or until TIME is over. Nothing stops your work then, so choose a TIME that is longer than it can take. " +
 			"Keep the credential secret. The exit codes are those of dmutex run.\n\n" +
@@ -50,7 +49,7 @@ func acquireCommand() *cli.Command {
 		Action: func(ctx context.Context, c *cli.Command) error {
 			switch a.name = c.Args().First(); {
 			case c.Args().Len() != 1 || !c.IsSet("for"):
-				return exitErrorf(codeUsage, "write: %s", usage)
+				return exitErrorf(codeUsage, "write: %s", c.UsageText)
 			case a.duration < time.Second || a.duration > backend.MaxPark:
 				return exitErrorf(codeUsage, "--for takes a time from 1s to 31d, not %v", a.duration)
 			}

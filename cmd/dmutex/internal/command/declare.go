@@ -13,11 +13,10 @@ import (
 func declareNewCommand() *cli.Command {
 	var flags backends.Flags
 	var disposable bool
-	const usage = "dmutex declare-new [options]"
 	return &cli.Command{
 		Name:      "declare-new",
 		Usage:     "let brand-new Redis servers grant locks at once",
-		UsageText: usage,
+		UsageText: "dmutex declare-new [options]",
 		Description: "An empty server may have forgotten locks, so a new quorum, or a URL with quarantine=true or replicas, grants none for about half a minute. " +
 			"With this command you promise that its servers have never held a lock. Run it once, by hand, before anything else uses them. " +
 			"Never put it into a start script: after a restart of the servers, two processes could get the same lock. " +
@@ -28,7 +27,7 @@ func declareNewCommand() *cli.Command {
 		}),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Present() {
-				return exitErrorf(codeUsage, "write: %s", usage)
+				return exitErrorf(codeUsage, "write: %s", c.UsageText)
 			}
 			config, err := resolveConfig(flags)
 			if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/job"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/supervise"
+	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -78,20 +79,17 @@ func (r *runRequest) exitErrorAfterJob(j *job.Job, end supervise.Outcome, took t
 	if end.Lost && took+r.killAfter+time.Second > r.maxHold {
 		why = fmt.Sprintf("it ran for longer than --max-hold %v", r.maxHold)
 	}
-	lost := func(format string, args ...any) *exitError {
-		return &exitError{code: codeLost, err: fmt.Errorf(format, args...)}
-	}
 	switch {
 	case end.Survivors && !end.Lost:
-		return lost("processes of %s could not be stopped, and still run without the lock", r.argv[0])
+		return exitErrorf(codeLost, "processes of %s could not be stopped, and still run without the lock", r.argv[0])
 	case end.Survivors:
-		return lost("processes of %s could not be stopped, and still run without the lock: %s", r.argv[0], why)
+		return exitErrorf(codeLost, "processes of %s could not be stopped, and still run without the lock: %s", r.argv[0], why)
 	case end.Overran:
-		return lost("%s could not be stopped, and may have run without the lock: %s", r.argv[0], why)
+		return exitErrorf(codeLost, "%s could not be stopped, and may have run without the lock: %s", r.argv[0], why)
 	case end.Lost:
-		return lost("%s was stopped: %s", r.argv[0], why)
+		return exitErrorf(codeLost, "%s was stopped: %s", r.argv[0], why)
 	case errors.Is(loss, mutex.ErrLost):
-		return lost("%s has ended with exit code %d, but another process may have had the lock meanwhile: %s", r.argv[0], end.Code, why)
+		return exitErrorf(codeLost, "%s has ended with exit code %d, but another process may have had the lock meanwhile: %s", r.argv[0], end.Code, why)
 	}
 	e := &exitError{code: end.Code}
 	if end.Typed {
@@ -123,7 +121,7 @@ func (r *runRequest) awaitMinHold(s *session, g grant, granted time.Time, signal
 	go func() {
 		// Poll until the lock is parked, and so needs no more renewals. One check is not enough,
 		// since the session retries if parking fails.
-		for d := time.Duration(0); sleepContext(ctx, d); d = min(2*d+time.Second, time.Minute) {
+		for d := time.Duration(0); sleep.For(ctx, d); d = min(2*d+time.Second, time.Minute) {
 			seen, err := s.Inspect(ctx, g.key)
 			if deadline, _ := ctx.Deadline(); err == nil && seen.Parked && seen.Token == g.token && seen.Left+time.Second > time.Until(deadline) {
 				cancel()

@@ -3,7 +3,6 @@ package command
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/backends"
@@ -20,23 +19,13 @@ const (
 )
 
 // exitCodeHelp is the table of exit codes in the help of run.
-var exitCodeHelp = []struct{ code, meaning string }{
-	{"0 to 255", "that of COMMAND"},
-	{"64", "wrong usage, URL or config file; COMMAND was not run"},
-	{"69", "the lock server can't be reached or used; COMMAND was not run"},
-	{"75", "another process has the lock; COMMAND was not run (see -E)"},
-	{"76", "the lock was lost, or --max-hold is over"},
-	{"126, 127", "COMMAND can't be run, or does not exist"},
-	{"128+N", "signal N ended COMMAND, or dmutex while it waited"},
-}
-
-func exitCodeTable() string {
-	var b strings.Builder
-	for _, c := range exitCodeHelp {
-		fmt.Fprintf(&b, "   %-9s %s\n", c.code, c.meaning)
-	}
-	return b.String()
-}
+const exitCodeHelp = `   0 to 255  that of COMMAND
+   64        wrong usage, URL or config file; COMMAND was not run
+   69        the lock server can't be reached or used; COMMAND was not run
+   75        another process has the lock; COMMAND was not run (see -E)
+   76        the lock was lost, or --max-hold is over
+   126, 127  COMMAND can't be run, or does not exist
+   128+N     signal N ended COMMAND, or dmutex while it waited`
 
 // exitError says how dmutex exits. If err is nil, dmutex prints nothing.
 type exitError struct {
@@ -54,7 +43,7 @@ func (e *exitError) Error() string {
 
 func (e *exitError) Unwrap() error { return e.err }
 
-func exitErrorf(code int, format string, args ...any) error {
+func exitErrorf(code int, format string, args ...any) *exitError {
 	return &exitError{code: code, err: fmt.Errorf(format, args...)}
 }
 

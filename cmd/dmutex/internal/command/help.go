@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -68,12 +69,7 @@ func printHelp(w io.Writer, _ string, data any) {
 	_, _ = io.WriteString(w, b.String())
 }
 
-func headingOf(f cli.Flag) string {
-	if c, ok := f.(cli.CategorizableFlag); ok && c.GetCategory() != "" {
-		return c.GetCategory()
-	}
-	return "Options"
-}
+func headingOf(f cli.Flag) string { return cmp.Or(f.(cli.CategorizableFlag).GetCategory(), "Options") }
 
 func describeFlag(f cli.Flag) (names, usage string) {
 	names, usage, _ = strings.Cut(f.String(), "\t")

@@ -5,9 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
+	"regexp"
 	"strconv"
-	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -20,11 +19,10 @@ import (
 func listCommand() *cli.Command {
 	var flags backends.Flags
 	var asJSON bool
-	const usage = "dmutex list [options] [PREFIX]"
 	return &cli.Command{
 		Name:      "list",
 		Usage:     "list the locks that are held",
-		UsageText: usage,
+		UsageText: "dmutex list [options] [PREFIX]",
 		Description: "Prints a table of the locks that are held and whose names begin with PREFIX, which is plain text and " +
 			"not a pattern. A lock appears when it has been held for a second. A dash means unknown. The states are:\n\n" +
 			"   held      a process has the lock, and renews it\n" +
@@ -35,7 +33,7 @@ func listCommand() *cli.Command {
 		Flags: append(backendFlags(&flags), jsonFlag(&asJSON)),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Len() > 1 {
-				return exitErrorf(codeUsage, "write: %s", usage)
+				return exitErrorf(codeUsage, "write: %s", c.UsageText)
 			}
 			return withReadOnlySession(ctx, flags, func(s *session) error {
 				found, err := s.List(ctx, c.Args().First())
@@ -46,7 +44,7 @@ func listCommand() *cli.Command {
 				}
 				var all []lockStatus
 				for _, l := range found {
-					if !isInternalLock(l.Key) || l.Key == c.Args().First() {
+					if !internalLock.MatchString(l.Key) || l.Key == c.Args().First() {
 						all = append(all, newStatus(l.Key, l.Inspection))
 					}
 				}
@@ -64,14 +62,10 @@ func listCommand() *cli.Command {
 	}
 }
 
-// isInternalLock reports whether key names an internal lock, which guards no job. A mutex.Semaphore
-// uses such locks to order its waiters, and to check that its users agree on its size. A waiting
-// writer uses such a lock to keep new readers out.
-func isInternalLock(key string) bool {
-	return slices.ContainsFunc([]string{"#door", "#n1", "#n2", "#turnstile"}, func(suffix string) bool {
-		return strings.HasSuffix(key, suffix)
-	})
-}
+// internalLock matches the key of an internal lock, which guards no job. A mutex.Semaphore uses
+// such locks to order its waiters, and to check that its users agree on its size. A waiting writer
+// uses such a lock to keep new readers out.
+var internalLock = regexp.MustCompile(`#(door|n1|n2|turnstile)$`)
 
 func printTable(w io.Writer, all []lockStatus) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)

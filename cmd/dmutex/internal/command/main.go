@@ -30,7 +30,7 @@ func Main(args []string) int {
 	}
 	e, ok := errors.AsType[*exitError](err)
 	if !ok {
-		e = &exitError{code: codeUsage, err: fmt.Errorf("%w (dmutex help says more)", err)}
+		e = exitErrorf(codeUsage, "%w (dmutex help says more)", err)
 	}
 	if e.err != nil {
 		printMessage(explain.Error(e.err))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 
 	"github.com/urfave/cli/v3"
@@ -46,16 +47,11 @@ func writeManPage(w io.Writer, root *cli.Command) error {
 
 var roffEscaper = strings.NewReplacer(`\`, `\e`, "-", `\-`)
 
-// escapeRoff escapes text for roff, which treats a line that begins with a dot or a quote as a
-// request.
+// roffRequest matches a dot or a quote at the start of a line, which roff treats as a request.
+var roffRequest = regexp.MustCompile(`(?m)^[.']`)
+
 func escapeRoff(text string) string {
-	lines := strings.Split(roffEscaper.Replace(text), "\n")
-	for i, l := range lines {
-		if strings.HasPrefix(l, ".") || strings.HasPrefix(l, "'") {
-			lines[i] = `\&` + l
-		}
-	}
-	return strings.Join(lines, "\n")
+	return roffRequest.ReplaceAllString(roffEscaper.Replace(text), `\&$0`)
 }
 
 // quoteRoff quotes an argument of a roff request.

@@ -45,21 +45,16 @@ func (r *lockRequest) withQuarantineAdvice(refusal error, waited time.Duration) 
 // quarantine, as after a restart. It watches the attempts because Inspect does not report a
 // quarantine.
 type quarantineWatch struct {
-	end atomic.Pointer[time.Time] // nil if the last attempt met no quarantine
+	end atomic.Pointer[time.Time] // nil or past if the last attempt met no quarantine
 }
 
 // layer returns the middleware through which w sees the attempts.
 func (w *quarantineWatch) layer() backend.Middleware {
 	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		reply, err := c.Next(ctx)
-		if c.Op != backend.OpAcquire {
-			return reply, err
+		if c.Op == backend.OpAcquire {
+			w.end.Store(new(time.Now().Add(quarantineLeft(err))))
 		}
-		var end *time.Time
-		if left := quarantineLeft(err); left > 0 {
-			end = new(time.Now().Add(left))
-		}
-		w.end.Store(end)
 		return reply, err
 	}})
 }

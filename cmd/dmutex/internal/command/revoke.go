@@ -18,11 +18,10 @@ func revokeCommand() *cli.Command {
 	var flags backends.Flags
 	var asJSON bool
 	var token int64
-	const usage = "dmutex revoke [options] NAME"
 	return &cli.Command{
 		Name:      "revoke",
 		Usage:     "take a lock from a holder that hangs, or end a parked one",
-		UsageText: usage,
+		UsageText: "dmutex revoke [options] NAME",
 		Description: "The holder can't renew the lock any more, and dmutex run kills its command when it notices that. " +
 			"Others get the lock when the holder's term is over; dmutex revoke waits for that.\n\n" +
 			"Of a shared lock it ends all readers. It also ends a lock that --min-hold or dmutex acquire has parked, and removes what is left of one on the nodes of a quorum.",
@@ -32,7 +31,7 @@ func revokeCommand() *cli.Command {
 		}),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Len() != 1 {
-				return exitErrorf(codeUsage, "write: %s", usage)
+				return exitErrorf(codeUsage, "write: %s", c.UsageText)
 			}
 			if c.IsSet("token") && token <= 0 {
 				return exitErrorf(codeUsage, "a token is a positive number")

@@ -16,17 +16,16 @@ import (
 func watchCommand() *cli.Command {
 	var flags backends.Flags
 	var asJSON bool
-	const usage = "dmutex watch [options] NAME"
 	return &cli.Command{
 		Name:      "watch",
 		Usage:     "say whenever a lock changes hands",
-		UsageText: usage,
+		UsageText: "dmutex watch [options] NAME",
 		Description: "Prints the time of day and the line of dmutex status whenever the lock changes hands, until Ctrl-C or until " +
 			"its output is closed. It checks once a second, so it can miss a shorter hold. A slot is a lock of its own, such as NAME#0.",
 		Flags: append(backendFlags(&flags), jsonFlag(&asJSON)),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Len() != 1 {
-				return exitErrorf(codeUsage, "write: %s", usage)
+				return exitErrorf(codeUsage, "write: %s", c.UsageText)
 			}
 			return withReadOnlySession(ctx, flags, func(s *session) error {
 				for last := ""; !readerGone(os.Stdout); time.Sleep(time.Second) {
