@@ -99,25 +99,23 @@ func (r *Report) TryLocks(ctx context.Context, b backend.Backend, key string) {
 
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	type result struct {
-		at  time.Time
-		err error
-	}
-	waited := make(chan result, 1)
+	var passedOn time.Time // read it only after receiving from waited
+	waited := make(chan error, 1)
 	go func() {
 		next, err := sessions[1].Mutex(key).Hold(ctx)
-		waited <- result{time.Now(), err}
+		passedOn = time.Now()
+		waited <- err
 		if err == nil {
 			_ = next.Unlock(ctx)
 		}
 	}()
 	select {
 	case <-time.After(300 * time.Millisecond): // long enough to join the queue
-	case w := <-waited:
-		if w.err == nil {
+	case err := <-waited:
+		if err == nil {
 			r.add(Broken, "two sessions had the same lock at once")
 		} else {
-			r.add(Broken, "a lock can be taken, but not waited for: %v%s", w.err, remedyFor(w.err))
+			r.add(Broken, "a lock can be taken, but not waited for: %v%s", err, remedyFor(err))
 		}
 		return
 	}
@@ -126,12 +124,11 @@ func (r *Report) TryLocks(ctx context.Context, b backend.Backend, key string) {
 	if err != nil {
 		cancel()
 	}
-	w := <-waited
-	if err = cmp.Or(err, w.err); err != nil {
+	if err = cmp.Or(err, <-waited); err != nil {
 		r.AddRefusal(err)
 		return
 	}
-	r.add(Healthy, "a lock was taken in %v, and passed on to a waiter in %v", roundDuration(took), roundDuration(w.at.Sub(freed)))
+	r.add(Healthy, "a lock was taken in %v, and passed on to a waiter in %v", roundDuration(took), roundDuration(passedOn.Sub(freed)))
 }
 
 // AddRefusal records that no lock can be taken. Existing findings that explain err become Broken.

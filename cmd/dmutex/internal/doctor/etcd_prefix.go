@@ -3,8 +3,10 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -44,13 +46,7 @@ func hasLocks(ctx context.Context, kv clientv3.KV, prefix string) bool {
 // hexadecimal.
 func hasConcurrencyMutex(ctx context.Context, kv clientv3.KV, name string) bool {
 	found, err := kv.Get(ctx, name+"/0", clientv3.WithRange(name+"/g"), clientv3.WithLimit(100))
-	if err != nil {
-		return false
-	}
-	for _, entry := range found.Kvs {
-		if string(entry.Key) == fmt.Sprintf("%s/%x", name, entry.Lease) && entry.Lease != 0 {
-			return true
-		}
-	}
-	return false
+	return err == nil && slices.ContainsFunc(found.Kvs, func(entry *mvccpb.KeyValue) bool {
+		return string(entry.Key) == fmt.Sprintf("%s/%x", name, entry.Lease) && entry.Lease != 0
+	})
 }

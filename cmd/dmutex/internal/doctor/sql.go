@@ -13,6 +13,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend/sqldb"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/filelock"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // Database is an SQL database with a table of locks.
@@ -60,10 +61,8 @@ func (d *sqlChecker) exec(ctx context.Context, statement string, args ...any) er
 		if e, ok := errors.AsType[*sqlite.Error](err); !ok || e.Code()&0xff != busy {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !sleep.For(ctx, 5*time.Millisecond) {
 			return err
-		case <-time.After(5 * time.Millisecond):
 		}
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
 )
 
@@ -40,12 +39,10 @@ func WriteJSON(w io.Writer, v any) error {
 	}
 	var line []byte
 	for _, r := range string(raw) {
-		if !affectsTerminal(r) {
+		if affectsTerminal(r) {
+			line = fmt.Appendf(line, `\u%04x`, r) // all such characters are below U+10000
+		} else {
 			line = utf8.AppendRune(line, r)
-			continue
-		}
-		for _, unit := range utf16.AppendRune(nil, r) {
-			line = fmt.Appendf(line, `\u%04x`, unit)
 		}
 	}
 	_, err = w.Write(append(line, '\n'))
