@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -106,12 +107,8 @@ func isBrokenStream(message string) bool {
 
 // mayStillArrive reports whether a request that failed with err can take effect later.
 func mayStillArrive(err error) bool {
-	for _, answer := range []error{rpctypes.ErrNoSpace, rpctypes.ErrLeaseNotFound, rpctypes.ErrPermissionDenied, rpctypes.ErrAuthFailed, rpctypes.ErrUserEmpty} {
-		if errors.Is(err, answer) {
-			return false
-		}
-	}
-	return err != nil
+	answers := []error{rpctypes.ErrNoSpace, rpctypes.ErrLeaseNotFound, rpctypes.ErrPermissionDenied, rpctypes.ErrAuthFailed, rpctypes.ErrUserEmpty}
+	return err != nil && !slices.ContainsFunc(answers, func(answer error) bool { return errors.Is(err, answer) })
 }
 
 // isPermanentError reports whether a request has failed for a reason that won't go away by itself.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -75,11 +76,7 @@ func (c loginConn) Invoke(ctx context.Context, method string, req, reply any, op
 
 // needsLogin reports whether etcd's client logs in after err.
 func needsLogin(err error) bool {
-	switch rpctypes.Error(err) {
-	case rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision, rpctypes.ErrUserEmpty:
-		return true
-	}
-	return false
+	return slices.Contains([]error{rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision, rpctypes.ErrUserEmpty}, rpctypes.Error(err))
 }
 
 // fixedTokenError returns a permanent error if err says that the client's configured auth token was

@@ -110,9 +110,7 @@ func (l lock) markReadersRevoked(ctx context.Context, readers queue) (marked boo
 			return false, err
 		}
 		succeeded := func(r *pb.ResponseOp) bool { return r.GetResponseTxn().GetSucceeded() }
-		if inFlight || slices.ContainsFunc(resp.Responses, succeeded) {
-			marked = true
-		}
+		marked = marked || inFlight || slices.ContainsFunc(resp.Responses, succeeded)
 	}
 	return marked, nil
 }

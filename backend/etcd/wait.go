@@ -159,12 +159,10 @@ func (w *waiter) step(ctx context.Context) error {
 		w.stopWatch()
 		w.watch = w.b.cluster.watcher.add(key, isPrefix)
 	}
-	timer := time.NewTimer(due)
-	defer timer.Stop()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-timer.C:
+	case <-time.After(due):
 		return nil
 	case resp, ok := <-w.watch.responses:
 		switch {
