@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"regexp"
@@ -66,18 +67,11 @@ func listThreads(ctx context.Context, conn *sql.Conn, show string) (threads []my
 		return nil, err
 	}
 	var row mysqlThread
+	wanted := map[string]any{"id": &row.id, "state": &row.state, "info": &row.statement}
+	var ignored any
 	targets := make([]any, len(columns))
 	for i, name := range columns {
-		switch strings.ToLower(name) {
-		case "id":
-			targets[i] = &row.id
-		case "state":
-			targets[i] = &row.state
-		case "info":
-			targets[i] = &row.statement
-		default:
-			targets[i] = new(any)
-		}
+		targets[i] = cmp.Or[any](wanted[strings.ToLower(name)], &ignored)
 	}
 	for rows.Next() {
 		if err := rows.Scan(targets...); err != nil {
