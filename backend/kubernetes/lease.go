@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/base32"
 	"encoding/json"
@@ -104,10 +105,7 @@ func entryOf(l *coordinationv1.Lease) (cas.Entry, error) {
 	case term.Owner != "" && !term.Foreign && strings.HasSuffix(holder, "_"+term.Owner):
 		v.Shown = term.Owner
 	default:
-		spec, err := json.Marshal(l.Spec)
-		if err != nil {
-			return cas.Entry{}, err
-		}
+		spec, _ := json.Marshal(l.Spec) // encoding strings, numbers and MicroTimes can't fail
 		*e.Foreign = cas.Foreign{
 			Holder: holder, Stamp: string(l.UID) + string(spec), Length: time.Duration(valueOf(l.Spec.LeaseDurationSeconds)) * time.Second,
 		}
@@ -119,12 +117,8 @@ func entryOf(l *coordinationv1.Lease) (cas.Entry, error) {
 	return e, nil
 }
 
-func valueOf[T any](p *T) (v T) {
-	if p != nil {
-		v = *p
-	}
-	return v
-}
+// valueOf returns *p, or zero if p is nil.
+func valueOf[T any](p *T) T { return *cmp.Or(p, new(T)) }
 
 // fieldsToWrite returns the fields that a write sets. If old is zero, they are a whole new Lease.
 // Otherwise they are a JSON merge patch, which the server accepts only if the Lease still has the
