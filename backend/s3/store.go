@@ -114,8 +114,8 @@ func (s *store) entryWithClock(h http.Header) (cas.Entry, error) {
 	if age := h.Get("Age"); age != "" && age != "0" {
 		return cas.Entry{}, errCached
 	}
-	date, ok := dateOf(h)
-	if !ok {
+	date, err := smithyhttp.ParseTime(h.Get("Date"))
+	if err != nil {
 		return cas.Entry{}, nil
 	}
 	// Date has whole seconds, so Latest is the last microsecond of that second, plus the skew.
@@ -123,11 +123,6 @@ func (s *store) entryWithClock(h http.Header) (cas.Entry, error) {
 	// start of a second. If Latest were any later, the Date header would show the expiry a full
 	// second later.
 	return cas.Entry{Earliest: date, Latest: date.Add(time.Second - time.Microsecond + s.opts.Skew)}, nil
-}
-
-func dateOf(h http.Header) (time.Time, bool) {
-	date, err := smithyhttp.ParseTime(h.Get("Date"))
-	return date, err == nil
 }
 
 func headerOf(m middleware.Metadata) http.Header {

@@ -125,9 +125,9 @@ func (s *store) warnOfShortLifecycleRule(key string, out *awss3.PutObjectOutput)
 	if m == nil || s.opts.Report == nil {
 		return
 	}
-	expires, err := smithyhttp.ParseTime(m[1])
-	now, ok := dateOf(headerOf(out.ResultMetadata))
-	if left := expires.Sub(now); err == nil && ok && left < backend.MaxPark && !s.warnedOfExpiry.Swap(true) {
+	expires, expiryErr := smithyhttp.ParseTime(m[1])
+	now, dateErr := smithyhttp.ParseTime(headerOf(out.ResultMetadata).Get("Date"))
+	if left := expires.Sub(now); expiryErr == nil && dateErr == nil && left < backend.MaxPark && !s.warnedOfExpiry.Swap(true) {
 		s.opts.Report(&backend.Error{Op: "write", Key: key, Node: s.opts.Name, Err: fmt.Errorf(
 			"a lifecycle rule deletes the lock's object in %d hours, which ends a longer MinHold or Export early; let the rule keep %q for 35 days",
 			max(0, left/time.Hour), s.folder)})
