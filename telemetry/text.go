@@ -3,6 +3,8 @@ package telemetry
 import (
 	"strconv"
 	"unicode/utf8"
+
+	"github.com/distmutex/distmutex/internal/errtext"
 )
 
 // escapeInvalidUTF8 returns s if it is valid UTF-8. Otherwise it returns s with Go's escapes, the
@@ -23,10 +25,5 @@ func escapeErrorText(err error) error {
 	if utf8.ValidString(err.Error()) {
 		return err
 	}
-	return escapedError{err}
+	return errtext.Reword(escapeInvalidUTF8(err.Error()), err)
 }
-
-type escapedError struct{ err error }
-
-func (e escapedError) Error() string { return escapeInvalidUTF8(e.err.Error()) }
-func (e escapedError) Unwrap() error { return e.err }
