@@ -39,16 +39,15 @@ func (c *Client) ringMoves(key string) bool {
 		return false
 	}
 	now, err := c.ring.GetShardClientForKey(key)
-	if tag, ok := HashTag(key); ok {
-		key = tag
-	}
-	return err == nil && now.Options().Addr != o.Addrs[o.NewConsistentHash(slices.Sorted(maps.Keys(o.Addrs))).Get(key)]
+	return err == nil && now.Options().Addr != o.Addrs[o.NewConsistentHash(slices.Sorted(maps.Keys(o.Addrs))).Get(HashedPart(key))]
 }
 
-// HashTag returns the part of a key that a cluster or a Ring hashes instead of the whole key, and
-// whether the key has such a tag.
-func HashTag(key string) (string, bool) {
+// HashedPart returns what a cluster or a Ring hashes to find a key's server: the key's hash tag, or
+// the whole key if it has none.
+func HashedPart(key string) string {
 	_, after, _ := strings.Cut(key, "{")
-	tag, _, ok := strings.Cut(after, "}")
-	return tag, ok && tag != ""
+	if tag, _, ok := strings.Cut(after, "}"); ok && tag != "" {
+		return tag
+	}
+	return key
 }
