@@ -33,10 +33,12 @@ type checkedConn struct {
 // so a longer window would let calls fail on closed connections.
 const skipCheckWindow = time.Millisecond
 
+type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
 // Dialer returns a function that connects as go-redis does by default. A time-out that is not
 // positive means none. With TLS, a certificate for any of hosts is accepted, as well as a
 // certificate for the address.
-func Dialer(timeout time.Duration, c *tls.Config, hosts ...string) func(ctx context.Context, network, addr string) (net.Conn, error) {
+func Dialer(timeout time.Duration, c *tls.Config, hosts ...string) dialFunc {
 	timeout = max(timeout, 0)
 	dial := goredis.NewDialer(&goredis.Options{DialTimeout: timeout})
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
