@@ -3,6 +3,7 @@ package guard
 import "testing"
 
 func TestCountReplicas(t *testing.T) {
+	type replicaCount struct{ addresses, connections int }
 	const first = "slave0:ip=10.0.0.1,port=6379,state=online,offset=14,lag=0\r\n"
 	for second, want := range map[string]replicaCount{
 		"": {addresses: 1, connections: 1},
@@ -14,7 +15,8 @@ func TestCountReplicas(t *testing.T) {
 		"slave1:ip=10.0.0.2,port=6379,state=online,lag=40":                       {addresses: 2, connections: 2},
 		"slave1:ip=10.0.0.2,port=6379,state=online":                              {addresses: 2, connections: 2},
 	} {
-		if got := countReplicas(first + second); got != want {
+		info := Info(first + second)
+		if got := (replicaCount{info.distinctReplicas(), info.OnlineReplicas()}); got != want {
 			t.Errorf("with %q: got %+v, want %+v", second, got, want)
 		}
 	}
