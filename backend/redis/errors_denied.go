@@ -4,6 +4,7 @@ package redis
 // many ways, and most name neither the command nor the key.
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -164,8 +165,5 @@ func deniedCommands(denial, script string) (commands []string) {
 }
 
 func joinRemedies(remedies []string) string {
-	if len(remedies) == 0 {
-		return "use another server"
-	}
-	return strings.Join(remedies, ", or ")
+	return cmp.Or(strings.Join(remedies, ", or "), "use another server")
 }

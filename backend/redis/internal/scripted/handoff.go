@@ -231,18 +231,8 @@ func (h *handoffQueue) release(ctx context.Context, held backend.Lease, value *s
 		value.NoteAnswered()
 		r, err = s.releaseByScript(ctx, held, value, tombstone)
 	}
-	h.noteRelease(held, err)
+	h.entries.noteRelease(held, err)
 	return r, err
-}
-
-// noteRelease forgets the queue entry of a lease after its release. If the release has failed with
-// err, it keeps the entry for releaseUnclaimed.
-func (h *handoffQueue) noteRelease(held backend.Lease, err error) {
-	if err == nil {
-		h.entries.remove(held)
-	} else {
-		h.entries.noteFailedRelease(held)
-	}
 }
 
 // releaseUnclaimed releases a lock that was passed to a departed waiter whose entry could not be
@@ -291,8 +281,13 @@ func (e *abandonedEntries) remove(l backend.Lease) {
 	delete(e.byOwner, server.OwnerIDOf(l))
 }
 
-// noteFailedRelease notes that a lease's entry may still be in the queue after its Release.
-func (e *abandonedEntries) noteFailedRelease(l backend.Lease) {
+// noteRelease forgets the entry of a lease after its release. If the release has failed with err, the
+// entry may still be in the queue, and is kept for releaseUnclaimed.
+func (e *abandonedEntries) noteRelease(l backend.Lease, err error) {
+	if err == nil {
+		e.remove(l)
+		return
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	one, ok := e.byOwner[server.OwnerIDOf(l)]

@@ -102,7 +102,7 @@ func (s *Protocol) releaseReader(ctx context.Context, held backend.Lease, value 
 	r, err := s.runScript(ctx, leaveScript, admissionKeys(s.tickets, held.Key), value,
 		s.admissionArgs(s.tickets, held, handoffEntry, server.WakeChannel(held.Key), tombstone.Milliseconds())...)
 	if s.handoff != nil {
-		s.handoff.noteRelease(held, err)
+		s.handoff.entries.noteRelease(held, err)
 	}
 	return r, err
 }
