@@ -167,6 +167,33 @@ func TestBurstOfReleasesStaysWithinMaxInFlight(t *testing.T) {
 	}
 }
 
+func TestRenewalDoesNotWaitBehindABurstOfNewLocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newRemoteNodes(3)
+		q, err := quorum.New([]backend.Backend{nodes[0], nodes[1], nodes[2]}, &quorum.Options{MaxInFlight: 4})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer q.Close(context.Background())
+		held := mustAcquireOnAllNodes(t, q, backend.Lease{Key: "leader", Owner: "o", TTL: time.Minute})
+		for _, n := range nodes {
+			n.setDelay(100 * ms)
+		}
+		var burst sync.WaitGroup
+		for i := range 200 {
+			burst.Go(func() {
+				_, _ = q.Acquire(t.Context(), backend.Lease{Key: fmt.Sprint(i), Owner: fmt.Sprint("o", i), TTL: time.Minute})
+			})
+		}
+		synctest.Wait()
+		held.Start = time.Now()
+		if err := q.Renew(t.Context(), held); err != nil || time.Since(held.Start) > 300*ms {
+			t.Errorf("the renewal took %v: %v", time.Since(held.Start), err)
+		}
+		burst.Wait()
+	})
+}
+
 // The older release is stuck behind an unanswered request, so the newer release enters the retry
 // queue first. The node must still receive the older release first.
 func TestPendingReleasesAreSentOldestFirst(t *testing.T) {
