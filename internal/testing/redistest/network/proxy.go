@@ -264,7 +264,8 @@ func (p *Proxy) connect(client *net.TCPConn) *link {
 			l := &link{p: p, ends: [2]*net.TCPConn{ToServer: server, ToClient: client}, closed: make(chan struct{})}
 			p.links[l] = true
 			p.traffic.Opened++
-			if p.isClosed() {
+			// A connection that was accepted just before Refuse must not outlive a Cut that has followed.
+			if p.isClosed() || p.ln == nil {
 				l.end(true)
 			}
 			return l
