@@ -105,13 +105,12 @@ func benchRefusal(b *testing.B, h Harness) {
 
 // benchHandOver makes two callers pass a key back and forth. Each hold counts as one operation.
 func benchHandOver(b *testing.B, h Harness) {
-	clients := []backend.Backend{h.New(b)}
+	first := h.New(b)
+	clients := []backend.Backend{first, first}
 	if h.Peer != nil {
-		clients = append(clients, h.Peer(b, clients[0]))
-	} else {
-		clients = append(clients, clients[0])
+		clients[1] = h.Peer(b, first)
 	}
-	if backend.Resolve(clients[0]).Waiter() == nil {
+	if backend.Resolve(first).Waiter() == nil {
 		b.Skip("not measured: the backend has no Waiter")
 	}
 	key := benchKey()

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // conn is a proxied connection: one socket to the client, and one to the server.
@@ -172,10 +174,7 @@ func (c *conn) forwardAnswers() {
 		default:
 		}
 		if wait > 0 {
-			select {
-			case <-time.After(wait):
-			case <-c.link.ctx.Done():
-			}
+			sleep.For(c.link.ctx, wait)
 		}
 		if pass && n > 0 {
 			c.client.Write(buf[:n]) // ignore errors: forwardRequests handles a client's hang-up

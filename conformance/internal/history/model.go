@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sort"
 	"time"
 
@@ -67,13 +68,9 @@ func firstUnexplainedCall(ops []porcupine.Operation, orders [][][]int) *Call {
 			longest = o
 		}
 	}
-	in := make(map[int]bool)
-	for _, i := range longest {
-		in[i] = true
-	}
 	first := -1
 	for i, op := range ops {
-		if !in[i] && (first < 0 || op.Return < ops[first].Return) {
+		if !slices.Contains(longest, i) && (first < 0 || op.Return < ops[first].Return) {
 			first = i
 		}
 	}

@@ -1,7 +1,6 @@
 package history
 
 import (
-	"cmp"
 	"fmt"
 	"html"
 	"slices"
@@ -19,21 +18,19 @@ const (
 // are evenly spaced, so events are readable whether a microsecond or a second apart.
 type canvas struct {
 	*History
-	v             *Violation
-	calls         []*Call
-	columnByEvent map[int]int
-	events        []int
-	rowByOwner    map[string]int
-	owners        []string
-	names         map[string]string
-	omittedCalls  int
-	top           int
-	b             strings.Builder
+	v            *Violation
+	calls        []*Call
+	events       []int    // one for each column
+	owners       []string // one for each row
+	names        map[string]string
+	omittedCalls int
+	top          int
+	b            strings.Builder
 }
 
 // Picture returns the history as SVG, with v marked unless it is nil.
 func (h *History) Picture(heading string, v *Violation, seed uint64) string {
-	c := &canvas{History: h, v: v, columnByEvent: make(map[int]int), rowByOwner: make(map[string]int), names: h.ownerLabels()}
+	c := &canvas{History: h, v: v, names: h.ownerLabels()}
 	c.chooseCalls()
 	text := wrapText(heading, 110)
 	c.top = 30 + 18*len(text) + 50
@@ -62,25 +59,17 @@ func (h *History) Picture(heading string, v *Violation, seed uint64) string {
 
 // chooseCalls picks the calls that are drawn.
 func (c *canvas) chooseCalls() {
-	var calls []*Call
-	calls, c.omittedCalls = c.callsToShow(c.v)
-	for _, x := range calls {
-		switch {
-		case x.verb == "fault":
-		case !slices.Contains(c.owners, x.asked.Owner):
-			c.rowByOwner[x.asked.Owner] = len(c.owners)
+	c.calls, c.omittedCalls = c.callsToShow(c.v)
+	for _, x := range c.calls {
+		if x.verb != "fault" && !slices.Contains(c.owners, x.asked.Owner) {
 			c.owners = append(c.owners, x.asked.Owner)
 		}
-		c.calls = append(c.calls, x)
 		c.events = append(c.events, x.began)
 		if x.ended > 0 {
 			c.events = append(c.events, x.ended)
 		}
 	}
 	slices.Sort(c.events)
-	for i, e := range c.events {
-		c.columnByEvent[e] = i
-	}
 }
 
 // x returns the position of an event, or of the next drawn event if this one is omitted.
@@ -89,7 +78,7 @@ func (c *canvas) x(event int) int {
 	return gutterWidth + columnWidth*i
 }
 
-func (c *canvas) y(owner string) int { return c.top + rowHeight*c.rowByOwner[owner] }
+func (c *canvas) y(owner string) int { return c.top + rowHeight*slices.Index(c.owners, owner) }
 
 func (c *canvas) bottom() int { return c.top + rowHeight*len(c.owners) }
 
@@ -133,13 +122,8 @@ func (c *canvas) holdEndX(a *hold) int {
 func (c *canvas) drawLane(owner string) {
 	y := c.y(owner)
 	c.line(0, y+rowHeight, gutterWidth+columnWidth*len(c.events), y+rowHeight, "#f0f0f0")
-	label, client := c.names[owner], ""
-	for _, x := range c.calls {
-		if x.asked.Owner == owner {
-			client = x.client
-			break
-		}
-	}
+	first := slices.IndexFunc(c.calls, func(x *Call) bool { return x.asked.Owner == owner })
+	label, client := c.names[owner], c.calls[first].client
 	for _, a := range c.holds() {
 		if a.owner != owner {
 			continue
@@ -220,7 +204,7 @@ func (c *canvas) line(x1, y1, x2, y2 int, color string) {
 
 func (c *canvas) rect(x, y, w, h int, fill, stroke, tip string) {
 	fmt.Fprintf(&c.b, `<rect x="%d" y="%d" width="%d" height="%d" fill="%s" stroke="%s"><title>%s</title></rect>`+"\n",
-		x, y, max(w, 0), h, fill, cmp.Or(stroke, "none"), html.EscapeString(tip))
+		x, y, max(w, 0), h, fill, stroke, html.EscapeString(tip))
 }
 
 // wrapText breaks a text into lines.

@@ -125,8 +125,5 @@ func (h *History) holdersAfter(holds []*hold, names map[string]string, c *Call) 
 			who = append(who, names[a.owner])
 		}
 	}
-	if len(who) > 1 {
-		return strings.Join(who, " AND ")
-	}
-	return strings.Join(who, "")
+	return strings.Join(who, " AND ")
 }
