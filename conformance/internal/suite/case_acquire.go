@@ -31,8 +31,8 @@ func acquireGrant(t *trial) {
 		if got.TTL <= 0 || got.TTL > ttl {
 			t.Errorf("granted a term of %v, want more than 0 and at most the %v asked for", got.TTL, ttl)
 		}
-		if got.Token < 0 || got.Token == 0 && !t.unfenced {
-			t.Errorf("granted token %d with Unfenced = %v", got.Token, t.unfenced)
+		if got.Token < 0 || got.Token == 0 && !t.h.Unfenced {
+			t.Errorf("granted token %d with Unfenced = %v", got.Token, t.h.Unfenced)
 		}
 	}
 }
@@ -98,7 +98,7 @@ func acquireRepeatNeverShortens(t *trial) {
 		t.Errorf("repeated with a shorter term: token %d, want %d as the first time", again.Token, first.Token)
 	}
 	time.Sleep(2 * want.TTL)
-	t.wantStillHeld(first)
+	t.wantStillHeld(t.b, first)
 }
 
 func acquireRefusalIsPrompt(t *trial) {
@@ -122,7 +122,7 @@ func acquireRefusalChangesNothing(t *trial) {
 	held := t.mustAcquire(t.b, want)
 	for _, b := range []backend.Backend{t.peer, t.b} {
 		greedy := t.newLease(longTTL)
-		if !t.unfenced {
+		if !t.h.Unfenced {
 			greedy.Token = held.Token + 1000
 		}
 		t.wantError("Acquire of a key that another holds", errorOf(t.tryAcquire(b, greedy)), backend.ErrHeld)
@@ -140,10 +140,9 @@ func acquireRefusedTerm(t *trial) {
 			t.Fatalf("Acquire of a key that another holds: granted, want ErrHeld")
 		}
 	}
-	sleepUntil(latestTermEnd(time.Now(), t.shortTTL).Add(t.allowedLate))
+	sleepUntil(latestTermEnd(time.Now(), t.shortTTL).Add(t.h.Late))
 	if time.Until(held.Until()) < promptCallLimit {
 		t.notChecked("too little of the holder's term is left after Harness.Term and Harness.Late")
 	}
-	t.wantStillHeld(held)
-	t.mustRelease(t.b, held)
+	t.wantHeldThenRelease(t.b, held)
 }

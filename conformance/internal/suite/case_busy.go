@@ -41,8 +41,7 @@ func newBusyHolder(t *trial, held backend.Lease) *busyHolder {
 func (h *busyHolder) write(round int) {
 	t := h.t
 	if round%2 == 0 {
-		renewed := h.held
-		renewed.Start = time.Now()
+		renewed := startingNow(h.held)
 		h.mustSucceed("Renew by the holder, while others ask for the key", round, func() error { return t.b.Renew(t.ctx, renewed) })
 		return
 	}
@@ -114,10 +113,7 @@ func busyInspect(t *trial) {
 	descriptions := []backend.Holder{holderOf(h.held), parkingHolder}
 	write := func(round int) {
 		h.write(round)
-		h.mustSucceed("Describe by the holder", round, func() error {
-			by := descriptions[round/2%2]
-			return stackOf(t.b).Describe(t.ctx, h.held, by)
-		})
+		h.mustSucceed("Describe by the holder", round, func() error { return stackOf(t.b).Describe(t.ctx, h.held, descriptions[round/2%2]) })
 	}
 	inspects := func(b backend.Backend) func() {
 		return func() {

@@ -65,9 +65,8 @@ func churnRenewals(t *trial) {
 	if l.stopped.Load() { // skip the final check: the lease may have expired since the load stopped
 		return
 	}
-	t.wantStillHeld(held)
-	t.mustRelease(t.b, held)
-	if next, err := t.cycleWhenFree(); err != nil || !t.unfenced && next <= held.Token {
+	t.wantHeldThenRelease(t.b, held)
+	if next, err := t.cycleWhenFree(); err != nil || !t.h.Unfenced && next <= held.Token {
 		t.Fatalf("Acquire after %d renewals and a Release: token %d and the error %v, want a grant with a token above %d",
 			t.seen.Size.Renewals, next, err, held.Token)
 	}

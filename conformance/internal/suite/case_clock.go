@@ -8,13 +8,11 @@ var clockChecks = []check{
 }
 
 func clockTokens(t *trial) {
-	last := wantHigherTokenWhenFree(t, t.b, 0)
-	for _, by := range []time.Duration{time.Hour, -time.Hour, -time.Hour, time.Hour} {
-		t.faults.moveClock(by)
+	moves := []time.Duration{time.Hour, -time.Hour, -time.Hour, time.Hour}
+	wantTokensRiseOver(t, len(moves), func(i int) {
+		t.faults.moveClock(moves[i])
 		t.faults.awaitRecovery()
-		last = wantHigherTokenWhenFree(t, t.b, last)
-		last = wantHigherTokenWhenFree(t, t.peer, last)
-	}
+	})
 }
 
 func clockBack(t *trial) {
@@ -28,8 +26,7 @@ func clockBack(t *trial) {
 	t.faults.moveClock(-time.Hour)
 	defer t.faults.moveClock(time.Hour)
 	if t.faults.awaitRecovery(held) {
-		t.faults.wantSurvived(held)
-		t.mustRelease(t.b, held)
+		t.faults.wantSurvivedThenRelease(held)
 	}
 	t.wantKeyFree()
 }

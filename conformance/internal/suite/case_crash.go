@@ -30,7 +30,7 @@ func crashClient(t *trial) {
 	if len(cuts) == 0 {
 		t.harnessFailed("Faults.CutOff has cut no client off")
 	}
-	time.Sleep(t.shortTTL + t.allowedLate)
+	time.Sleep(t.shortTTL + t.h.Late)
 	for i, cut := range cuts {
 		if t.key = key; i > 0 {
 			t.key += fmt.Sprint(i)
@@ -67,8 +67,7 @@ func wantFreeAfterCutOff(t *trial, cut string) {
 	defer cancel()
 	refused := false
 	for {
-		want := t.newLease(longTTL)
-		t.releaseAtEnd(want)
+		want := t.trackedLease(t.key, longTTL)
 		_, err := t.peer.Acquire(ctx, want)
 		refusedAtDeadline := errors.Is(err, backend.ErrHeld) && ctx.Err() != nil
 		switch {
@@ -92,11 +91,8 @@ func wantFreeAfterCutOff(t *trial, cut string) {
 func crashHolds(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	restart := t.faults.crash()
-	other := t.newLease(longTTL)
-	t.releaseAtEnd(other)
-	ctx, cancel := context.WithTimeout(t.ctx, briefWait)
-	err := t.faults.wantReturn("Acquire", func() error { _, err := t.peer.Acquire(ctx, other); return err }, restart)
-	cancel()
+	other := t.trackedLease(t.key, longTTL)
+	err := t.faults.callBriefly("Acquire", atDeadline, func(ctx context.Context) error { return errorOf(t.peer.Acquire(ctx, other)) }, restart)
 	if err == nil {
 		t.Fatalf("during the crash another was granted the key")
 	}
@@ -105,8 +101,7 @@ func crashHolds(t *trial) {
 		t.undo(t.peer, other)
 	}
 	if t.faults.awaitRecovery(held) {
-		t.faults.wantSurvived(held)
-		t.mustRelease(t.b, held)
+		t.faults.wantSurvivedThenRelease(held)
 	}
 	t.wantKeyFree()
 }
@@ -123,16 +118,13 @@ func crashReleased(t *trial) {
 	}
 	t.faults.crash()()
 	t.faults.awaitRecovery()
-	time.Sleep(t.shortTTL + t.allowedLate)
+	time.Sleep(t.shortTTL + t.h.Late)
 	t.wantKeyFree()
 }
 
 func crashTokens(t *trial) {
-	last := wantHigherTokenWhenFree(t, t.b, 0)
-	for range 2 {
+	wantTokensRiseOver(t, 2, func(int) {
 		t.faults.crash()()
 		t.faults.awaitRecovery()
-		last = wantHigherTokenWhenFree(t, t.b, last)
-		last = wantHigherTokenWhenFree(t, t.peer, last)
-	}
+	})
 }

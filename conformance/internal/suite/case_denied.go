@@ -40,7 +40,5 @@ func deniedUnmarked(t *trial) {
 func deniedCall(t *trial, call func(context.Context, backend.Lease) error) error {
 	ctx, cancel := context.WithTimeout(t.ctx, promptCallLimit)
 	defer cancel()
-	want := t.newLease(longTTL)
-	t.releaseAtEnd(want)
-	return call(ctx, want)
+	return call(ctx, t.trackedLease(t.key, longTTL))
 }

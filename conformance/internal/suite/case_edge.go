@@ -39,8 +39,7 @@ func edgeTerm(t *trial) {
 		t.key = key + ":" + term.String()
 		held := t.mustAcquire(t.b, t.newLease(term))
 		wantNoOverflow(t, "Acquire", held)
-		renewed := held
-		renewed.Start = time.Now()
+		renewed := startingNow(held)
 		wantNilWhileValid(t, "Renew for "+held.TTL.String(), held, t.tryRenew(t.b, renewed))
 		wantNoOverflow(t, "Renew", renewed)
 		wantNilWhileValid(t, "Release", renewed, t.tryRelease(t.b, renewed))
@@ -78,27 +77,21 @@ func edgeTermBeyond(t *trial) {
 	held := t.mustAcquireWhenFree(t.b)
 	t.relyOn(held)
 	refuses("Renew", held)
-	t.wantStillHeld(held)
+	t.wantStillHeld(t.b, held)
 }
 
 func edgeToken(t *trial) {
 	if !t.virtual || !newMakesSeparateStores(t) {
 		t.end(report.Finding{Result: report.NotApplicable, Why: "the largest token could use up a store that outlives the case"})
 	}
-	want := t.newLease(longTTL)
-	want.Token = backend.MaxToken - 1
-	last := wantHigherToken(t, t.b, want, want.Token-1)
+	last := wantHigherToken(t, t.b, t.leaseWithToken(backend.MaxToken-1), backend.MaxToken-2)
 	if last < backend.MaxToken {
-		want = t.newLease(longTTL)
-		want.Token = backend.MaxToken
-		last = wantHigherToken(t, t.peer, want, last)
+		last = wantHigherToken(t, t.peer, t.leaseWithToken(backend.MaxToken), last)
 	}
 	if last != backend.MaxToken {
 		t.Fatalf("token %d, want at most MaxToken (%d)", last, backend.MaxToken)
 	}
-	want = t.newLease(longTTL)
-	t.releaseAtEnd(want)
-	if got, err := t.b.Acquire(t.ctx, want); err == nil { // an error is expected, so don't retry
+	if got, err := t.b.Acquire(t.ctx, t.trackedLease(t.key, longTTL)); err == nil { // an error is expected, so don't retry
 		t.Fatalf("Acquire of a key whose last token was MaxToken (%d): granted with token %d, want an error, since no valid token is larger", last, got.Token)
 	}
 	t.seen.Size.MaxToken = true
@@ -107,8 +100,7 @@ func edgeToken(t *trial) {
 // newMakesSeparateStores reports whether each Harness.New makes a store with its own tokens.
 func newMakesSeparateStores(t *trial) bool {
 	other := newShortLivedClient(t)
-	want := t.newLease(longTTL)
-	want.Token = backend.MaxToken / 4 * 3 // higher than any other case or clock reaches
+	want := t.leaseWithToken(backend.MaxToken / 4 * 3) // higher than any other case or clock reaches
 	held := t.mustAcquire(t.b, want)
 	defer t.mustRelease(t.b, held)
 	rival := t.newLease(longTTL)
@@ -137,7 +129,7 @@ func edgeKey(t *trial) {
 	if needParker.met(t) {
 		t.parks.mustPark(held, held.Until(), t.longTTL)
 	}
-	t.wantStillHeld(held)
+	t.wantStillHeld(t.b, held)
 	holder := t.b
 	if needTransferrer.met(t) {
 		held = transferFor(t, held, longTTL)
@@ -154,7 +146,6 @@ func edgeOwner(t *trial) {
 	want.Owner = want.Owner[:6]
 	held := t.mustAcquire(t.b, want)
 	t.relyOn(held)
-	t.wantStillHeld(held)
-	t.mustRelease(t.b, held)
+	t.wantHeldThenRelease(t.b, held)
 	t.markAllReleased()
 }

@@ -64,15 +64,13 @@ func collectErrors(t *trial) []errorSample {
 	add("under a cancelled context", ended[context.Canceled], other, context.Canceled, "Acquire", "Renew", "Release", "Wait")
 	add("after the deadline", ended[context.DeadlineExceeded], other, context.DeadlineExceeded, "Acquire", "Renew", "Release", "Wait")
 	add("with a term of 1 ns", t.ctx, bad, nil, "Acquire", "Renew", "Release", "Wait")
-	t.wantStillHeld(held)
-	t.mustRelease(t.b, held)
+	t.wantHeldThenRelease(t.b, held)
 	return kinds
 }
 
 func errorsKinds(t *trial) {
 	for _, k := range collectErrors(t) {
-		var invalid *backend.InvalidError
-		if got := errors.As(k.err, &invalid); got != (k.target == nil) {
+		if _, got := errors.AsType[*backend.InvalidError](k.err); got != (k.target == nil) {
 			t.fail(k.failureKind(), "%s: %v: is it an InvalidError: %v, want %v", k.what, k.err, got, k.target == nil)
 		}
 		if backend.IsDefinite(k.err) && errors.Is(k.err, backend.ErrUnavailable) {

@@ -23,8 +23,7 @@ func exclusionOneHolder(t *trial) {
 	t.wantErrHeld(t.b)
 	t.wantErrHeld(t.peer)
 	t.wantErrHeld(t.peer) // ask again, to check that the previous refusal did not free the key
-	held.Start = time.Now()
-	t.wantNil("Renew by the holder, after other owners were refused", t.tryRenew(t.b, held))
+	t.wantNil("Renew by the holder, after other owners were refused", t.tryRenew(t.b, startingNow(held)))
 }
 
 func exclusionSimultaneous(t *trial) {

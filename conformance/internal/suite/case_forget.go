@@ -12,12 +12,7 @@ var forgetChecks = []check{
 }
 
 func forgetTokens(t *trial) {
-	last := wantHigherTokenWhenFree(t, t.b, 0)
-	for range 2 {
-		t.faults.forget()
-		last = wantHigherTokenWhenFree(t, t.b, last)
-		last = wantHigherTokenWhenFree(t, t.peer, last)
-	}
+	wantTokensRiseOver(t, 2, func(int) { t.faults.forget() })
 }
 
 func forgetLoss(t *trial) {

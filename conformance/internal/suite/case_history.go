@@ -49,7 +49,7 @@ func wantLinearizable(t *trial) {
 	t.Helper()
 	judgeHistory(t)
 	h := t.history.Of(t.key)
-	v, done := h.Explain(t.unfenced)
+	v, done := h.Explain(t.h.Unfenced)
 	if v != nil {
 		if other, done := h.Explain(true); done && other == nil {
 			v.Law, v.Text = 5, v.Text+"; but for the tokens, one does"
@@ -147,8 +147,7 @@ func (p *randomClient) useAndRelease(want, got backend.Lease, forgets bool) {
 	for range 1 + p.IntN(3) {
 		switch p.IntN(4) {
 		case 0:
-			renewed := got
-			renewed.Start = time.Now()
+			renewed := startingNow(got)
 			if p.lossy && p.IntN(2) == 0 {
 				p.t.faults.loseReply(p.b, renewed)
 			}
@@ -158,7 +157,7 @@ func (p *randomClient) useAndRelease(want, got backend.Lease, forgets bool) {
 		case 1:
 			_, _ = p.b.Acquire(p.t.ctx, want) // again, as after a lost reply
 		case 2:
-			if raised := want; !p.t.unfenced {
+			if raised := want; !p.t.h.Unfenced {
 				raised.Token = got.Token + 1 + backend.Token(p.IntN(3))
 				if again, err := p.b.Acquire(p.t.ctx, raised); err == nil {
 					want, got.Token = raised, again.Token
@@ -170,7 +169,7 @@ func (p *randomClient) useAndRelease(want, got backend.Lease, forgets bool) {
 	}
 	if forgets {
 		noteExpiry()
-		sleepUntil(got.Start.Add(got.TTL + p.t.allowedLate + briefWait)) // let a rival take the key
+		sleepUntil(got.Start.Add(got.TTL + p.t.h.Late + briefWait)) // let a rival take the key
 		_ = p.b.Renew(p.t.ctx, got)
 		return
 	}

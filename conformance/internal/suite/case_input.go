@@ -25,8 +25,7 @@ func wantInvalid(t *trial, l backend.Lease, field, value string) {
 	defer cancel()
 	for verb, call := range verbsOf(t.b) {
 		err := call(ctx, l)
-		var invalid *backend.InvalidError
-		if !errors.As(err, &invalid) || invalid.Field != field {
+		if invalid, ok := errors.AsType[*backend.InvalidError](err); !ok || invalid.Field != field {
 			t.Errorf("%s with %s %q: %v, want an InvalidError of %s", verb, field, value, err, field)
 		} else if errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrLost) {
 			t.provenFatalf("%s with %s %q: %v, which says that it is contention or loss", verb, field, value, err)
@@ -57,8 +56,7 @@ func wantModifiedLeaseRejected(t *trial, field, value string, spoil func(*backen
 	bad = held
 	spoil(&bad)
 	wantInvalid(t, bad, field, value)
-	t.wantStillHeld(held)
-	t.wantReleaseFrees(t.b, held)
+	t.wantHeldThenFree(t.b, held)
 }
 
 func inputOwner(t *trial) {

@@ -22,12 +22,11 @@ func inspectHeld(t *trial) {
 		if !seen.Held || seen.Endless || seen.Left <= 0 {
 			t.Errorf("Inspect of a key that is held for %v: %+v", held.TTL, seen)
 		}
-		if seen.Token != held.Token && seen.Token != 0 && !t.unfenced {
+		if seen.Token != held.Token && seen.Token != 0 && !t.h.Unfenced {
 			t.Errorf("Inspect: token %d, want that of the holder, %d, or zero", seen.Token, held.Token)
 		}
 	}
-	t.wantStillHeld(held)
-	t.mustRelease(t.b, held)
+	t.wantHeldThenRelease(t.b, held)
 	for deadline := time.Now().Add(promptCallLimit); t.operator.inspect().Held; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.timingFatalf("Inspect of a key that was released %v ago: it is held", promptCallLimit)
@@ -44,8 +43,7 @@ func inspectHolder(t *trial) {
 	if seen := t.operator.inspect(); seen.Holder == nil || *seen.Holder != by || seen.Token != held.Token {
 		t.Errorf("Inspect after Describe: token %d of %+v, want %d of %+v", seen.Token, seen.Holder, held.Token, by)
 	}
-	t.wantStillHeld(held)
-	t.mustRelease(t.b, held)
+	t.wantHeldThenRelease(t.b, held)
 	next := t.mustAcquire(t.peer, t.newLease(longTTL))
 	t.wantErrLost("Describe after the hold", describe)
 	if seen := t.operator.inspect(); seen.Holder != nil {

@@ -42,8 +42,7 @@ func keysApart(t *trial) {
 func wantKeysApart(t *trial, keys []string) {
 	var all []backend.Lease
 	for _, key := range keys {
-		want := t.newLeaseOf(key, longTTL)
-		got, err := t.tryAcquire(t.b, want)
+		got, err := t.tryAcquire(t.b, t.newLeaseOf(key, longTTL))
 		if errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("two keys are one lock: %s", describeCollision(t, key, all))
 		}
@@ -60,8 +59,7 @@ func wantKeysApart(t *trial, keys []string) {
 	}
 	for i, held := range all {
 		if i > 0 { // check that the previous Release has not harmed this lease
-			renewed := held
-			renewed.Start = time.Now()
+			renewed := startingNow(held)
 			judge("Renew", held, t.tryRenew(t.b, renewed))
 			held = renewed
 		}
@@ -77,12 +75,10 @@ func keysCollisions(t *trial) {
 		t.relyOn(held)
 		t.key = c.B
 		other, err := t.acquireWhenFree(t.b, c.B)
-		switch {
-		case errors.Is(err, backend.ErrHeld):
+		if errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("%q is refused while %q is held. These keys collide under %s", c.B, c.A, c.Hash)
-		case err != nil:
-			t.Fatalf("Acquire of %q while %q is held: %v, want a grant", c.B, c.A, err)
 		}
+		t.wantGranted(fmt.Sprintf("Acquire of %q while %q is held", c.B, c.A), err)
 		t.mustRelease(t.b, held)
 		t.mustRelease(t.b, other)
 		t.markAllReleased()
@@ -99,8 +95,7 @@ func describeCollision(t *trial, key string, all []backend.Lease) string {
 	}
 	for _, held := range all {
 		_ = t.tryRelease(t.b, held)
-		want := t.newLeaseOf(key, longTTL)
-		if _, err := t.tryAcquire(t.b, want); err == nil {
+		if _, err := t.tryAcquire(t.b, t.newLeaseOf(key, longTTL)); err == nil {
 			return name(held.Key) + " and " + name(key)
 		}
 	}

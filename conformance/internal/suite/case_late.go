@@ -33,16 +33,11 @@ func latePrompt(t *trial) {
 
 func lateUndone(t *trial) {
 	for range 3 {
-		want := t.newLease(longTTL)
-		t.releaseAtEnd(want)
+		want := t.trackedLease(t.key, longTTL)
 		deliver := t.faults.holdBack(t.b)
-		ctx, cancel := context.WithTimeout(t.ctx, briefWait)
-		err := t.faults.wantReturn("Acquire", func() error { _, err := t.b.Acquire(ctx, want); return err }, deliver)
-		cancel()
+		err := t.faults.callBriefly("Acquire", atDeadline, func(ctx context.Context) error { return errorOf(t.b.Acquire(ctx, want)) }, deliver)
 		t.faults.wantTimedOut("Acquire that nobody answers", t.b, err)
-		ctx, cancel = context.WithTimeout(t.ctx, briefWait)
-		err = t.faults.wantReturn("Release", func() error { return t.b.Release(ctx, want) }, deliver)
-		cancel()
+		err = t.faults.callBriefly("Release", atDeadline, func(ctx context.Context) error { return t.b.Release(ctx, want) }, deliver)
 		deliver()
 		if err != nil {
 			t.undo(t.b, want)
@@ -52,9 +47,7 @@ func lateUndone(t *trial) {
 		t.wantKeyFree()
 		next := t.mustAcquire(t.peer, t.newLease(longTTL))
 		time.Sleep(briefWait)
-		t.wantErrHeld(t.b)
-		t.mustRenew(t.peer, next)
-		t.mustRelease(t.peer, next)
+		t.wantHeldThenRelease(t.peer, next)
 	}
 }
 
@@ -69,22 +62,19 @@ func deliverAfterExpiry(t *trial, verb string, call func(context.Context, backen
 		defer deliver()
 		ctx, cancel := context.WithTimeout(t.ctx, term/10)
 		defer cancel()
-		late := held
-		late.Start = time.Now()
+		late := startingNow(held)
 		err := t.faults.wantReturn(verb, func() error { return call(ctx, late) }, deliver)
 		t.terms.requireBefore(held.Until())
 		t.faults.wantTimedOut(verb+" that nobody answers", t.b, err)
 		if !t.terms.showLeaseTo(t.peer) {
 			t.terms.inconclusive(machineStalled)
 		}
-		sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate + t.slack))
+		sleepUntil(latestTermEnd(time.Now(), term).Add(t.h.Late + t.slack))
 		next := t.terms.acquireLapsed(t.peer)
 		deliver()
 		time.Sleep(briefWait)
 		t.faults.awaitRecovery()
-		t.wantErrHeld(t.b)
-		t.mustRenew(t.peer, next)
-		t.mustRelease(t.peer, next)
+		t.wantHeldThenRelease(t.peer, next)
 		t.wantErrLost("Renew after another held", func() error { return t.b.Renew(t.ctx, held) })
 		t.wantKeyFree()
 	})
@@ -92,8 +82,7 @@ func deliverAfterExpiry(t *trial, verb string, call func(context.Context, backen
 
 func lateGrant(t *trial) {
 	t.terms.runTimed(func(term time.Duration) {
-		want := t.newLease(term)
-		t.releaseAtEnd(want)
+		want := t.trackedLease(t.key, term)
 		deliver := t.faults.holdBack(t.b)
 		defer deliver()
 		var got backend.Lease

@@ -40,8 +40,7 @@ func lateOvertaken(t *trial) {
 		if i == 1 {
 			t.mustRelease(t.peer, t.mustAcquire(t.peer, t.newLease(longTTL)))
 		}
-		s.want = t.newLease(longTTL)
-		t.releaseAtEnd(s.want)
+		s.want = t.trackedLease(t.key, longTTL)
 		t.faults.recordForOwner("a request is late, of", s.want.Owner)
 		s.deliver = t.h.Faults.Delay(t.TB, unrecorded(t.b), s.want)
 		overtook := make(chan struct{})

@@ -61,8 +61,7 @@ func runLateScenario(t *trial, scene lateScenario, answers int) (hit bool) {
 	if scene.keyWasUsed {
 		t.mustRelease(t.peer, t.mustAcquire(t.peer, t.newLease(longTTL)))
 	}
-	held := t.newLease(longTTL)
-	t.releaseAtEnd(held)
+	held := t.trackedLease(t.key, longTTL)
 	if scene.renew {
 		held = t.mustAcquire(t.b, held)
 	}

@@ -49,5 +49,5 @@ func queueDeadHead(t *trial) {
 	cancel() // no Release follows, as if the waiter's process had died
 	t.mustRelease(t.b, held)
 	wg.Wait()
-	t.wantReleaseFrees(t.b, t.waiters.wantServed(second, dead.TTL+t.allowedLate+wakeUpTimeout))
+	t.wantReleaseFrees(t.b, t.waiters.wantServed(second, dead.TTL+t.h.Late+wakeUpTimeout))
 }

@@ -15,10 +15,10 @@ var modelChecks = []check{
 func modelLeases(t *trial) {
 	c := leases.Config{
 		Limits: leases.Limits{
-			Unfenced: t.unfenced,
+			Unfenced: t.h.Unfenced,
 			Endless:  t.h.NoExpiry || t.h.ObservedExpiry || t.h.sawEndlessLease,
 			Term:     t.shortTTL,
-			Late:     2*t.shortTTL + t.allowedLate + promptCallLimit,
+			Late:     2*t.shortTTL + t.h.Late + promptCallLimit,
 		},
 		Client:       leases.Client{Basic: t.b, Optional: stackOf(t.b)},
 		Peer:         leases.Client{Basic: t.peer, Optional: stackOf(t.peer)},

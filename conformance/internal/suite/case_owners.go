@@ -1,7 +1,7 @@
 package suite
 
 import (
-	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/distmutex/distmutex/backend"
@@ -53,9 +53,7 @@ func wantDistinctOwners(t *trial, owner, other string) {
 	t.relyOn(mine)
 	theirs := mine
 	theirs.Owner = unique.Replace(other)
-	if _, err := t.tryAcquire(t.peer, theirs); !errors.Is(err, backend.ErrHeld) {
-		t.Fatalf("Acquire by the owner %q while %q holds: %v, want ErrHeld", other, owner, err)
-	}
+	t.wantError(fmt.Sprintf("Acquire by the owner %q while %q holds", other, owner), errorOf(t.tryAcquire(t.peer, theirs)), backend.ErrHeld)
 	t.wantErrLost("Renew by a similar owner", func() error { return t.peer.Renew(t.ctx, theirs) })
 	t.wantReleaseLost("by a similar owner", t.peer, theirs)
 	t.mustRenew(t.b, mine)

@@ -25,7 +25,7 @@ var parkChecks = []check{
 
 func parkLasts(t *trial) {
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
-		until := t.parks.mustPark(held, held.Until(), 3*term+t.allowedLate.Truncate(time.Millisecond))
+		until := t.parks.mustPark(held, held.Until(), 3*term+t.h.Late.Truncate(time.Millisecond))
 		t.terms.wantLockedUntil(until, term)
 		t.wantLaterToken(t.terms.wantExpiry(term).Token, held.Token)
 		t.wantErrLost("Renew after the park", func() error { return t.b.Renew(t.ctx, held) })
@@ -34,7 +34,7 @@ func parkLasts(t *trial) {
 
 func parkLongest(t *trial) {
 	t.parks.afterTerm(backend.MaxPark, func(held backend.Lease, _ time.Duration) {
-		if offersInspect(t) {
+		if needInspector.met(t) {
 			if seen := t.operator.inspect(); seen.Left < backend.MaxPark-time.Hour {
 				t.Errorf("Inspect after a Park for %v: %v are left", backend.MaxPark, seen.Left)
 			}
@@ -97,9 +97,7 @@ func parkForeign(t *trial) {
 	t.wantKeyFree()
 
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
-		other := t.newLease(longTTL)
-		other.Token = held.Token
-		refuses("by another than the holder", t.peer, other)
+		refuses("by another than the holder", t.peer, t.leaseWithToken(held.Token))
 		t.terms.wantExpiry(term)
 		refuses("after the end of the term", t.b, held)
 		t.wantKeyFree()
@@ -129,7 +127,7 @@ func parkTransfer(t *trial) {
 
 func parkRevoke(t *trial) {
 	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) {
-		if left := t.parks.mustRevoke(held); left > term+t.allowedLate+promptCallLimit {
+		if left := t.parks.mustRevoke(held); left > term+t.h.Late+promptCallLimit {
 			t.Fatalf("Revoke of a parked key whose holder's term is over: %v left, want nothing", left)
 		}
 		t.wantError("Park after a Revoke", errorOf(t.parks.tryPark(t.b, held, longPark)), backend.ErrLost)
@@ -174,9 +172,7 @@ func parkInspect(t *trial) {
 func parkWaiter(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.parks.mustPark(held, held.Until(), longPark)
-	w := t.waiters.enqueue(t.peer, longTTL, 0)
-	t.mustRelease(t.b, held)
-	t.mustRelease(t.peer, t.waiters.wantServed(w, wakeUpTimeout))
+	t.mustRelease(t.peer, t.waiters.handOver(held, t.peer, longTTL, 0))
 
 	if !(needRevoker | needTokens | needExpiry).met(t) {
 		return
@@ -185,7 +181,7 @@ func parkWaiter(t *trial) {
 		t.parks.mustPark(held, held.Until(), longPark)
 		w := t.waiters.enqueue(t.b, longTTL, 0)
 		t.parks.mustRevoke(held)
-		t.mustRelease(t.b, t.waiters.wantServed(w, term+t.allowedLate+wakeUpTimeout))
+		t.mustRelease(t.b, t.waiters.wantServed(w, term+t.h.Late+wakeUpTimeout))
 	})
 }
 
@@ -205,6 +201,5 @@ func parkInput(t *trial) {
 			t.provenFatalf("Park with a context that has ended: %v, want %v and not ErrLost", err, want)
 		}
 	}
-	t.wantStillHeld(held)
-	t.mustRelease(t.b, held)
+	t.wantHeldThenRelease(t.b, held)
 }

@@ -23,19 +23,18 @@ func pausePrompt(t *trial) {
 		t.undo(t.b, l)
 	}
 	if kept {
-		t.faults.wantSurvived(held)
-		t.mustRelease(t.b, held)
+		t.faults.wantSurvivedThenRelease(held)
 	}
 	t.wantKeyFree()
 }
 
 func pauseTerm(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(t.shortTTL))
-	resume := t.faults.start("the store is paused", t.h.Faults.Pause, t.b)
+	resume := pauseStore(t)
 	time.Sleep(t.shortTTL + backend.Drift(t.shortTTL))
 	resume()
 	t.faults.awaitRecovery()
-	time.Sleep(t.shortTTL + t.allowedLate) // the server's clock may have been paused too
+	time.Sleep(t.shortTTL + t.h.Late) // the server's clock may have been paused too
 	token, err := t.cycleWhenFree()
 	if err != nil {
 		t.Fatalf("a lease goes on though its term has passed twice: %v", err)

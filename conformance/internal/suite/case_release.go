@@ -40,30 +40,25 @@ func releaseSparesNext(t *trial) {
 	next := t.mustAcquire(t.b, t.newLease(longTTL)) // through the same client
 	t.wantReleaseLost("repeated after another got the key", t.b, held)
 	t.wantReleaseLost("repeated after another got the key", t.peer, held)
-	t.wantStillHeld(next)
-	t.mustRelease(t.b, next)
+	t.wantHeldThenRelease(t.b, next)
 }
 
 func releaseForeign(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
-	other := t.newLease(longTTL)
-	other.Token = max(held.Token, 1)
+	other := t.leaseWithToken(max(held.Token, 1))
 	t.wantReleaseLost("by another than the holder", t.b, other)
 	t.wantReleaseLost("by another than the holder", t.peer, other)
 	if hidesLosses(t, other.Token) {
 		t.timingFatalf("Release by another than the holder: each ErrLost says SentAgain, so Unlock would never report a loss; want a plain ErrLost if the first request is answered")
 	}
-	t.wantStillHeld(held)
-	t.mustRelease(t.b, held)
+	t.wantHeldThenRelease(t.b, held)
 }
 
 // hidesLosses reports whether the backend marks every ErrLost of Release as SentAgain, so that
 // Unlock never reports a loss. It tries ten times, since a slow reply may cause a real retry.
 func hidesLosses(t *trial, token backend.Token) bool {
 	for range 10 {
-		other := t.newLease(longTTL)
-		other.Token = token
-		if !mayHaveFreed(t.b.Release(t.ctx, other)) {
+		if !mayHaveFreed(t.b.Release(t.ctx, t.leaseWithToken(token))) {
 			return false
 		}
 	}
@@ -72,7 +67,7 @@ func hidesLosses(t *trial, token backend.Token) bool {
 
 func releaseAfterExpiry(t *trial) {
 	t.terms.withLapsedLease(func(held backend.Lease) {
-		if !t.unfenced { // without tokens, Release may return nil instead of ErrLost
+		if !t.h.Unfenced { // without tokens, Release may return nil instead of ErrLost
 			t.terms.wantExpired("Release", func() error { return t.b.Release(t.ctx, held) })
 		}
 		t.wantKeyFree()
@@ -97,9 +92,7 @@ func releaseTaken(t *trial) {
 	t.terms.withLapsedLease(func(held backend.Lease) {
 		next := t.terms.acquireLapsed(t.peer)
 		t.wantReleaseLost("while another holds", t.b, held)
-		t.wantErrHeld(t.b)
-		t.mustRenew(t.peer, next)
-		t.mustRelease(t.peer, next)
+		t.wantHeldThenRelease(t.peer, next)
 	})
 }
 
@@ -109,8 +102,7 @@ func releaseNeverGranted(t *trial) {
 
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.undo(t.peer, t.newLease(longTTL))
-	t.wantStillHeld(held)
-	t.mustRelease(t.b, held)
+	t.wantHeldThenRelease(t.b, held)
 
 	// Pretend that the grant's reply was lost: release want, which has no token.
 	want := t.newLease(longTTL)

@@ -53,7 +53,7 @@ func renewLonger(t *trial) {
 func renewEnds(t *trial) {
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		// Renew many times, so that a backend that adds up the TTLs expires far too late.
-		for range 5 + (promptCallLimit+t.allowedLate)/term {
+		for range 5 + (promptCallLimit+t.h.Late)/term {
 			t.terms.renewInTime(&held)
 		}
 		t.terms.wantExpiry(term)
@@ -91,12 +91,10 @@ func renewAssertsToken(t *trial) {
 
 func renewForeign(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
-	other := t.newLease(longTTL)
-	other.Token = held.Token
+	other := t.leaseWithToken(held.Token)
 	t.wantErrLost("Renew by another than the holder", func() error { return t.b.Renew(t.ctx, other) })
 	t.wantErrLost("Renew by another than the holder", func() error { return t.peer.Renew(t.ctx, other) })
-	t.wantStillHeld(held)
-	t.mustRelease(t.b, held)
+	t.wantHeldThenRelease(t.b, held)
 	t.wantErrLost("Renew of a lease that never was", func() error { return t.peer.Renew(t.ctx, other) })
 	t.wantKeyFree()
 }

@@ -46,6 +46,5 @@ func revokeOther(t *trial) {
 			t.Errorf("Revoke of token %d, which is not the holder's: %v, want ErrLost", token, err)
 		}
 	}
-	t.wantStillHeld(held)
-	t.mustRelease(t.b, held)
+	t.wantHeldThenRelease(t.b, held)
 }

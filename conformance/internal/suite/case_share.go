@@ -34,7 +34,7 @@ func shareWriter(t *trial) {
 
 	reader := t.mustAcquire(t.b, t.readers.newAttempt(longTTL))
 	reader.Reader = true // set it again: a backend without readers may have dropped it
-	t.wantStillHeld(reader)
+	t.wantStillHeld(t.b, reader)
 	if !reader.Shared {
 		t.readers.wantKeptOut("another reader holds with a grant that is not Shared")
 	}
@@ -43,10 +43,8 @@ func shareWriter(t *trial) {
 
 func shareTogether(t *trial) {
 	first, second, third := t.readers.mustRead(t.b, longTTL), t.readers.mustRead(t.peer, longTTL), t.readers.mustRead(t.b, longTTL)
-	t.wantStillHeld(first)
-	t.mustRelease(t.b, first)
-	t.wantStillHeld(third)
-	t.mustRelease(t.b, third)
+	t.wantHeldThenRelease(t.b, first)
+	t.wantHeldThenRelease(t.b, third)
 	t.wantErrHeld(t.b)
 	if seen, err := t.tryAcquire(t.b, t.newLease(longTTL)); errors.Is(err, backend.ErrHeld) && !seen.Shared {
 		t.Errorf("the ErrHeld of a writer that readers keep out came without Shared, want it set")
@@ -68,8 +66,7 @@ func shareOwnLease(t *trial) {
 	t.wantErrLost("Renew by a reader that has left", func() error { return t.peer.Renew(t.ctx, leaves) })
 	t.undo(t.peer, t.readers.newAttempt(longTTL))
 	t.undo(t.peer, t.newLease(longTTL))
-	t.wantStillHeld(stays)
-	t.wantReleaseFrees(t.b, stays)
+	t.wantHeldThenFree(t.b, stays)
 }
 
 func shareTokens(t *trial) {
@@ -86,7 +83,7 @@ func shareDeadReader(t *trial) {
 		dead := t.readers.mustRead(t.b, term)
 		live := t.readers.mustRead(t.peer, longTTL)
 		t.terms.showLeaseToClients()
-		for end := latestTermEnd(time.Now(), term).Add(t.allowedLate + t.slack); time.Now().Before(end); time.Sleep(term / 4) {
+		for end := latestTermEnd(time.Now(), term).Add(t.h.Late + t.slack); time.Now().Before(end); time.Sleep(term / 4) {
 			t.mustRenew(t.peer, live)
 		}
 		t.terms.wantExpired("Renew by a reader", func() error { return t.b.Renew(t.ctx, dead) })
@@ -207,7 +204,7 @@ func shareRevoke(t *trial) {
 	t.mustRelease(t.b, writer)
 	first := t.readers.mustRead(t.b, longTTL)
 	t.wantError("Revoke of the writer before the readers", errorOf(t.operator.revoke(writer.Token)), backend.ErrLost)
-	t.wantStillHeld(first)
+	t.wantStillHeld(t.b, first)
 	token := t.operator.inspect().Token
 	second := t.readers.mustRead(t.b, longTTL)
 	for range 2 { // repeat the call, as after a lost reply
@@ -229,7 +226,5 @@ func shareLost(t *trial) {
 	t.faults.loseReply(t.b, want)
 	_, _ = t.b.Acquire(t.ctx, want)
 	t.undo(t.b, want)
-	t.wantErrHeld(t.b)
-	t.mustRenew(t.peer, stays)
-	t.wantReleaseFrees(t.peer, stays)
+	t.wantHeldThenFree(t.peer, stays)
 }

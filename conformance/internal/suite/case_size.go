@@ -61,8 +61,7 @@ func (c *manyLeases) idleKeys() []backend.Lease {
 	t := c.t
 	idle := make([]backend.Lease, sampledKeyCount)
 	t.runCallers(sampledKeyCount, func(i int, _ backend.Backend) {
-		want := t.newLeaseOf(t.key+":idle:"+strconv.Itoa(i), longTTL)
-		held := t.mustAcquire(t.b, want)
+		held := t.mustAcquire(t.b, t.newLeaseOf(t.key+":idle:"+strconv.Itoa(i), longTTL))
 		wantNilWhileValid(t, "Release", held, t.tryRelease(t.b, held))
 		idle[i] = held
 	})
@@ -125,9 +124,7 @@ func (c *manyLeases) verify() {
 
 func (c *manyLeases) verifyByRenew(held backend.Lease, when string) {
 	t := c.t
-	renewed := held
-	renewed.Start = time.Now()
-	switch err := t.b.Renew(t.ctx, renewed); {
+	switch err := t.b.Renew(t.ctx, startingNow(held)); {
 	case err == nil:
 		c.verified.Add(1)
 	case errors.Is(err, backend.ErrLost) && time.Now().Before(held.Until()):
@@ -167,7 +164,7 @@ func (c *manyLeases) compareTokens(released []backend.Lease, when string) {
 			switch next, err := t.acquireWhenFree(t.peer, last.Key); {
 			case errors.Is(err, backend.ErrHeld):
 				t.Fatalf("Acquire of a key that %s %d keys were held: %v, want a grant", when, len(c.held), err)
-			case err == nil && !t.unfenced && next.Token <= last.Token:
+			case err == nil && !t.h.Unfenced && next.Token <= last.Token:
 				t.provenFatalf("a key that %s %d keys were held has token %d, want more than the %d before. Check whether the store forgets the tokens of free keys",
 					when, len(c.held), next.Token, last.Token)
 			}

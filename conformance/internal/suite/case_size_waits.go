@@ -92,8 +92,7 @@ func renewsWithin(t *trial, held *backend.Lease, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(t.ctx, limit)
 	defer cancel()
 	for ; ctx.Err() == nil; time.Sleep(briefWait) {
-		renewed := *held
-		renewed.Start = time.Now()
+		renewed := startingNow(*held)
 		switch err := t.b.Renew(ctx, renewed); {
 		case err == nil:
 			*held = renewed

@@ -20,8 +20,7 @@ func slowRepeat(t *trial) {
 		again := held
 		again.TTL = (held.TTL / 8).Truncate(time.Millisecond)
 		withSlowReplies(t, held.TTL/8, func() {
-			again.Start = time.Now()
-			_, _ = t.b.Acquire(t.ctx, again) // may fail: the reply can arrive after this short TTL
+			_, _ = t.b.Acquire(t.ctx, startingNow(again)) // may fail: the reply can arrive after this short TTL
 		})
 		t.terms.wantLockedUntil(held.Until(), term)
 	})
@@ -30,10 +29,7 @@ func slowRepeat(t *trial) {
 func slowPark(t *trial) {
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) {
 		until := t.parks.mustPark(held, held.Until(), 4*term)
-		withSlowReplies(t, term/2, func() {
-			held.Start = time.Now()
-			_ = t.b.Renew(t.ctx, held)
-		})
+		withSlowReplies(t, term/2, func() { _ = t.b.Renew(t.ctx, startingNow(held)) })
 		t.terms.wantLockedUntil(until, term)
 	})
 }

@@ -12,11 +12,7 @@ import (
 )
 
 func (t *storeTrial) swapEntry(key string, old cas.Entry, parts [][]byte) (written cas.Entry, repeated bool, err error) {
-	repeated, err = t.retryOutage(func() (err error) {
-		written, err = t.mine.(cas.EntrySwapper).SwapEntry(t.ctx, key, old, parts)
-		return err
-	})
-	return written, repeated, err
+	return retryOutageForResult(t, func() (cas.Entry, error) { return t.mine.(cas.EntrySwapper).SwapEntry(t.ctx, key, old, parts) })
 }
 
 func storeEntryWrites(t *storeTrial) {

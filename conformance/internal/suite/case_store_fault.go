@@ -13,17 +13,15 @@ import (
 func (t *storeTrial) methodCalls() []namedCall {
 	swapped, deleted, batched := t.mustCreate(t.key+"s"), t.mustCreate(t.key+"d"), t.mustCreate(t.key+"b")
 	all := []namedCall{
-		{"Get", func(ctx context.Context) error { _, err := t.mine.Get(ctx, t.key); return err }},
+		{"Get", func(ctx context.Context) error { return errorOf(t.mine.Get(ctx, t.key)) }},
 		{"Swap", func(ctx context.Context) error {
-			_, err := t.mine.Swap(ctx, t.key+"s", swapped.Version, t.newRecord(""))
-			return err
+			return errorOf(t.mine.Swap(ctx, t.key+"s", swapped.Version, t.newRecord("")))
 		}},
 	}
 	if s, ok := t.mine.(cas.EntrySwapper); ok {
 		absent := t.getWithWideBounds(t.key + "e")
 		all = append(all, namedCall{"SwapEntry", func(ctx context.Context) error {
-			_, err := s.SwapEntry(ctx, t.key+"e", absent, t.recordParts(""))
-			return err
+			return errorOf(s.SwapEntry(ctx, t.key+"e", absent, t.recordParts("")))
 		}})
 	}
 	if s, ok := t.mine.(cas.Scanner); ok {
@@ -32,15 +30,14 @@ func (t *storeTrial) methodCalls() []namedCall {
 		}})
 	}
 	if s, ok := t.mine.(cas.Pager); ok {
-		all = append(all, namedCall{"Page", func(ctx context.Context) error { _, err := s.Page(ctx, cas.PageQuery{Prefix: t.key}); return err }})
+		all = append(all, namedCall{"Page", func(ctx context.Context) error { return errorOf(s.Page(ctx, cas.PageQuery{Prefix: t.key})) }})
 	}
 	if s, ok := t.mine.(cas.Deleter); ok {
 		all = append(all, namedCall{"Delete", func(ctx context.Context) error { return s.Delete(ctx, t.key+"d", deleted.Version) }})
 	}
 	if s, ok := t.mine.(cas.BatchDeleter); ok {
 		all = append(all, namedCall{"DeleteBatch", func(ctx context.Context) error {
-			_, err := s.DeleteBatch(ctx, map[string]string{t.key + "b": batched.Version})
-			return err
+			return errorOf(s.DeleteBatch(ctx, map[string]string{t.key + "b": batched.Version}))
 		}})
 	}
 	return all
@@ -48,7 +45,7 @@ func (t *storeTrial) methodCalls() []namedCall {
 
 func storeContext(t *storeTrial) {
 	methods := t.methodCalls()
-	t.faults.start("the store is paused", t.h.Faults.Pause, t.b)
+	pauseStore(t.trial)
 	for _, m := range methods {
 		ctx, cancel := context.WithTimeout(t.ctx, briefWait)
 		running, err := stillRunningAfter(promptCallLimit, func() error { return m.call(ctx) })
@@ -78,9 +75,7 @@ func storeOwnReply(t *storeTrial) {
 	want := t.mustCreate(t.key)
 	for _, e := range contextEndings {
 		resume := pauseStore(t.trial)
-		ctx, cancel := e.begin(t.ctx)
-		_ = t.faults.wantReturn("Get", func() error { return errorOf(t.mine.Get(ctx, t.key+"a")) }, resume)
-		cancel()
+		_ = t.faults.callBriefly("Get", e, func(ctx context.Context) error { return errorOf(t.mine.Get(ctx, t.key+"a")) }, resume)
 		resume()
 		for range callsUntilConnReuse {
 			if d := diffEntries(t.mustGet(t.mine, t.key), want); d != "" {
@@ -92,7 +87,7 @@ func storeOwnReply(t *storeTrial) {
 
 func storeUnavailable(t *storeTrial) {
 	methods := t.methodCalls()
-	reconnect := t.faults.start("the client is disconnected", t.h.Faults.Disconnect, t.b)
+	reconnect := disconnectClient(t.trial)
 	for _, m := range methods {
 		ctx, cancel := context.WithTimeout(t.ctx, time.Second)
 		err := t.faults.wantReturn(m.name, func() error { return m.call(ctx) }, reconnect)

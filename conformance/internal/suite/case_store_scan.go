@@ -223,7 +223,7 @@ func waitsForMutex(goroutine []byte) bool {
 
 func storeScanLimit(t *storeTrial) {
 	t.mustCreate(t.key)
-	t.faults.start("the store is paused", t.h.Faults.Pause, t.b)
+	pauseStore(t.trial)
 	const limit = caseTimeout - wakeUpTimeout
 	running, err := stillRunningAfter(limit, func() error {
 		return t.mine.(cas.Scanner).Scan(t.ctx, t.key, func(string, cas.Entry) error { return nil })

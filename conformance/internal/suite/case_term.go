@@ -48,7 +48,7 @@ func termEnds(t *trial) {
 // wantExpiryDespiteReleases checks that held expires while other owners keep calling Release.
 func wantExpiryDespiteReleases(t *trial, held backend.Lease, term time.Duration) {
 	t.Helper()
-	limit := wakeUpTimeout + t.allowedLate
+	limit := wakeUpTimeout + t.h.Late
 	for deadline := time.Now().Add(term + limit); ; time.Sleep(term / 4) {
 		want := t.newLease(longTTL)
 		got, err := t.tryAcquire(t.peer, want)
@@ -63,9 +63,7 @@ func wantExpiryDespiteReleases(t *trial, held backend.Lease, term time.Duration)
 				"A Release by anybody but the holder must not move the lease's expiry, even to keep a mark", term, limit)
 		}
 		for _, token := range []backend.Token{0, held.Token} {
-			stranger := t.newLease(longTTL)
-			stranger.Token = token
-			_ = t.peer.Release(t.ctx, stranger) // the release/… cases judge the answer
+			_ = t.peer.Release(t.ctx, t.leaseWithToken(token)) // the release/… cases judge the answer
 		}
 	}
 }
@@ -77,15 +75,14 @@ func termShortest(t *trial) {
 	if err != nil && !t.isOutcomeUnknown(err) {
 		t.Errorf("Acquire for %v: %v, want a grant", backend.MinTTL, err)
 	}
-	time.Sleep(t.shortTTL + t.allowedLate) // the store may round the TTL up to Harness.Term
+	time.Sleep(t.shortTTL + t.h.Late) // the store may round the TTL up to Harness.Term
 	t.wantKeyFree()
 }
 
 func termAgain(t *trial) {
 	t.terms.withLapsedLease(func(backend.Lease) {
 		next := t.terms.acquireLapsed(t.b)
-		t.wantStillHeld(next)
-		t.mustRelease(t.b, next)
+		t.wantHeldThenRelease(t.b, next)
 	})
 }
 

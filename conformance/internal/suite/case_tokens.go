@@ -54,13 +54,10 @@ func tokensOverRepeats(t *trial) {
 }
 
 func tokensFloor(t *trial) {
-	want := t.newLease(longTTL)
-	want.Token = 1 << 40
+	want := t.leaseWithToken(1 << 40)
 	last := wantHigherToken(t, t.b, want, want.Token-1)
 	for _, floor := range []backend.Token{0, 1, last - 1, last, last + 1, last + 500} {
-		want := t.newLease(longTTL)
-		want.Token = floor
-		last = wantHigherToken(t, t.peer, want, max(last, floor-1))
+		last = wantHigherToken(t, t.peer, t.leaseWithToken(floor), max(last, floor-1))
 	}
 }
 

@@ -25,18 +25,14 @@ func transferHolder(t *trial) {
 	t.wantLaterToken(next.Token, held.Token)
 	t.wantErrLost("Renew by the previous holder", func() error { return t.b.Renew(t.ctx, held) })
 	t.wantError("Acquire by the previous holder", errorOf(t.tryAcquire(t.b, want)), backend.ErrHeld)
-	t.wantErrHeld(t.b)
-	t.mustRenew(t.peer, next)
-	t.mustRelease(t.peer, next)
+	t.wantHeldThenRelease(t.peer, next)
 	t.wantError("Acquire by the previous holder, when the key is free", errorOf(t.tryAcquire(t.b, want)), backend.ErrHeld)
 
 	// Test Release last: a store that bars released owners would pass the checks above anyway.
 	held = t.mustAcquire(t.b, t.newLease(longTTL))
 	next = mustTransfer(t, held, t.newLease(longTTL))
 	t.wantReleaseLost("by the previous holder", t.b, held)
-	t.wantErrHeld(t.b)
-	t.mustRenew(t.peer, next)
-	t.wantReleaseFrees(t.peer, next)
+	t.wantHeldThenFree(t.peer, next)
 }
 
 func transferOnce(t *trial) {

@@ -43,16 +43,13 @@ func waitOwn(t *trial) {
 		}
 	})
 	t.wantSameToken(want, held)
-	t.wantStillHeld(held)
-	t.wantReleaseFrees(t.b, held)
+	t.wantHeldThenFree(t.b, held)
 }
 
 func waitRelease(t *trial) {
 	for _, b := range []backend.Backend{t.b, t.peer} {
 		held := t.mustAcquire(t.b, t.newLease(longTTL))
-		w := t.waiters.enqueue(b, longTTL, 0)
-		t.mustRelease(t.b, held)
-		t.wantReleaseFrees(b, t.waiters.wantServed(w, wakeUpTimeout))
+		t.wantReleaseFrees(b, t.waiters.handOver(held, b, longTTL, 0))
 	}
 }
 
@@ -64,28 +61,23 @@ func waitExpiry(t *trial) {
 			held.Start = time.Now()
 			_ = t.b.Renew(t.ctx, held)
 		}
-		t.mustRelease(t.peer, t.waiters.wantServed(w, term+t.allowedLate+wakeUpTimeout))
+		t.mustRelease(t.peer, t.waiters.wantServed(w, term+t.h.Late+wakeUpTimeout))
 	})
 }
 
 func waitGrant(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
-	w := t.waiters.enqueue(t.b, longTTL, 0)
-	t.mustRelease(t.b, held)
-	got := t.waiters.wantServed(w, wakeUpTimeout)
+	got := t.waiters.handOver(held, t.b, longTTL, 0)
 	t.wantLaterToken(got.Token, held.Token)
 	t.wantSameToken(got, got)
-	t.wantStillHeld(got)
+	t.wantStillHeld(t.b, got)
 	t.wantReleaseLost("repeated after another got the key", t.b, held)
-	t.wantStillHeld(got)
-	t.wantReleaseFrees(t.b, got)
+	t.wantHeldThenFree(t.b, got)
 }
 
 func waitFloor(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
-	w := t.waiters.enqueue(t.b, longTTL, held.Token+1000)
-	t.mustRelease(t.b, held)
-	got := t.waiters.wantServed(w, wakeUpTimeout) // this also checks the token's floor
+	got := t.waiters.handOver(held, t.b, longTTL, held.Token+1000) // this also checks the token's floor
 	t.mustRelease(t.b, got)
 	wantHigherToken(t, t.peer, t.newLease(longTTL), got.Token)
 }
@@ -93,14 +85,12 @@ func waitFloor(t *trial) {
 func waitTerm(t *trial) {
 	t.terms.runTimed(func(term time.Duration) {
 		held := t.mustAcquire(t.b, t.newLease(longTTL))
-		w := t.waiters.enqueue(t.b, term, 0)
-		t.mustRelease(t.b, held)
-		got := t.waiters.wantServed(w, wakeUpTimeout)
+		got := t.waiters.handOver(held, t.b, term, 0)
 		if time.Until(got.Until()) < term/2 {
 			t.terms.inconclusive(machineStalled)
 		}
 		t.terms.wantLockedUntil(got.Until(), term)
-		time.Sleep(t.allowedLate)
+		time.Sleep(t.h.Late)
 		t.wantKeyFree()
 	})
 }
@@ -110,8 +100,7 @@ func waitCancel(t *trial) {
 	for _, b := range []backend.Backend{t.b, t.peer} {
 		t.wantPromptReturn("cancelling a Wait", func() { t.waiters.waitAndCancel(b) })
 	}
-	t.wantStillHeld(held)
-	t.wantReleaseFrees(t.b, held)
+	t.wantHeldThenFree(t.b, held)
 }
 
 func waitSeen(t *trial) {

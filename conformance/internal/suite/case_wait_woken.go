@@ -23,8 +23,8 @@ func waitWoken(t *trial) {
 	slowWrites := false
 	for range 3 {
 		hands, cycles, refusal := measureHandOvers(t)
-		if median := hands[len(hands)/2]; t.seen.HandOver == 0 || median < t.seen.HandOver {
-			t.seen.HandOver = max(median, 1) // at least 1 ns, since 0 means not measured
+		if usual := median(hands); t.seen.HandOver == 0 || usual < t.seen.HandOver {
+			t.seen.HandOver = max(usual, 1) // at least 1 ns, since 0 means not measured
 		}
 		slow := hands[len(hands)-2] // second slowest: a polling waiter may be fast by luck
 		slack := 10*refusal + handOverSlack
@@ -132,7 +132,6 @@ func measureHandOvers(t *trial) (hands, cycles []time.Duration, refusal time.Dur
 		settle()
 	}
 	slices.Sort(hands)
-	slices.Sort(refusals)
 	slices.Sort(cycles)
-	return hands, cycles, refusals[len(refusals)/2]
+	return hands, cycles, median(refusals)
 }

@@ -3,7 +3,6 @@ package suite
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/distmutex/distmutex/conformance/internal/report"
@@ -28,10 +27,9 @@ func measurePace(t *trial) {
 		}
 		cycles = append(cycles, time.Since(began))
 	}
-	slices.Sort(cycles)
-	median := cycles[1]
-	t.pace = measuredPace{callTime: median / callsInCycle, setupTime: max(firstTwo-2*median, 0), lacks: lackedFeatures(t)}
-	if !t.h.NoExpiry && t.pace.callTime < t.shortTTL/2 && t.shortTTL+t.allowedLate < wakeUpTimeout {
+	cycle := median(cycles)
+	t.pace = measuredPace{callTime: cycle / callsInCycle, setupTime: max(firstTwo-2*cycle, 0), lacks: lackedFeatures(t)}
+	if !t.h.NoExpiry && t.pace.callTime < t.shortTTL/2 && t.shortTTL+t.h.Late < wakeUpTimeout {
 		// The first term may happen to end just as the store's timer ticks. The second one begins
 		// at that tick, and so has to wait for the next.
 		for i, began := 0, time.Now(); i < 2 && time.Since(began) < promptCallLimit; i++ {

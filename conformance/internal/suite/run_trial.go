@@ -71,16 +71,13 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 		tb.Fatalf("Harness.New returned nil, want a client of the backend")
 	}
 	t := &trial{
-		referee:     &referee{TB: tb, check: c, h: h, out: newOutput(tb), trialNumber: 1, began: began},
-		key:         "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text(),
-		unfenced:    h.Unfenced,
-		allowedLate: h.Late,
+		referee: &referee{TB: tb, check: c, h: h, out: newOutput(tb), trialNumber: 1, began: began},
+		key:     "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text(),
 	}
 	t.terms = termSteps{t}
 	t.faults = &faultSteps{trial: t}
 	t.waiters = waiterSteps{t}
 	t.readers = readerSteps{t}
-	t.batches = batchSteps{t}
 	t.parks = parkSteps{t}
 	t.operator = operatorSteps{t}
 	t.longTTL = min(longTTL, backend.MaxTTLOf(raw))

@@ -28,7 +28,7 @@ func probeExpiry(t *trial) string {
 	if _, err := t.tryAcquire(t.b, t.newLease(t.shortTTL)); err != nil {
 		return ""
 	}
-	time.Sleep(t.shortTTL + t.allowedLate + 50*time.Millisecond)
+	time.Sleep(t.shortTTL + t.h.Late + 50*time.Millisecond)
 	if _, err := t.tryAcquire(t.peer, t.newLease(longTTL)); err != nil {
 		return ""
 	}

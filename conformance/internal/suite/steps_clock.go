@@ -26,7 +26,9 @@ func fastClock(t *trial) caseClock {
 		tries = 1 // time is short, and longest/term has tried before
 	}
 	for try := 0; try < tries && c.lag == 0; try++ {
-		c.requireExpiry(fmt.Sprint(":clock", try))
+		if f := c.probeExpiry(fmt.Sprint(":clock", try)); f != (report.Finding{}) {
+			t.end(f)
+		}
 		*t.h.clockLag = c.lag
 	}
 	return c
@@ -73,13 +75,6 @@ func (c *movedClock) restore() {
 	}
 }
 
-// requireExpiry ends the case unless advancing the clock expires a lease.
-func (c *movedClock) requireExpiry(keySuffix string) {
-	if f := c.probeExpiry(keySuffix); f != (report.Finding{}) {
-		c.t.end(f)
-	}
-}
-
 // probeExpiry returns the zero finding if advancing the clock expires a lease. Otherwise it leaves
 // a note for the report: the backend may go by its clients' clocks or a monotonic clock, or be a
 // quorum of which only a minority's clocks move.
@@ -90,7 +85,7 @@ func (c *movedClock) probeExpiry(keySuffix string) report.Finding {
 	held := t.mustAcquire(t.b, t.newLeaseOf(t.key+keySuffix, term))
 	defer t.faults.awaitRecovery()
 	defer c.restore()
-	c.advanceTo(c.now().Add(time.Hour + t.allowedLate)) // the lateness may grow with the term
+	c.advanceTo(c.now().Add(time.Hour + t.h.Late)) // the lateness may grow with the term
 	isFree := func() bool {
 		t.terms.skipAhead(0) // in virtual time, the wait must not use up the time-out
 		return peerCanAcquire(t, keySuffix)

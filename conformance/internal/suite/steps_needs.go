@@ -14,24 +14,24 @@ func (n needs) missing(t *trial) report.Finding {
 	if feature := n.missingInStore(t); feature != "" {
 		return report.NotOffered(feature)
 	}
-	switch {
+	switch s := stackOf(t.b); {
 	case n&needTokens != 0 && t.h.Unfenced:
 		return report.NotOffered(report.TokensFeature)
 	case n&needWaiter != 0 && waiterOf(t.b) == nil:
 		return report.NotOffered(report.WaiterFeature)
-	case n&needInspector != 0 && !offersInspect(t):
+	case n&needInspector != 0 && !isSupported(errorOf(s.Inspect(t.ctx, t.key))):
 		return report.NotOffered("Inspector")
-	case n&needDescriber != 0 && !offersDescribe(t):
+	case n&needDescriber != 0 && !isSupported(s.Describe(t.ctx, t.newLease(longTTL), backend.Holder{})):
 		return report.NotOffered("Describer")
-	case n&needRevoker != 0 && !offersRevoke(t):
+	case n&needRevoker != 0 && !isSupported(errorOf(s.Revoke(t.ctx, t.key, 1))):
 		return report.NotOffered("Revoker")
-	case n&needTransferrer != 0 && !stackOf(t.b).CanTransfer():
+	case n&needTransferrer != 0 && !s.CanTransfer():
 		return report.NotOffered("Transferrer")
-	case n&needParker != 0 && !offersPark(t):
+	case n&needParker != 0 && !isSupported(s.Park(t.ctx, t.newLease(longTTL), backend.MinTTL, parkingHolder)):
 		return report.NotOffered("Parker")
-	case n&needLister != 0 && !offersList(t):
+	case n&needLister != 0 && !isSupported(errorOf(s.List(t.ctx, t.key))):
 		return report.NotOffered("Lister")
-	case n&needBatcher != 0 && !stackOf(t.b).CanBatch():
+	case n&needBatcher != 0 && !s.CanBatch():
 		return report.NotOffered("Batcher")
 	case n&needReaders != 0 && !offersReaders(t):
 		return report.NotOffered(report.ReadersFeature)
@@ -79,29 +79,8 @@ func (n needs) missingInStore(t *trial) string {
 	return ""
 }
 
-func offersInspect(t *trial) bool {
-	_, err := stackOf(t.b).Inspect(t.ctx, t.key)
-	return !errors.Is(err, errors.ErrUnsupported)
-}
-
-func offersDescribe(t *trial) bool {
-	err := stackOf(t.b).Describe(t.ctx, t.newLease(longTTL), backend.Holder{})
-	return !errors.Is(err, errors.ErrUnsupported)
-}
-
-func offersRevoke(t *trial) bool {
-	_, err := stackOf(t.b).Revoke(t.ctx, t.key, 1)
-	return !errors.Is(err, errors.ErrUnsupported)
-}
-
-func offersPark(t *trial) bool {
-	return !errors.Is(stackOf(t.b).Park(t.ctx, t.newLease(longTTL), backend.MinTTL, parkingHolder), errors.ErrUnsupported)
-}
-
-func offersList(t *trial) bool {
-	_, err := stackOf(t.b).List(t.ctx, t.key)
-	return !errors.Is(err, errors.ErrUnsupported)
-}
+// isSupported reports whether the error of an optional call shows that the backend has that call.
+func isSupported(err error) bool { return !errors.Is(err, errors.ErrUnsupported) }
 
 // offersReaders reports whether the backend grants shared leases.
 func offersReaders(t *trial) bool {

@@ -76,8 +76,7 @@ func (t operatorSteps) describe(held backend.Lease) error {
 func (t operatorSteps) acquireDescribed(suffixes ...string) (all []backend.Lease) {
 	t.Helper()
 	for _, suffix := range suffixes {
-		want := t.newLeaseOf(t.key+suffix, longTTL)
-		held := t.mustAcquire(t.b, want)
+		held := t.mustAcquire(t.b, t.newLeaseOf(t.key+suffix, longTTL))
 		wantNilWhileValid(t.trial, "Describe", held, t.describe(held))
 		all = append(all, held)
 	}

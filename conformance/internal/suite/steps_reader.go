@@ -40,9 +40,7 @@ func (t readerSteps) mustRead(b backend.Backend, ttl time.Duration) backend.Leas
 // wantKeptOut checks that a reader is refused a key that another owner holds exclusively.
 func (t readerSteps) wantKeptOut(holder string) {
 	t.Helper()
-	if _, err := t.tryAcquire(t.peer, t.newAttempt(longTTL)); !errors.Is(err, backend.ErrHeld) {
-		t.Fatalf("Acquire by a reader of a key that %s: %v, want ErrHeld", holder, err)
-	}
+	t.wantError("Acquire by a reader of a key that "+holder, errorOf(t.tryAcquire(t.peer, t.newAttempt(longTTL))), backend.ErrHeld)
 }
 
 // awaitKeptOut waits until a waiting writer blocks new readers. It requires an unbroken period of

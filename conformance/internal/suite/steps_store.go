@@ -51,6 +51,15 @@ func (t *storeTrial) retryOutage(send func() error) (repeated bool, err error) {
 	return repeated, err
 }
 
+// retryOutageForResult is retryOutage for a call that has a result.
+func retryOutageForResult[T any](t *storeTrial, send func() (T, error)) (result T, repeated bool, err error) {
+	repeated, err = t.retryOutage(func() (err error) {
+		result, err = send()
+		return err
+	})
+	return result, repeated, err
+}
+
 // keyLabel shortens a key for a message.
 func (t *storeTrial) keyLabel(key string) string {
 	short := bytes.Replace([]byte(key), []byte(t.key), []byte("KEY"), 1)
@@ -60,12 +69,9 @@ func (t *storeTrial) keyLabel(key string) string {
 	return fmt.Sprintf("%q", short)
 }
 
-func (t *storeTrial) mustGet(s cas.Store, key string) (e cas.Entry) {
+func (t *storeTrial) mustGet(s cas.Store, key string) cas.Entry {
 	t.Helper()
-	_, err := t.retryOutage(func() (err error) {
-		e, err = s.Get(t.ctx, key)
-		return err
-	})
+	e, _, err := retryOutageForResult(t, func() (cas.Entry, error) { return s.Get(t.ctx, key) })
 	if !t.storeHasAnswered && t.isOutage(err) {
 		t.harnessOrBackendFailed("%s: the first Get fails with %.500q", checkServerAdvice, err)
 	}
@@ -77,10 +83,7 @@ func (t *storeTrial) mustGet(s cas.Store, key string) (e cas.Entry) {
 
 // swap calls Swap with retries. ErrConflict counts as success if Get shows that data was stored.
 func (t *storeTrial) swap(s cas.Store, key, version string, data []byte) (next string, err error) {
-	repeated, err := t.retryOutage(func() (err error) {
-		next, err = s.Swap(t.ctx, key, version, data)
-		return err
-	})
+	next, repeated, err := retryOutageForResult(t, func() (string, error) { return s.Swap(t.ctx, key, version, data) })
 	if repeated && version == "" && t.needs&(needDeleter|needBatchDeleter) != 0 {
 		t.offSchedule.Store(true) // the first request may create the record again after a Delete
 	}
@@ -140,10 +143,7 @@ func (t *storeTrial) wantEntry(when, key string, want cas.Entry) {
 // wantConflict expects that a Swap with the version is refused, and leaves the record as it is.
 func (t *storeTrial) wantConflict(what, key, version string, present cas.Entry) {
 	t.Helper()
-	_, err := t.retryOutage(func() error {
-		_, err := t.other.Swap(t.ctx, key, version, t.newRecord(""))
-		return err
-	})
+	_, err := t.retryOutage(func() error { return errorOf(t.other.Swap(t.ctx, key, version, t.newRecord(""))) })
 	if !errors.Is(err, cas.ErrConflict) {
 		t.failNow(proofIfAnswered(err), "Swap %s: %v, want cas.ErrConflict", what, err)
 	}
@@ -208,11 +208,7 @@ func (t *storeTrial) removers(s cas.Store) (all []remover) {
 }
 
 func (t *storeTrial) deleteBatch(d cas.BatchDeleter, versions map[string]string) (deleted int, repeated bool, err error) {
-	repeated, err = t.retryOutage(func() (err error) {
-		deleted, err = d.DeleteBatch(t.ctx, versions)
-		return err
-	})
-	return deleted, repeated, err
+	return retryOutageForResult(t, func() (int, error) { return d.DeleteBatch(t.ctx, versions) })
 }
 
 // stillRunningAfter waits up to limit for call, and reports whether call is still running.

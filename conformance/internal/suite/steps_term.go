@@ -31,7 +31,7 @@ func (t termSteps) runTimed(scenario func(term time.Duration)) {
 		sleepUntilFraction(lateInSecond) // synctest starts on a whole second, hiding rounding bugs
 	}
 	key := t.key
-	t.slack = t.h.expectedLate() - t.allowedLate
+	t.slack = t.h.expectedLate() - t.h.Late
 	var missed string
 	for term := t.shortTTL; term == t.shortTTL || term < t.longTTL; term *= 2 {
 		t.key = key + term.String()
@@ -156,14 +156,14 @@ func (t termSteps) acquireAndLapse(term time.Duration) backend.Lease {
 	if !t.showLeaseToClients() {
 		t.inconclusive(machineStalled)
 	}
-	sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate + t.slack))
+	sleepUntil(latestTermEnd(time.Now(), term).Add(t.h.Late + t.slack))
 	return held
 }
 
 // sleepPastExpiry sleeps until a current lease with the given TTL has expired for both clients.
 func (t termSteps) sleepPastExpiry(term time.Duration) {
 	t.showLeaseToClients()
-	sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate))
+	sleepUntil(latestTermEnd(time.Now(), term).Add(t.h.Late))
 }
 
 // showLeaseToClients lets clients with ObservedExpiry see the lease that holds the key, so that
@@ -186,7 +186,7 @@ func (t termSteps) takeoverLimit() time.Duration {
 	if !t.h.ObservedExpiry {
 		return promptCallLimit
 	}
-	return promptCallLimit + max(t.shortTTL, 2*t.slack) + t.allowedLate
+	return promptCallLimit + max(t.shortTTL, 2*t.slack) + t.h.Late
 }
 
 // wantLockedUntil checks that the peer is refused until end. Too few refusals are inconclusive.
@@ -278,14 +278,14 @@ func (t termSteps) wantExpiry(term time.Duration) (next backend.Lease) {
 		got, err := t.tryAcquire(t.peer, t.newLease(longTTL))
 		over := (began.Sub(answered) - term).Round(time.Millisecond)
 		switch {
-		case err == nil && over > promptCallLimit+t.allowedLate:
+		case err == nil && over > promptCallLimit+t.h.Late:
 			t.timingFatalf("a term of %v ended %v after its end (%s)", term, over, lateExpiryAdvice)
 		case err == nil:
 			t.mustRelease(t.peer, got)
 			return got
 		case !errors.Is(err, backend.ErrHeld):
 			t.Fatalf("Acquire: %v, want a grant or ErrHeld", err)
-		case over > wakeUpTimeout+t.allowedLate:
+		case over > wakeUpTimeout+t.h.Late:
 			t.sawEndlessLease = !t.excused(stall.Timing, nil)
 			t.timingFatalf("a term of %v still goes on %v after its end, though nobody renews it", term, over)
 		}

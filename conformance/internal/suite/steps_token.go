@@ -5,7 +5,7 @@ import "github.com/distmutex/distmutex/backend"
 // wantLaterToken checks that token is larger than earlier, unless the backend has no tokens.
 func (t *trial) wantLaterToken(token, earlier backend.Token) {
 	t.Helper()
-	if !t.unfenced && token <= earlier {
+	if !t.h.Unfenced && token <= earlier {
 		t.provenFatalf("token %d, want more than the %d before", token, earlier)
 	}
 }
@@ -13,7 +13,7 @@ func (t *trial) wantLaterToken(token, earlier backend.Token) {
 // wantSameToken repeats the holder's Acquire, and checks that the token stays.
 func (t *trial) wantSameToken(want, held backend.Lease) {
 	t.Helper()
-	if again := t.mustAcquire(t.b, want); !t.unfenced && again.Token < held.Token {
+	if again := t.mustAcquire(t.b, want); !t.h.Unfenced && again.Token < held.Token {
 		t.provenFatalf("the holder's token went back from %d to %d", held.Token, again.Token)
 	} else if again.Token != held.Token {
 		t.Errorf("the holder's Acquire with a floor of %d: token %d, want %d as before", want.Token, again.Token, held.Token)
@@ -46,4 +46,16 @@ func wantHigherTokenWhenFree(t *trial, b backend.Backend, last backend.Token) ba
 	t.wantLaterToken(got.Token, last)
 	t.mustRelease(b, got)
 	return got.Token
+}
+
+// wantTokensRiseOver causes a fault a number of times, and wants both clients' tokens to rise over
+// each. cause returns when the store serves again.
+func wantTokensRiseOver(t *trial, times int, cause func(i int)) {
+	t.Helper()
+	last := wantHigherTokenWhenFree(t, t.b, 0)
+	for i := range times {
+		cause(i)
+		last = wantHigherTokenWhenFree(t, t.b, last)
+		last = wantHigherTokenWhenFree(t, t.peer, last)
+	}
 }

@@ -106,6 +106,14 @@ func (t waiterSteps) inBackground(lock func() (backend.Lease, error)) <-chan bac
 	return got
 }
 
+// handOver starts a waiter on b, releases held through t.b, and returns the waiter's lease.
+func (t waiterSteps) handOver(held backend.Lease, b backend.Backend, ttl time.Duration, floor backend.Token) backend.Lease {
+	t.Helper()
+	w := t.enqueue(b, ttl, floor)
+	t.mustRelease(t.b, held)
+	return t.wantServed(w, wakeUpTimeout)
+}
+
 // wantServed waits until a waiter has the key.
 func (t waiterSteps) wantServed(got <-chan backend.Lease, within time.Duration) backend.Lease {
 	t.Helper()

@@ -29,13 +29,11 @@ type trial struct {
 	faults   *faultSteps
 	waiters  waiterSteps
 	readers  readerSteps
-	batches  batchSteps
 	parks    parkSteps
 	operator operatorSteps
 
-	unfenced              bool
-	shortTTL, allowedLate time.Duration
-	slack                 time.Duration // added to allowedLate in the current scenario
+	shortTTL time.Duration
+	slack    time.Duration // added to Harness.Late in the current scenario
 
 	loadCalls atomic.Int64 // finished calls of a load, which the history omits
 
@@ -89,6 +87,27 @@ func stackOf(b backend.Backend) *backend.Stack { return backend.Resolve(unrecord
 
 // newLease returns a lease of the trial's key for a new owner.
 func (t *trial) newLease(ttl time.Duration) backend.Lease { return t.newLeaseOf(t.key, ttl) }
+
+// leaseWithToken returns a long lease of the trial's key for a new owner, with the given token. In
+// an Acquire, that is the floor.
+func (t *trial) leaseWithToken(token backend.Token) backend.Lease {
+	l := t.newLease(longTTL)
+	l.Token = token
+	return l
+}
+
+// trackedLease is newLeaseOf for a call that bypasses tryAcquire: the clean-up releases the lease.
+func (t *trial) trackedLease(key string, ttl time.Duration) backend.Lease {
+	l := t.newLeaseOf(key, ttl)
+	t.releaseAtEnd(l)
+	return l
+}
+
+// startingNow returns l with a term that begins now, as a Renew or a Park needs it.
+func startingNow(l backend.Lease) backend.Lease {
+	l.Start = time.Now()
+	return l
+}
 
 // rivalLease returns a long lease of l.Key for a new owner.
 func (t *trial) rivalLease(l backend.Lease) backend.Lease { return t.newLeaseOf(l.Key, longTTL) }

@@ -9,7 +9,7 @@ import (
 // judgeHistory fails the case if the recorded calls show two holders or too small a token.
 func judgeHistory(t *trial) {
 	t.Helper()
-	if v := t.history.Of(t.key).Scan(t.unfenced); v != nil {
+	if v := t.history.Of(t.key).Scan(t.h.Unfenced); v != nil {
 		t.noteViolation(v)
 		t.provenFatalf("%s", v.Text)
 	}
