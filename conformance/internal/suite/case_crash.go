@@ -44,8 +44,7 @@ func cutOffDuring(t *trial, verb string, answers int, wait time.Duration) bool {
 	t.Helper()
 	b := t.history.Record("victim", t.h.Peer(t.TB, unrecorded(t.b)))
 	call := verbsOf(b)[verb]
-	other := t.newLeaseOf(t.key+"~", longTTL)
-	t.mustRelease(b, t.mustAcquire(b, other)) // warm the client up
+	t.mustRelease(b, t.mustAcquire(b, t.newLeaseOf(t.key+"~", longTTL))) // warm the client up
 	want := t.newLease(t.shortTTL)
 	if verb != "Acquire" {
 		_, _ = t.tryAcquire(b, want) // ignore errors: a stall may have used up the short TTL

@@ -38,8 +38,7 @@ func wantInvalid(t *trial, l backend.Lease, field, value string) {
 
 func inputKey(t *trial) {
 	for _, key := range []string{"", "\x00", t.key + "\x00", t.key + "\x00a", strings.Repeat("k", backend.MaxKey+1), strings.Repeat("k", 10_000)} {
-		l := t.newLeaseOf(key, longTTL)
-		wantInvalid(t, l, "Key", key[:min(len(key), 100)])
+		wantInvalid(t, t.newLeaseOf(key, longTTL), "Key", key[:min(len(key), 100)])
 	}
 	t.wantKeyFree()
 }

@@ -86,20 +86,15 @@ func lateGrant(t *trial) {
 		deliver := t.faults.holdBack(t.b)
 		defer deliver()
 		var got backend.Lease
-		answer := make(chan error, 1)
-		go func() {
-			var err error
-			got, err = t.b.Acquire(t.ctx, want)
-			answer <- err
-		}()
+		var err error
+		answered := spawn(func() { got, err = t.b.Acquire(t.ctx, want) })
 		time.Sleep(term / 2)
-		if len(answer) > 0 {
+		if isClosed(answered) {
 			t.faults.wantRequestsBlocked(t.b)
 		}
 		deliver()
-		var err error
 		select {
-		case err = <-answer:
+		case <-answered:
 		case <-time.After(wakeUpTimeout):
 			t.harnessFailed("what Faults.Hold has kept back did not arrive within %v after deliver was called, or was not answered", wakeUpTimeout)
 		}

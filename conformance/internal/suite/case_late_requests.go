@@ -120,8 +120,7 @@ func delayDuring(t *trial, verb func(), l backend.Lease, answers int) (deliver f
 		verb()
 	default: // hold the first request while arming Delay, so that Delay hits the second
 		pass := t.faults.holdBack(t.b)
-		returned := make(chan struct{})
-		go func() { defer close(returned); verb() }()
+		returned := spawn(verb)
 		time.Sleep(briefWait)
 		deliver = f.Delay(t.TB, unrecorded(t.b), l)
 		pass()

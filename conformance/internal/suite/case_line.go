@@ -2,7 +2,6 @@ package suite
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -28,12 +27,11 @@ func runWaiters(t *trial, waiters, turns int) {
 func queueCancelledHead(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	ctx, cancel := context.WithCancel(t.ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() { _, _ = t.waiters.lock(ctx, t.peer, longTTL, 0) })
+	waited := spawn(func() { _, _ = t.waiters.lock(ctx, t.peer, longTTL, 0) })
 	time.Sleep(50 * time.Millisecond)
 	second := t.waiters.enqueue(t.b, longTTL, 0)
 	cancel()
-	wg.Wait() // the first waiter has now released its queue entry
+	<-waited // the first waiter has now released its queue entry
 	t.mustRelease(t.b, held)
 	t.wantReleaseFrees(t.b, t.waiters.wantServed(second, wakeUpTimeout))
 }
@@ -42,12 +40,11 @@ func queueDeadHead(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	ctx, cancel := context.WithCancel(t.ctx)
 	dead := t.newLease(time.Second)
-	var wg sync.WaitGroup
-	wg.Go(func() { _, _ = waiterOf(t.peer).Wait(ctx, dead) })
+	waited := spawn(func() { _, _ = waiterOf(t.peer).Wait(ctx, dead) })
 	time.Sleep(50 * time.Millisecond)
 	second := t.waiters.enqueue(t.b, longTTL, 0)
 	cancel() // no Release follows, as if the waiter's process had died
 	t.mustRelease(t.b, held)
-	wg.Wait()
+	<-waited
 	t.wantReleaseFrees(t.b, t.waiters.wantServed(second, dead.TTL+t.h.Late+wakeUpTimeout))
 }

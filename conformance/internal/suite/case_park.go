@@ -70,9 +70,10 @@ func parkRepeat(t *trial) {
 	})
 }
 
-var termRestarts = []termRestart{
-	{"Renew", func(t *trial, held backend.Lease) (backend.Lease, error) { return held, t.tryRenew(t.b, held) }},
-	{"Acquire", func(t *trial, held backend.Lease) (backend.Lease, error) { return t.tryAcquire(t.b, held) }},
+// termRestarts are the calls that start the term of a holder anew.
+var termRestarts = []leaseCall{
+	{verb: "Renew", send: func(t *trial, held backend.Lease) (backend.Lease, error) { return held, t.tryRenew(t.b, held) }},
+	{verb: "Acquire", send: func(t *trial, held backend.Lease) (backend.Lease, error) { return t.tryAcquire(t.b, held) }},
 }
 
 func parkRenew(t *trial) {

@@ -39,8 +39,7 @@ func withSlowReplies(t *trial, by time.Duration, call func()) {
 	restore := t.faults.start("each reply to the client is "+by.String()+" late", func(tb testing.TB, b backend.Backend) func() {
 		return t.h.Faults.Slow(tb, b, by)
 	}, t.b)
-	returned := make(chan struct{})
-	go func() { defer close(returned); call() }()
+	returned := spawn(call)
 	select {
 	case <-returned:
 	case <-time.After(7 * by / 2): // stop delaying, or a call with many requests uses up the TTL

@@ -41,18 +41,10 @@ func storeClockSource(t *storeTrial) {
 	deliver := t.faults.start("the client's requests are held", t.h.Faults.Hold, t.b)
 	var held records.ClockReading
 	var err error
-	answered := make(chan struct{})
-	go func() {
-		defer close(answered)
-		held.Entry, err = t.mine.Get(t.ctx, t.key)
-	}()
+	answered := spawn(func() { held.Entry, err = t.mine.Get(t.ctx, t.key) })
 	time.Sleep(delay)
-	select {
-	case <-answered:
-		if err == nil {
-			t.harnessFailed("Faults.Hold does nothing, as a Get was answered")
-		}
-	default:
+	if isClosed(answered) && err == nil {
+		t.harnessFailed("Faults.Hold does nothing, as a Get was answered")
 	}
 	deliver()
 	if <-answered; err != nil {

@@ -63,10 +63,10 @@ func (t parkSteps) wantLockedAfter(term time.Duration) {
 }
 
 // mustRestartTerm starts the term of a parked lease anew.
-func (t parkSteps) mustRestartTerm(r termRestart, held backend.Lease) backend.Lease {
+func (t parkSteps) mustRestartTerm(r leaseCall, held backend.Lease) backend.Lease {
 	t.Helper()
 	held.Start = time.Now()
-	got, err := r.call(t.trial, held)
+	got, err := r.send(t.trial, held)
 	t.terms.wantTermBegun(r.verb+" by the owner of a parked key", held, err)
 	if got.Token < held.Token {
 		t.provenFatalf("%s by the owner of a parked key: the token went back from %d to %d", r.verb, held.Token, got.Token)
@@ -76,12 +76,6 @@ func (t parkSteps) mustRestartTerm(r termRestart, held backend.Lease) backend.Le
 		t.timingFatalf("%s by the owner of a parked key: token %d, want %d as before", r.verb, got.Token, held.Token)
 	}
 	return got
-}
-
-// termRestart is a call, Renew or Acquire, that restarts the holder's TTL and returns the lease.
-type termRestart struct {
-	verb string
-	call func(t *trial, held backend.Lease) (backend.Lease, error)
 }
 
 // isParked reports whether the inspection shows held as parked, with about longPark left.

@@ -146,3 +146,22 @@ func (t *trial) startTimeout() {
 	}
 	t.ctx, t.cancel = context.WithTimeout(bypass.Trust(t.TB.Context()), limit)
 }
+
+// spawn runs f in a goroutine. The channel is closed when that ends, also by a fatal failure.
+func spawn(f func()) <-chan struct{} {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f()
+	}()
+	return done
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
