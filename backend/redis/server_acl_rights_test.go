@@ -112,6 +112,10 @@ func (d rightsCase) runWith(t *testing.T, servers []*redistest.Server, rights []
 // another gets the lock when it expires.
 func usesHandoffQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
 	b, ctx := backendAsUser(t, s[0], nil, as), t.Context()
+	// On a busy machine the short lease below can end before anybody queues, so begin with a long one.
+	if err := handOver(t, b, s[0].Client()); err != nil {
+		return err
+	}
 	first, err := b.Acquire(ctx, newLease("k", 200*time.Millisecond))
 	if err != nil {
 		return err
@@ -131,6 +135,19 @@ func usesHandoffQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Opti
 	err = errors.Join(b.Release(ctx, given), <-got, b.Release(ctx, next))
 	_ = b.Release(ctx, first) // this lease has expired
 	return err
+}
+
+// handOver releases a lock when a waiter has joined its queue, or has failed to.
+func handOver(t *testing.T, b *redis.Backend, direct *goredis.Client) error {
+	ctx, next := t.Context(), newLease("long", 20*time.Second)
+	held := mustAcquire(t, b, newLease("long", 20*time.Second))
+	got := make(chan error, 1)
+	go func() {
+		_, err := b.Wait(ctx, next)
+		got <- err
+	}()
+	eventually(t, "the waiter joins or fails", func() bool { return len(got) > 0 || direct.ZCard(ctx, redis.HandoffKey("long")).Val() > 0 })
+	return errors.Join(b.Release(ctx, held), <-got, b.Release(ctx, next))
 }
 
 // usesTicketQueue exercises the queue of a one-node quorum, and returns any error. One waiter gives
