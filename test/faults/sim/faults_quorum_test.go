@@ -102,7 +102,7 @@ var releaseFaults = []plantedFault{
 		{quorumPkg, "if nr.round.failed() || !c.trySend(nr.index) {", "if c.trySend(nr.index); false {"},
 	}},
 	{name: "a release has no effect on what waits for its turn", law: sim.Quiet, maxSeeds: 1000, edits: []edit{
-		{quorumPkg, "if b.votes.failed() || !b.call.trySend(nr.index) {", "if b.call.trySend(nr.index); false {"},
+		{quorumPkg, "(b.votes.failed() || !b.call.trySend(nr.index)) {", "!b.call.trySend(nr.index) && false {"},
 		{quorumPkg, "<-before", ""},
 	}},
 }
