@@ -81,13 +81,7 @@ type keyView struct {
 }
 
 func keyViewOf(s *votes[backend.Inspection]) keyView {
-	v := keyView{need: s.need, pendingReplies: s.count(isReplyPending), failed: s.count(isFailed)}
-	for _, r := range s.replies {
-		if r.has(isOK) {
-			v.nodes = append(v.nodes, r.value)
-		}
-	}
-	return v
+	return keyView{need: s.need, nodes: s.results(), pendingReplies: s.count(isReplyPending), failed: s.count(isFailed)}
 }
 
 // isSameHold reports whether two nodes have the key for the same holder, or both for readers.

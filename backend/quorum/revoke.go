@@ -78,11 +78,9 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	s.collectRest(ctx, q.silenceLimit(), waitForAllVotes)
 
 	parked := false
-	for _, r := range s.replies {
-		if r.has(isOK) {
-			left = max(left, r.value.left)
-			parked = parked || r.value.parked
-		}
+	for _, r := range s.results() {
+		left = max(left, r.left)
+		parked = parked || r.parked
 	}
 	removedLeftover := parked && s.verdict() == refused
 	if s.agreed() || removedLeftover {

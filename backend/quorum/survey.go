@@ -60,13 +60,8 @@ func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func
 	isExpected := func(n *node) bool {
 		return v.replies[n.index].has(isReplyPending) && !n.isStraggler.Load() && !n.health.stateAt(time.Now()).aside
 	}
-	timedOut := v.collectFor(ctx, d, func() bool {
-		if enough() {
-			return true
-		}
-		moreToCount := slices.ContainsFunc(v.q.nodes, isExpected) || v.hasUnread()
-		return !moreToCount
-	})
+	moreToCount := func() bool { return slices.ContainsFunc(v.q.nodes, isExpected) || v.hasUnread() }
+	timedOut := v.collectFor(ctx, d, func() bool { return enough() || !moreToCount() })
 	for i, n := range v.q.nodes {
 		if timedOut && v.replies[i].has(isReplyPending) {
 			n.isStraggler.Store(true)

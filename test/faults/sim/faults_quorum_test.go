@@ -50,7 +50,7 @@ var voteFaults = []plantedFault{
 		{quorumPkg, "return hint, nil", "want.Ticket, want.Token = t.String(), backend.Token(time.Now().UnixMicro())\nreturn want, nil"},
 	}},
 	{name: "the end of a context is not looked at", law: sim.Truth, maxSeeds: 300, edits: []edit{
-		{quorumPkg.in("await"), "case <-ctx.Done():", ""},
+		{quorumPkg.in("collect"), "case <-ctx.Done():", ""},
 	}},
 }
 
