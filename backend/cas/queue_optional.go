@@ -47,7 +47,7 @@ type breaker struct {
 	suspendedUntil time.Time
 }
 
-// do sends a request, or returns errSuspended.
+// do sends a request, or returns errSuspended. A failure may suspend further requests.
 func (b *breaker) do(ctx context.Context, request func() error) error {
 	b.mu.Lock()
 	suspended := time.Now().Before(b.suspendedUntil)
@@ -56,12 +56,7 @@ func (b *breaker) do(ctx context.Context, request func() error) error {
 		return errSuspended
 	}
 	err := request()
-	b.note(ctx, err)
-	return err
-}
 
-// note updates the breaker with the result of a request. A failure may suspend further requests.
-func (b *breaker) note(ctx context.Context, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
@@ -77,4 +72,5 @@ func (b *breaker) note(ctx context.Context, err error) {
 	default:
 		b.suspendedUntil = now.Add(maxSuspension)
 	}
+	return err
 }

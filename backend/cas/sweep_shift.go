@@ -237,10 +237,8 @@ func (sh *sweepShift) scheduleDeleteIfUnused(key string, e Entry) {
 		return
 	}
 	lastUse, known := r.lastUse()
-	if !known || e.Earliest.IsZero() {
-		return
-	}
-	if retainedSince := e.Earliest.Add(-sh.opts.Retain); lastUse >= retainedSince.UnixMicro() {
+	retainedSince := e.Earliest.Add(-sh.opts.Retain)
+	if !known || e.Earliest.IsZero() || lastUse >= retainedSince.UnixMicro() {
 		return
 	}
 	if len(sh.unused) == 0 {
