@@ -43,17 +43,17 @@ func (h sessionHold) ttl(ctx context.Context) (time.Duration, error) {
 }
 
 func (h sessionHold) refresh(ctx context.Context, ttl time.Duration) error {
-	err := h.lock.Extend(ctx, ttl)
-	if errors.Is(err, mutex.ErrLost) {
-		return ErrNotObtained
-	}
-	return err
+	return replaceLost(h.lock.Extend(ctx, ttl), ErrNotObtained)
 }
 
 func (h sessionHold) release(ctx context.Context) error {
-	err := h.lock.Unlock(ctx)
+	return replaceLost(h.lock.Unlock(ctx), ErrLockNotHeld)
+}
+
+// replaceLost returns the original library's error in place of mutex.ErrLost.
+func replaceLost(err, original error) error {
 	if errors.Is(err, mutex.ErrLost) {
-		return ErrLockNotHeld
+		return original
 	}
 	return err
 }
