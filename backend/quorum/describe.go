@@ -30,11 +30,8 @@ func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	s.askActiveNodes(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (struct{}, error) {
 		return struct{}{}, n.describe(ctx, c, d)
 	})
-	if err := s.collect(ctx, s.definite); err != nil {
+	if err := s.collectMajority(ctx, s.definite); err != nil {
 		return err
-	}
-	if !s.agreed() {
-		return s.failure()
 	}
 	c.update(func(s *ownerState) { s.description = d })
 	return nil

@@ -75,11 +75,8 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyV
 		}
 		return all, n.checkNoLeaseLost(ctx)
 	})
-	if err := s.collect(ctx, s.agreed); err != nil {
+	if err := s.collectMajority(ctx, s.agreed); err != nil {
 		return nil, err
-	}
-	if !s.agreed() {
-		return nil, s.failure()
 	}
 	// Wait for the remaining nodes too, since they may have leftovers that the majority lacks.
 	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), waitForAllVotes)
