@@ -81,7 +81,7 @@ var namedSchedules = []namedSchedule{
 		{quorumPkg, "terms = append(", "got.TTL = r.value.TTL + time.Since(want.Start)\nterms = append("},
 	}},
 	{"a repetition with a clock of its own", "retry", "TestRetriesKeepTheStartOfTheFirstAttempt", "has Start", []edit{
-		{retryPkg, "if again, err := tries.record(", "l.Start = time.Now()\nif again, err := tries.record("},
+		{retryPkg, "err := call(l)", "l.Start = time.Now()\nerr := call(l)"},
 	}},
 	{"a repetition of what was given back", simDir, "TestPlans/slow_release", "protocol:", []edit{
 		{retryPkg, "|| backend.IsDefinite(err) {", "|| backend.IsDefinite(err) && !errors.Is(err, backend.ErrHeld) {"},
