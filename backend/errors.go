@@ -19,12 +19,7 @@ var (
 // has a majority. Either several owners asked at the same time, or some nodes still have a lock
 // that was just released. Another attempt, after a random pause and with a new owner, is likely to
 // get the key.
-var ErrSplit error = splitVoteError{}
-
-type splitVoteError struct{}
-
-func (splitVoteError) Error() string { return "split vote: no client won a majority" }
-func (splitVoteError) Unwrap() error { return ErrHeld }
+var ErrSplit = errtext.Reword("split vote: no client won a majority", ErrHeld)
 
 // InvalidError reports bad input: nothing was sent.
 type InvalidError struct {
