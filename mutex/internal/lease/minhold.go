@@ -131,11 +131,8 @@ func (m *Manager) reportMinHold(err error) {
 // whole pool.
 func (m *Manager) warnIfUnparked(r renewal) {
 	maxTTL := m.pool.cfg.MaxTTL
-	if m.state != stateMinHolding || r.parked || r.park <= maxTTL {
-		return
-	}
-	warnedBefore := m.pool.warnedUnparked.Swap(true)
-	if !warnedBefore {
+	unparked := m.state == stateMinHolding && !r.parked && r.park > maxTTL
+	if unparked && !m.pool.warnedUnparked.Swap(true) {
 		err := fmt.Errorf("MinHold ends at most %v after the program does, since the backend or a layer over it can't "+
 			"park (%w): keep the program running, or make the layer with backend.NewLayer", maxTTL, errors.ErrUnsupported)
 		m.report(fail.WithHeadline(MinHoldAtRiskHeadline, err))
