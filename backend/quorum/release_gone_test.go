@@ -17,11 +17,12 @@ import (
 // Release must report the lease as gone only if so many nodes lost it that the rest are not a
 // majority. In the table, each letter stands for one node, in the order in which the nodes answer.
 // The node kept the lease (k), was wiped (w), gave the key to another owner (t), had refused the
-// lease (r), or is frozen (f).
+// lease (r), was not asked for it (u), or is frozen (f).
 func TestReleaseReportsGoneOnlyIfMajorityIsLost(t *testing.T) {
 	for fates, want := range map[string]bool{
 		"kkkkk": false, "wwkkk": false, "wkkkf": false, "rrwkk": false, "rrwwk": false, "wtkkk": false, "wkkk": false,
 		"wwwww": true, "kkwww": true, "wwwff": true, "rrwww": true, "kkwtt": true, "kkww": true, "w": true,
+		"ukkwwww": true,
 	} {
 		t.Run(fates, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -34,6 +35,10 @@ func TestReleaseReportsGoneOnlyIfMajorityIsLost(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer q.Close(t.Context())
+				for i := 0; i < 2 && strings.Contains(fates, "u"); i++ { // the node is set aside, and then pinged
+					_, _ = q.Acquire(t.Context(), backend.Lease{Key: "other", Owner: "o", TTL: time.Minute})
+					time.Sleep(400 * time.Millisecond)
+				}
 				held, err := q.Acquire(t.Context(), leaseFor("a"))
 				if err != nil {
 					t.Fatal(err)
@@ -57,6 +62,12 @@ func newNodeWithReleaseOutcome(fate rune, delay time.Duration) backend.Backend {
 	node := backendtest.New(memory.New(nil))
 	if fate == 'r' {
 		node.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, backend.ErrHeld })
+	}
+	if fate == 'u' {
+		node.OnAcquire(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
+			<-ctx.Done()
+			return backend.Lease{}, ctx.Err()
+		})
 	}
 	node.OnRelease(func(ctx context.Context, held backend.Lease) error {
 		time.Sleep(delay)
