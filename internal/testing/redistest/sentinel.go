@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"testing"
 	"time"
 
@@ -132,24 +132,41 @@ func (s *Sentinels) Forget(tb testing.TB) {
 	}
 }
 
-// FailDials returns a function after whose call each dial of c fails with err.
+// FailDials returns a function after whose call each dial of c fails with err. The function also
+// closes the connections that c has dialled, so that the next request has to dial.
 func FailDials(c *goredis.Client, err error) (begin func()) {
 	h := &failingDials{err: err}
 	c.AddHook(h)
-	return func() { h.on.Store(true) }
+	return func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.on = true
+		for _, conn := range h.conns {
+			conn.Close()
+		}
+	}
 }
 
 type failingDials struct {
 	err error
-	on  atomic.Bool
+
+	mu    sync.Mutex // held during a dial, so that no connection arrives after the others were closed
+	on    bool
+	conns []net.Conn
 }
 
 func (h *failingDials) DialHook(next goredis.DialHook) goredis.DialHook {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if h.on.Load() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if h.on {
 			return nil, h.err
 		}
-		return next(ctx, network, addr)
+		conn, err := next(ctx, network, addr)
+		if err == nil {
+			h.conns = append(h.conns, conn)
+		}
+		return conn, err
 	}
 }
 
