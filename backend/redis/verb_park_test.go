@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,7 +27,7 @@ func mustPark(t *testing.T, b backend.Backend, held backend.Lease, d time.Durati
 }
 
 // wantParked checks that Inspect reports the lock as parked for about d, and that the lock's side
-// keys outlast the park.
+// keys last at least as long.
 func wantParked(t *testing.T, b *redis.Backend, c goredis.Cmdable, held backend.Lease, d time.Duration, after string) {
 	t.Helper()
 	seen := mustInspect(t, b, held.Key)
@@ -37,7 +38,7 @@ func wantParked(t *testing.T, b *redis.Backend, c goredis.Cmdable, held backend.
 		t.Errorf("after %s: the counter expires in %v", after, got)
 	}
 	description := c.PTTL(t.Context(), redis.HolderKey(held.Key)).Val()
-	if lock := c.PTTL(t.Context(), held.Key).Val(); description <= lock {
+	if lock := c.PTTL(t.Context(), held.Key).Val(); description < lock {
 		t.Errorf("after %s: the description expires in %v, and the lock in %v", after, description, lock)
 	}
 	if got := c.Get(t.Context(), held.Key).Val(); got != held.Owner {
@@ -199,6 +200,41 @@ func TestRevokeFreesAParkWhoseTermIsOver(t *testing.T) {
 		time.Sleep(held.TTL + 10*time.Millisecond)
 		if left, err := b.Revoke(t.Context(), held.Key, held.Token); left != 0 || err != nil || mustInspect(t, b, held.Key).Held {
 			t.Errorf("revoke: %v, %v; want the lock free at once", left, err)
+		}
+	})
+}
+
+// A park describes only its own grant. Describe still holds for DescribedFor, before the park or during it.
+func TestDescriptionOfAParkEndsWithTheLock(t *testing.T) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		b, ctx := newBackend(t, s.Client()), t.Context()
+		var first backend.Lease
+		eventually(t, "a lease is parked within its short term", func() bool {
+			first = mustAcquire(t, b, newLease(rand.Text(), 200*time.Millisecond))
+			return b.Park(ctx, first, first.TTL, nightlyHolder) == nil
+		})
+		eventually(t, "the park ends", func() bool { return !mustInspect(t, b, first.Key).Held })
+		again := mustAcquire(t, b, backend.Lease{Key: first.Key, Owner: first.Owner, TTL: 30 * time.Second})
+		if seen := mustInspect(t, b, again.Key); seen.Token != again.Token || again.Token <= first.Token {
+			t.Errorf("got %+v, want the new token %d, which follows %d", seen, again.Token, first.Token)
+		}
+		if _, err := b.Revoke(ctx, again.Key, again.Token); err != nil {
+			t.Errorf("revoke of the new token: %v", err)
+		}
+
+		for _, order := range []string{"describe park", "park describe"} {
+			held := mustAcquire(t, b, newLease(order, 30*time.Second))
+			for call := range strings.FieldsSeq(order) {
+				if call == "park" {
+					mustPark(t, b, held, 30*time.Second)
+				} else if err := b.Describe(ctx, held, backend.Holder{Label: "other"}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			seen, life := mustInspect(t, b, order), s.Client().PTTL(ctx, redis.HolderKey(order)).Val()
+			if seen.Holder == nil || *seen.Holder != nightlyHolder || life < backend.DescribedFor/2 {
+				t.Errorf("%s: got %+v for %v, want the park's holder for %v", order, seen, life, backend.DescribedFor)
+			}
 		}
 	})
 }

@@ -2,6 +2,7 @@
 
 local lockKey = KEYS[1]
 local descriptionKey = KEYS[2]
+local parkKey = KEYS[3]      -- the record of a park
 local owner = ARGV[1]        -- with the mark of lib/holder.lua
 local token = ARGV[2]
 local description = ARGV[3]  -- the text
@@ -16,8 +17,9 @@ if holder ~= owner then
   return {holder and -1 or 0}
 end
 local hash = redis.sha1hex(bare(holder))
--- Only a park writes a description that lasts longer, and a late call must not replace that.
-if redis.call('PTTL', descriptionKey) <= tonumber(describedFor) or string.sub(redis.call('GET', descriptionKey), 1, #hash) ~= hash then
+if string.sub(redis.call('GET', parkKey) or '', 1, #hash) ~= hash then
   redis.call('SET', descriptionKey, hash .. ' ' .. token .. ' ' .. description, 'PX', describedFor)
+elseif redis.call('PTTL', descriptionKey) < tonumber(describedFor) then
+  redis.call('PEXPIRE', descriptionKey, describedFor) -- a late call must not replace the park's description
 end
 return {1}

@@ -9,7 +9,6 @@ local length = ARGV[2]       -- of the park, in milliseconds
 local token = ARGV[3]        -- 0: none
 local description = ARGV[4]  -- the text, as in describe.lua
 local counterLife = ARGV[5]  -- how long the counter outlives the lock, in milliseconds
-local describedFor = ARGV[6] -- how long the description outlives the park, in milliseconds
 
 -- Returns  {1} parked, {0} the lock is free, {-1} it is another's
 
@@ -42,7 +41,10 @@ local function set(key, value, ends)
 end
 text = last < tonumber(token) and token or text
 set(counterKey, text, lockEnd + counterTermOf(text, now * 1000, 0, counterLife))
-set(descriptionKey, hash .. ' ' .. token .. ' ' .. description, parkEnd + describedFor)
+-- The description ends with the lock, since the owner's next grant has another token. But one that
+-- describe.lua has written for this owner keeps its life.
+local describedFor = string.sub(redis.call('GET', descriptionKey) or '', 1, #hash) == hash and redis.call('PTTL', descriptionKey) or 0
+set(descriptionKey, hash .. ' ' .. token .. ' ' .. description, math.max(lockEnd, now + describedFor))
 set(parkKey, string.format('%s %s %.0f', hash, token, termEnd), parkEnd)
 -- The lock comes last, so that an error leaves it as it was. It loses the mark.
 set(lockKey, unmarked, lockEnd)
