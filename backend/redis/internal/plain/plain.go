@@ -122,18 +122,16 @@ func (p Protocol) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		return backend.Lease{}, err
 	}
 	defer w.Leave()
-	hint, err := w.WaitForHint(ctx, want, func() (server.Reply, error) {
-		if err := p.Owners.Begin(ctx, want); err != nil {
-			return server.NotSent(err)
-		}
+	look := func() (server.Reply, error) {
 		holder, left, err := p.readLock(ctx, want.Key)
-		if p.Owners.End(want, err) != nil || holder != "" && holder != want.Owner {
+		if err != nil || holder != "" && holder != want.Owner {
 			// Assume that the holder uses another library. Without a token counter, nothing shows
 			// whether the holder will announce its release.
 			return server.Reply{Outcome: server.LockTaken, Left: left, Foreign: true}, err
 		}
 		return server.Reply{Outcome: server.Succeeded}, nil
-	})
+	}
+	hint, err := w.WaitForHint(ctx, want, func() (server.Reply, error) { return p.Owners.Ask(ctx, want, look) })
 	// Tell the caller that new readers may overtake it. Without scripts, a waiter can't record in
 	// the lock that it is waiting.
 	hint.Shared = err == nil

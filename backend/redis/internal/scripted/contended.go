@@ -79,8 +79,7 @@ func (c *contendedKeys) get(key string) contention {
 }
 
 func (c *contendedKeys) hadRecentWaiter(key string) bool {
-	waitedAt := c.get(key).waitedAt
-	return !waitedAt.IsZero() && time.Since(waitedAt) < c.life
+	return time.Since(c.get(key).waitedAt) < c.life
 }
 
 // serverNow estimates the current time on the key's primary, in microseconds. It returns zero if no

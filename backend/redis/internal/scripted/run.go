@@ -34,11 +34,7 @@ func (s *Protocol) runInOrder(ctx context.Context, want backend.Lease, script *s
 
 // askInOrder is like runInOrder, for a script that leaves nothing to release.
 func (s *Protocol) askInOrder(ctx context.Context, want backend.Lease, script *script, keys []string, owner *server.Secret) (server.Reply, error) {
-	if err := s.Owners.Begin(ctx, want); err != nil {
-		return server.NotSent(err)
-	}
-	r, err := s.runScript(ctx, script, keys, owner)
-	return r, s.Owners.End(want, err)
+	return s.Owners.Ask(ctx, want, func() (server.Reply, error) { return s.runScript(ctx, script, keys, owner) })
 }
 
 // runGuarded runs a script under the server's guard, if it has one.
