@@ -27,7 +27,14 @@ func checkStepwiseSlotMove(t *testing.T, c *redistest.Cluster) {
 	held := mustAcquire(t, b, newLease("{s}held", 20*time.Second))
 	given := mustAcquire(t, b, newLease("{s}given", 20*time.Second))
 	reads := mustAcquire(t, b, newReaderLease("{s}read", 30*time.Second))
+	describe := func(when string) {
+		if err := b.Describe(t.Context(), held, nightlyHolder); err != nil {
+			t.Errorf("describe %s: %v", when, err)
+		}
+	}
+	describe("before the move")
 	m := c.Migrate("{s}")
+	describe("again while the slot moves")
 	load := startLoad(t, b, held, reads)
 	load.awaitRound(t)
 	// Move the locks' keys, but not their side keys.

@@ -235,6 +235,10 @@ func TestDescriptionOfAParkEndsWithTheLock(t *testing.T) {
 			if seen.Holder == nil || *seen.Holder != nightlyHolder || life < backend.DescribedFor/2 {
 				t.Errorf("%s: got %+v for %v, want the park's holder for %v", order, seen, life, backend.DescribedFor)
 			}
+			s.Client().Del(ctx, redis.HolderKey(order))
+			if err := b.Describe(ctx, held, nightlyHolder); err != nil || mustInspect(t, b, order).Holder == nil {
+				t.Errorf("%s: Describe has returned %v, and has not replaced an evicted description", order, err)
+			}
 		}
 	})
 }

@@ -2,7 +2,7 @@
 
 local lockKey = KEYS[1]
 local descriptionKey = KEYS[2]
-local parkKey = KEYS[3]      -- the record of a park
+local parkKey = KEYS[3]      -- the record of a park; left out while a cluster moves the slot
 local owner = ARGV[1]        -- with the mark of lib/holder.lua
 local token = ARGV[2]
 local description = ARGV[3]  -- the text
@@ -17,7 +17,8 @@ if holder ~= owner then
   return {holder and -1 or 0}
 end
 local hash = redis.sha1hex(bare(holder))
-if string.sub(redis.call('GET', parkKey) or '', 1, #hash) ~= hash then
+local isDescribed = string.sub(redis.call('GET', descriptionKey) or '', 1, #hash) == hash
+if not isDescribed or parkKey and string.sub(redis.call('GET', parkKey) or '', 1, #hash) ~= hash then
   redis.call('SET', descriptionKey, hash .. ' ' .. token .. ' ' .. description, 'PX', describedFor)
 elseif redis.call('PTTL', descriptionKey) < tonumber(describedFor) then
   redis.call('PEXPIRE', descriptionKey, describedFor) -- a late call must not replace the park's description

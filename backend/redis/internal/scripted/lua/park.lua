@@ -41,8 +41,8 @@ local function set(key, value, ends)
 end
 text = last < tonumber(token) and token or text
 set(counterKey, text, lockEnd + counterTermOf(text, now * 1000, 0, counterLife))
--- The description ends with the lock, since the owner's next grant has another token. But one that
--- describe.lua has written for this owner keeps its life.
+-- The description does not outlast the lock, since the owner's next grant has another token. But
+-- one that describe.lua has written for this owner keeps its life.
 local describedFor = string.sub(redis.call('GET', descriptionKey) or '', 1, #hash) == hash and redis.call('PTTL', descriptionKey) or 0
 set(descriptionKey, hash .. ' ' .. token .. ' ' .. description, math.max(lockEnd, now + describedFor))
 set(parkKey, string.format('%s %s %.0f', hash, token, termEnd), parkEnd)
