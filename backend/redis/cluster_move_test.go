@@ -27,14 +27,17 @@ func checkStepwiseSlotMove(t *testing.T, c *redistest.Cluster) {
 	held := mustAcquire(t, b, newLease("{s}held", 20*time.Second))
 	given := mustAcquire(t, b, newLease("{s}given", 20*time.Second))
 	reads := mustAcquire(t, b, newReaderLease("{s}read", 30*time.Second))
-	describe := func(when string) {
-		if err := b.Describe(t.Context(), held, nightlyHolder); err != nil {
-			t.Errorf("describe %s: %v", when, err)
+	describe := func(label string) {
+		if err := b.Describe(t.Context(), held, backend.Holder{Label: label}); err != nil {
+			t.Errorf("describe %s: %v", label, err)
 		}
 	}
 	describe("before the move")
 	m := c.Migrate("{s}")
-	describe("again while the slot moves")
+	describe("during the move")
+	if stored := m.From.Client().Get(t.Context(), redis.HolderKey(held.Key)).Val(); !strings.Contains(stored, "during the move") {
+		t.Errorf("the description is %q after it was replaced during the move", stored)
+	}
 	load := startLoad(t, b, held, reads)
 	load.awaitRound(t)
 	// Move the locks' keys, but not their side keys.

@@ -17,8 +17,9 @@ if holder ~= owner then
   return {holder and -1 or 0}
 end
 local hash = redis.sha1hex(bare(holder))
-local isDescribed = string.sub(redis.call('GET', descriptionKey) or '', 1, #hash) == hash
-if not isDescribed or parkKey and string.sub(redis.call('GET', parkKey) or '', 1, #hash) ~= hash then
+-- Without the record, only a description that lasts longer than describedFor shows a park.
+local isParked = parkKey and string.sub(redis.call('GET', parkKey) or '', 1, #hash) == hash or not parkKey and redis.call('PTTL', descriptionKey) > tonumber(describedFor)
+if not isParked or string.sub(redis.call('GET', descriptionKey) or '', 1, #hash) ~= hash then
   redis.call('SET', descriptionKey, hash .. ' ' .. token .. ' ' .. description, 'PX', describedFor)
 elseif redis.call('PTTL', descriptionKey) < tonumber(describedFor) then
   redis.call('PEXPIRE', descriptionKey, describedFor) -- a late call must not replace the park's description
