@@ -65,7 +65,14 @@ var modelFaults = []plantedFault{
 
 func TestAFailedSequenceIsShrunkToAFewCalls(t *testing.T) {
 	for seed := range uint64(effort.Rounds(20)) {
-		h := faultyHarness(skipsEarlyRenewals)
+		h := faultyHarness(func(f *faultyBackend) {
+			skipsEarlyRenewals(f)
+			// Fill in no receipt. It would show the same bug under another law, and the search reports
+			// whichever sequence fails first.
+			f.release = func(ctx context.Context, held backend.Lease) error {
+				return f.Backend.Release(valuelessContext{ctx}, held)
+			}
+		})
 		h.Seed = seed + 1
 		out := recordCase(t, h, modelCase).String()
 		calls := regexp.MustCompile(`(?m)^ +\d+\. at `).FindAllString(out, -1)
