@@ -269,7 +269,8 @@ func (w *world) replaceRunningPrimary(old *host, cutOffReplicas func()) {
 	cutOffReplicas()
 	next := w.promoteReplica()
 	time.Sleep(w.quarantineTime() + 2*w.TTL)
-	w.must(old.do("acl", "setuser", "default", "+@all"))
+	// With these rights a sentinel demotes the server and closes its connections, perhaps before the reply is sent.
+	old.doUntilOK("acl", "setuser", "default", "+@all")
 	heal()
 	w.awaitDemotion(old, next)
 }
