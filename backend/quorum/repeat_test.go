@@ -96,6 +96,35 @@ func TestRepeatedAcquireDoesNotShortenRenewedHold(t *testing.T) {
 	})
 }
 
+// A lease has ended, but one slow node still has it. With a node that never had it, that is a majority
+// which would agree on the old token.
+func TestAcquireAfterALostRenewalHasALargerToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(0, 0, 0)
+		var ended atomic.Bool
+		q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
+			switch {
+			case ended.Load():
+				return messageFate{requestDelay: ms, requestLost: node == 1 && op == "acquire"}
+			case node == 0:
+				return messageFate{requestDelay: 50 * ms, requestLost: op == "renew"}
+			}
+			return messageFate{requestDelay: ms, requestLost: node == 2 || op == "renew"}
+		})
+		held := mustAcquire(t, q, "a")
+		time.Sleep(time.Until(held.Start.Add(held.TTL + 20*ms)))
+		ended.Store(true)
+		if err := q.Renew(t.Context(), held); !errors.Is(err, backend.ErrLost) {
+			t.Fatalf("got %v, want ErrLost", err)
+		}
+		want := held
+		want.Token = 0
+		if again, err := q.Acquire(t.Context(), want); err != nil || again.Token <= held.Token {
+			t.Errorf("got token %d, %v, want more than %d", again.Token, err, held.Token)
+		}
+	})
+}
+
 // An Acquire that raises the token times out. Its retry must succeed even if the resulting token is
 // larger than requested, since the first try never reported a token to the caller.
 func TestTokenRaiseCanBeRetried(t *testing.T) {
