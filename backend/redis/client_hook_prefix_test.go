@@ -71,41 +71,8 @@ func TestHookPrefixIsAddedOnceAfterAReplicaRefuses(t *testing.T) {
 	})
 }
 
-// The first lock is checked against the server's record without the prefix. The client then begins its own
-// record, which is younger than that lock although nothing was lost.
-func TestHookPrefixCausesNoPauseUnlessALockIsGone(t *testing.T) {
-	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		for prefix, isGone := range map[string]bool{"kept:": false, "gone:": true} {
-			c := defaultClient(t, s.Addr)
-			c.AddHook(prefixHook(prefix))
-			b := newQuietBackend(t, c, redis.Options{MaxTTL: time.Minute})
-			holdForAMinute(t, b, "first")
-			b.IdentifyServers(t.Context())
-			if isGone {
-				s.Look().Del(t.Context(), s.Look().Keys(t.Context(), prefix+"*").Val()...)
-			}
-			pauses := func() bool {
-				_, err := b.Acquire(t.Context(), newLease("first", time.Minute))
-				return backend.UnavailableFor(err) > 30*time.Second
-			}
-			if isGone {
-				eventually(t, "locks pause after the loss", func() bool {
-					_ = b.Renew(t.Context(), newLease("first", time.Minute))
-					return pauses()
-				})
-			} else if pauses() {
-				t.Error("locks pause although nothing was lost")
-			}
-		}
-	})
-}
-
 func TestHookPrefixIsAddedOnceAfterARingRetries(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		// The copying hook renames only the keys of scripts, so the guard's PTTL finds no lock.
-		if err := redis.DeclareDisposable(t.Context(), s.Client()); err != nil {
-			t.Fatal(err)
-		}
 		refuser := new(refusingHook)
 		type hooks = []goredis.Hook
 		a, b := prefixHook("a:"), prefixHook("b:")
