@@ -30,6 +30,16 @@ func addPrefixAndRefuser(c goredis.UniversalClient) *refusingHook {
 	return refuser
 }
 
+// ruleOutPauses keeps the guard out of a test of prefixes. A hooked client's first lock is checked against the
+// server's record without the prefix. The record that the client then begins is younger than that lock, which
+// the guard takes for a loss.
+func ruleOutPauses(t *testing.T, s *redistest.Server) {
+	t.Helper()
+	if err := redis.DeclareDisposable(t.Context(), s.Client()); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func holdForAMinute(t *testing.T, b *redis.Backend, key string) backend.Lease {
 	t.Helper()
 	held, err := b.Acquire(t.Context(), newLease(key, time.Minute))
@@ -51,6 +61,7 @@ func wantHeldAfterRetry(t *testing.T, b *redis.Backend, key string, refuser *ref
 
 func TestHookPrefixIsAddedOnceAfterAReplicaRefuses(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		ruleOutPauses(t, s)
 		c := defaultClient(t, s.Addr)
 		refuser := addPrefixAndRefuser(c)
 		scripted := newQuietBackend(t, c, redis.Options{MaxTTL: time.Minute})
@@ -73,6 +84,7 @@ func TestHookPrefixIsAddedOnceAfterAReplicaRefuses(t *testing.T) {
 
 func TestHookPrefixIsAddedOnceAfterARingRetries(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		ruleOutPauses(t, s)
 		refuser := new(refusingHook)
 		type hooks = []goredis.Hook
 		a, b := prefixHook("a:"), prefixHook("b:")
