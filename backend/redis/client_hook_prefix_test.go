@@ -30,14 +30,14 @@ func addPrefixAndRefuser(c goredis.UniversalClient) *refusingHook {
 	return refuser
 }
 
-// ruleOutPauses keeps the guard out of a test of prefixes. A hooked client's first lock is checked against the
-// server's record without the prefix. The record that the client then begins is younger than that lock, which
-// the guard takes for a loss.
-func ruleOutPauses(t *testing.T, s *redistest.Server) {
+// settleGuard lets b begin its record, which has the hook's prefix, before its first lock. Otherwise the guard
+// takes that lock for a lost one, since it is older than the record.
+func settleGuard(t *testing.T, s *redistest.Server, b *redis.Backend) {
 	t.Helper()
-	if err := redis.DeclareDisposable(t.Context(), s.Client()); err != nil {
+	if err := redis.DeclareDisposable(t.Context(), s.Client()); err != nil { // spares the wait for a new record
 		t.Fatal(err)
 	}
+	b.IdentifyServers(t.Context())
 }
 
 func holdForAMinute(t *testing.T, b *redis.Backend, key string) backend.Lease {
@@ -61,10 +61,10 @@ func wantHeldAfterRetry(t *testing.T, b *redis.Backend, key string, refuser *ref
 
 func TestHookPrefixIsAddedOnceAfterAReplicaRefuses(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		ruleOutPauses(t, s)
 		c := defaultClient(t, s.Addr)
 		refuser := addPrefixAndRefuser(c)
 		scripted := newQuietBackend(t, c, redis.Options{MaxTTL: time.Minute})
+		settleGuard(t, s, scripted)
 		holdForAMinute(t, scripted, "scripted")
 		wantHeldAfterRetry(t, scripted, "scripted", refuser, "evalsha", readOnlyReply)
 
@@ -84,7 +84,6 @@ func TestHookPrefixIsAddedOnceAfterAReplicaRefuses(t *testing.T) {
 
 func TestHookPrefixIsAddedOnceAfterARingRetries(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		ruleOutPauses(t, s)
 		refuser := new(refusingHook)
 		type hooks = []goredis.Hook
 		a, b := prefixHook("a:"), prefixHook("b:")
@@ -114,6 +113,7 @@ func TestHookPrefixIsAddedOnceAfterARingRetries(t *testing.T) {
 				}
 				// A wrapper's requests are not pipelined, so the Ring retries them.
 				locks := newQuietBackend(t, wrappedClient{ring}, redis.Options{MaxTTL: time.Minute})
+				settleGuard(t, s, locks)
 				holdForAMinute(t, locks, name)
 				wantHeldAfterRetry(t, locks, name, refuser, "evalsha", loadingReply)
 				if s.Look().Exists(t.Context(), c.prefix+name).Val() != 1 {
