@@ -184,6 +184,27 @@ func TestPauseFollowsTheEvidence(t *testing.T) {
 	}
 }
 
+// A ledger that has left with its slot begins anew, and so lacks the leases that are held at that time.
+func TestEvictionSoonAfterALedgerHasMovedAwayPauses(t *testing.T) {
+	s := usualSituation()
+	ledger(time.Minute, false)(s)
+	tight(s)
+	s.record, s.hasLedger = s.judge(s.viewpoint), true
+
+	const passed = 4 * time.Second
+	now := testNow.Add(passed)
+	s.serverTime, s.localTime, s.answeredAt = now, now, now
+	if got := s.pause(s.viewpoint); got.left > 0 {
+		t.Errorf("before any eviction: got %+v, want no pause", got)
+	}
+
+	evicts(s)
+	s.record = s.judge(s.viewpoint)
+	if got, want := s.pause(s.viewpoint), outlasting(usualTTL)-passed; got.left != want || got.cause != evicting {
+		t.Errorf("after an eviction: got %+v, want %v for the cause %d", got, want, evicting)
+	}
+}
+
 func TestSecondLossNeverShortensAPause(t *testing.T) {
 	var r record
 	r.noteLoss(ago(5*time.Second), time.Minute, restarted)
