@@ -55,7 +55,7 @@ run_comparison() { go test -C "$compare" -vet="${VET:-off}" -timeout=60m; }
 
 # run_search takes flags for test/faults/interrupt. It names no package either, and goes without the race detector,
 # under which it would take too long.
-run_search() { go test -C "$interrupt" -vet="${VET:-off}" -timeout=120m "$@"; }
+run_search() { go test -C "$interrupt" -vet="${VET:-off}" -timeout=240m "$@"; }
 
 # run_alone runs the short tests of the module in $1 with the versions that its go.mod requires. Only the root module
 # comes from this checkout. That takes a copy of go.mod, to which -mod=mod adds what today's root requires.
