@@ -91,9 +91,7 @@ var releaseFaults = []plantedFault{
 	}
 `},
 	}},
-	{name: "a release overtakes its acquire", law: sim.Quiet, maxSeeds: 300, edits: []edit{
-		{quorumPkg, "<-before", ""},
-	}},
+	{name: "a release overtakes its acquire", law: sim.Quiet, maxSeeds: 300, edits: noLines},
 	{name: "an acquire is granted behind its release", law: sim.Quiet, maxSeeds: 300, edits: noTombstones},
 	{name: "what was given back is asked for again", law: sim.Protocol, maxSeeds: 300, edits: []edit{
 		{retryPkg, "|| backend.IsDefinite(err) {", "|| backend.IsDefinite(err) && !errors.Is(err, backend.ErrHeld) {"},
@@ -102,7 +100,7 @@ var releaseFaults = []plantedFault{
 		{quorumPkg, "if nr.round.failed() || !c.trySend(nr.index) {", "if c.trySend(nr.index); false {"},
 	}},
 	{name: "a release has no effect on what waits for its turn", law: sim.Quiet, maxSeeds: 1000, edits: []edit{
-		{quorumPkg, "(b.votes.failed() || !b.call.trySend(nr.index)) {", "!b.call.trySend(nr.index) && false {"},
-		{quorumPkg, "<-before", ""},
+		{quorumPkg, "r.ballot.votes.failed() || !r.call.trySend(r.node.index) {", "!r.call.trySend(r.node.index) && false {"},
+		noLines[0],
 	}},
 }

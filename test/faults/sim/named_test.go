@@ -42,14 +42,12 @@ var namedSchedules = []namedSchedule{
 		{quorumPkg.in("inspect"), "n.checkNoLeaseLost(ctx)", "nil"},
 	}},
 	{"a counter that was lost", "backend/quorum", "TestTokensIncreaseAfterNodeLosesData", "token ", []edit{
-		{quorumPkg, "got, err := nr.acquire(b.ctx, l, b.call)", "l.Start = time.Time{}\ngot, err := nr.acquire(b.ctx, l, b.call)"},
+		{quorumPkg, "r.vote(r.admitted.acquire(", "r.want.Start = time.Time{}\nr.vote(r.admitted.acquire("},
 	}},
 	{"a clock jump", "backend/quorum", "TestTokensIncreaseOverAClockJump", "token ", slices.Concat(skipTokenRaise, []edit{
 		{quorumPkg, "top = max(top, r.value.Token)", "top = r.value.Token"},
 	})},
-	{"a release overtakes its acquire", "backend/quorum", "TestReleaseDoesNotOvertakeItsAcquire", "hold a key after the release", []edit{
-		{quorumPkg, "<-before", ""},
-	}},
+	{"a release overtakes its acquire", "backend/quorum", "TestReleaseDoesNotOvertakeItsAcquire", "hold a key after the release", noLines},
 
 	{"a bare majority taken for a split vote", "backend/quorum", "TestLockHeldOnBareMajorityIsNotASplitVote", "want that another holds it", []edit{
 		{quorumPkg, "s.countFunc(supports) >=", "s.countFunc(supports) >"},
@@ -107,6 +105,7 @@ var (
 		{quorumPkg, "reachedByMajority(terms, s.need)", "reachedByMajority(terms, len(terms))"},
 	}
 	skipClamp    = []edit{{simPkg, "redismodel.Clamp(hint, Stamp(now), maxFloorDistance)", "hint"}}
+	noLines      = []edit{{quorumPkg, "isDue := len(*line) == 0", "isDue := len(*line) >= 0"}}
 	noTombstones = []edit{{modelPkg.in("Refuses"), "|| l.HasTombstone(o, now)", ""}}
 )
 
