@@ -29,6 +29,9 @@ func (i *serverIdentity) last() string {
 // address may lead to another server.
 func (i *serverIdentity) invalidate() { i.verified.Store(false) }
 
+// isVerified reports whether the node may be asked for a lease without a call of Identity.
+func (i *serverIdentity) isVerified() bool { return i.identifier == nil || i.verified.Load() }
+
 // reaches reports whether the node leads to the given server, as far as is known.
 func (i *serverIdentity) reaches(server string) bool {
 	return i.verified.Load() && server != "" && i.last() == server
@@ -37,7 +40,7 @@ func (i *serverIdentity) reaches(server string) bool {
 // verifyIdentity asks the node for its server's identity, unless that is verified already. So it
 // asks on first use, and again after every failure.
 func (nr nodeRequest) verifyIdentity(ctx context.Context) error {
-	if nr.server.verified.Load() || nr.server.identifier == nil {
+	if nr.server.isVerified() {
 		return nil
 	}
 	var duplicate error

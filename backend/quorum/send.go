@@ -68,7 +68,11 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 		return nr.wrap(errBusy)
 	}
 	defer func() { <-slots }()
+	return nr.runInSlot(ctx, verb)
+}
 
+// runInSlot is like run, for a caller that has taken a slot already.
+func (nr nodeRequest) runInSlot(ctx context.Context, verb func(ctx context.Context) error) error {
 	// Check the node's health again, since it may have been set aside while this request waited.
 	begun := time.Now()
 	skippable := !nr.forced && nr.health.stateAt(begun).aside
@@ -104,10 +108,8 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 // while a caller needs the answer and the node keeps answering, so that a burst of calls succeeds.
 // Otherwise it gives up after NodeTimeout, so that requests do not pile up behind a slow node.
 func (nr nodeRequest) takeInFlightSlot(slots chan<- struct{}) bool {
-	select {
-	case slots <- struct{}{}:
+	if tryTakeSlot(slots) {
 		return true
-	default:
 	}
 	ticker := time.NewTicker(nr.q.opts.NodeTimeout)
 	defer ticker.Stop()
@@ -125,6 +127,15 @@ func (nr nodeRequest) takeInFlightSlot(slots chan<- struct{}) bool {
 	}
 }
 
+func tryTakeSlot(slots chan<- struct{}) bool {
+	select {
+	case slots <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
 // runAndNoteOutcome runs an operation that can give the owner the key or extend its term, and
 // records the outcome in the owner's state. The caller must already have counted the request there.
 func (nr nodeRequest) runAndNoteOutcome(ctx context.Context, c *call, verb func(ctx context.Context) error) error {
@@ -136,17 +147,7 @@ func (nr nodeRequest) runAndNoteOutcome(ctx context.Context, c *call, verb func(
 		sent = isAnswer(err) || !backend.Unsent(err)
 		return err
 	})
-	switch {
-	case sent && isAnswer(err):
-		c.updateOn(nr.index, func(o *ownerOnNode) {
-			if !backend.SentAgain(err) { // if the request was sent twice, one copy is still unanswered
-				o.unanswered = 0
-			}
-			o.holds = err == nil
-		})
-	case !sent || backend.Unsent(err):
-		c.undoSend(nr.index)
-	}
+	c.noteOutcome(nr.index, sent, err)
 	return err
 }
 

@@ -157,8 +157,8 @@ func (p *placeInLine) remove() (due [2]*placeInLine) {
 	return due
 }
 
-// goAlone runs send on a new goroutine, and then leaves the line.
-func (p *placeInLine) goAlone(send func()) {
+// goAndLeave runs send on a new goroutine, and then leaves the line.
+func (p *placeInLine) goAndLeave(send func()) {
 	go func() {
 		defer p.leave()
 		stack.Grow()
@@ -182,7 +182,7 @@ type plainRequest struct {
 	send func()
 }
 
-func (r *plainRequest) start() { r.goAlone(r.send) }
+func (r *plainRequest) start() { r.goAndLeave(r.send) }
 
 // requestsDone returns a channel that is closed when the owner's present requests to the node are done.
 func (c *call) requestsDone(n *node) <-chan struct{} {

@@ -155,11 +155,14 @@ func (s *Protocol) noteUse(script *script) scriptUse {
 	return firstUse
 }
 
+// firstKeyArg is the position of a script's first key in its command.
+const firstKeyArg = 3
+
 // command returns the command that runs the script under the terms t, which may be nil.
 func (s *script) command(t *guard.Terms, use scriptUse, keys []string, args []any) []any {
 	guardKeys, guardArgs := t.Parts(use != repeatedUse)
 	keyCount := len(keys) + len(guardKeys)
-	command := append(make([]any, 0, 3+keyCount+len(args)+len(guardArgs)), "evalsha", s.hash, keyCount)
+	command := append(make([]any, 0, firstKeyArg+keyCount+len(args)+len(guardArgs)), "evalsha", s.hash, keyCount)
 	if use == afterNoScript || use == firstUse && s.isUrgent {
 		command[0], command[1] = "eval", s.text
 	}
