@@ -54,6 +54,16 @@ func TestLawsHoldUnderFaults(t *testing.T) {
 	})
 }
 
+func TestLawsHoldWithBatches(t *testing.T) {
+	effort.Long(t, "chaos")
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		t.Parallel()
+		c := smallConfig(t, f)
+		c.Batches, c.Workers, c.Keys, c.Long, c.Acquisitions = true, 8, 24, 2, 2000
+		wantLawsHold(t, c)
+	})
+}
+
 // With Options.Quarantine or Options.Replicas, all guarantees must also hold under ordinary faults,
 // such as lost and repeated messages.
 func TestLawsHoldWithFailoverOptions(t *testing.T) {

@@ -33,6 +33,7 @@ type clientConfig struct {
 	Workers  int
 	Long     int  // the percentage of holds that are long
 	Sleeps   bool // whether the client has its own machine, which can be suspended
+	Batches  bool // see config.Batches
 	TTL      time.Duration
 	Hold     time.Duration // see config.Hold
 	Seed     uint64

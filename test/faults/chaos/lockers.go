@@ -17,6 +17,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/batch"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/retry"
@@ -139,6 +140,10 @@ func newOurLocker(c clientConfig) (locker, error) {
 	nodes, s, err := connect(c, o)
 	if err != nil {
 		return nil, err
+	}
+	if c.Batches {
+		// Keep each batch open for a moment, since a process has only a few workers.
+		batch.Force(s.(*redis.Quorum).Backend, func() { time.Sleep(time.Millisecond) })
 	}
 	var b backend.Backend = s
 	if c.Make == implLateStart {

@@ -30,6 +30,9 @@ type config struct {
 	// of its client the other.
 	Deploys bool
 
+	// Batches makes a quorum send each usual Acquire and Release in a batch.
+	Batches bool
+
 	Make         string
 	Mode         string
 	Seed         uint64
@@ -115,7 +118,7 @@ func (w *world) newSlot(number int) *clientSlot {
 	s := &clientSlot{number: number, deploys: w.Deploys, clock: w.clock, killedAt: make(map[string]int64)}
 	s.config = clientConfig{
 		Make: w.Make, Topology: w.Topology, Resource: w.resource.addr(), Keys: w.Keys, Workers: w.Workers, Long: w.Long, TTL: w.TTL,
-		Hold: w.Hold, Sleeps: isSuspendable(number), Seed: w.Seed*1000 + uint64(number)*100,
+		Batches: w.Batches, Hold: w.Hold, Sleeps: isSuspendable(number), Seed: w.Seed*1000 + uint64(number)*100,
 	}
 	for i, h := range w.hosts {
 		p, err := network.New(h.Addr, w.Seed*1000+uint64(number*w.Nodes+i), &w.counts)

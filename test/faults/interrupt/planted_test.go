@@ -14,11 +14,13 @@ import (
 // rootDir is the directory of the root module.
 const rootDir = "../../.."
 
-// A plantedFault undoes the fix of a bug that once allowed two holders.
+// A plantedFault is a bug that allows two holders, unless it names another problem.
 type plantedFault struct {
 	name string
 	cell string // the subtest of TestSearch that detects the bug with one fault
 	edit plant.Edit
+
+	problem string // a part of the problem that the search has to report
 }
 
 var plantedFaults = []plantedFault{
@@ -44,6 +46,18 @@ var plantedFaults = []plantedFault{
 		cell: "redis-resending/Acquire-after-Release/free",
 		edit: plant.Edit{Dir: rootDir + "/backend/redis", Function: "drop", Old: "case s.strayRelease:", New: "case false:"},
 	},
+	{
+		name:    "a batch forgets that its request may still arrive",
+		cell:    "batches/Hold/ahead-in-a-race",
+		edit:    plant.Edit{Dir: rootDir + "/backend/redis", Function: "endAcquire", Old: "r.Lease, &m.value, err)", New: "r.Lease, &server.Secret{}, nil)"},
+		problem: "a key stayed taken",
+	},
+	{
+		name:    "a release that a batch leaves undecided counts as done",
+		cell:    "batches/Hold/ahead-in-a-race",
+		edit:    plant.Edit{Dir: rootDir + "/backend/redis", Old: "answers[1+i] == usualAnswer", New: "true"},
+		problem: "a key stayed taken",
+	},
 }
 
 // Each planted fault is a source edit that reintroduces a bug. Only "make long" runs the edited
@@ -65,13 +79,20 @@ func TestPlantedFaultsAreFound(t *testing.T) {
 				t.Fatalf("%v: %v\n%s", build, err, out)
 			}
 			found := searchInChild(t, binary, "TestSearch/"+f.cell, 1)
-			i := slices.IndexFunc(found.Failures, breaksExclusion)
+			i := slices.IndexFunc(found.Failures, f.isShownBy)
 			if i < 0 {
 				t.Fatalf("%v runs of %s have not found it", found.Runs, f.cell)
 			}
 			t.Logf("%s: %s", found.Failures[i].Plan, found.Failures[i].Problems)
 		})
 	}
+}
+
+func (p plantedFault) isShownBy(f failure) bool {
+	if p.problem == "" {
+		return breaksExclusion(f)
+	}
+	return slices.ContainsFunc(f.Problems, func(problem string) bool { return strings.Contains(problem, p.problem) })
 }
 
 // breaksExclusion reports whether a failure violates mutual exclusion: a caller relies on a key

@@ -28,6 +28,6 @@ func logShrunkPlan(t *testing.T, seed int64, law sim.Law) {
 		return r.Broke(law)
 	})
 	r := sim.Run(t, p, true)
-	t.Logf("what is left of it when all is left out that %s can do without; run it by\n\n    go test ./test/faults/sim -run TestSchedules -duels=%t -deploys=%t -seed=%d\n\n%v\n%s",
-		law, *useDuels, *useDeploys, seed, &p, strings.Join(r.Timeline, "\n"))
+	t.Logf("what is left of it when all is left out that %s can do without; run it by\n\n    go test ./test/faults/sim -run TestSchedules -duels=%t -deploys=%t -batches=%t -seed=%d\n\n%v\n%s",
+		law, *useDuels, *useDeploys, *useBatches, seed, &p, strings.Join(r.Timeline, "\n"))
 }

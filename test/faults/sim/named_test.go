@@ -48,6 +48,9 @@ var namedSchedules = []namedSchedule{
 		{quorumPkg, "top = max(top, r.value.Token)", "top = r.value.Token"},
 	})},
 	{"a release overtakes its acquire", "backend/quorum", "TestReleaseDoesNotOvertakeItsAcquire", "hold a key after the release", noLines},
+	{"an undecided batch counts as not sent", "backend/quorum", "TestUndecidedBatchIsReleasedIfNothingElseWasSent", "left a key behind", []edit{
+		{quorumPkg, "if after == batch.Undecided {", "if false {"},
+	}},
 
 	{"a bare majority taken for a split vote", "backend/quorum", "TestLockHeldOnBareMajorityIsNotASplitVote", "want that another holds it", []edit{
 		{quorumPkg, "s.countFunc(supports) >=", "s.countFunc(supports) >"},

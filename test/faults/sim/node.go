@@ -60,6 +60,7 @@ type reply struct {
 	clock         time.Duration
 	quarantineEnd time.Duration // the end of the node's quarantine
 	lists         []string      // for a registration, the lists in use
+	parts         []reply       // for a batch, the reply to each member
 }
 
 func newNode(w *world, id int, p NodePlan) *node {

@@ -91,6 +91,8 @@ type Plan struct {
 	// renewals.
 	Parks bool
 
+	NodeBatches bool // the quorum sends each usual Acquire and Release in a batch
+
 	Batches bool // a group asks for several keys at the same time
 	Readers bool // clients read and write one key, during and after the faults
 	Brief   bool // the run ends with the programs, without the checks of progress

@@ -50,6 +50,7 @@ func TestSeededFaults(t *testing.T) {
 	findFaults(t, plantedFaults, "-duels=false")
 	findFaults(t, faultsForDuels, "-duels")
 	findFaults(t, faultsForDeploys, "-deploys")
+	findFaults(t, faultsForBatches, "-batches")
 }
 
 // findFaults checks, in a subtest for each fault, that the simulation detects it. The argument
@@ -82,7 +83,7 @@ func findFaults(t *testing.T, faults []plantedFault, plans string) {
 // that introduces a bug. Only "make long" runs the edited code; this quick test just applies the
 // edits.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
-	for _, f := range slices.Concat(plantedFaults, faultsForDuels, faultsForDeploys) {
+	for _, f := range slices.Concat(plantedFaults, faultsForDuels, faultsForDeploys, faultsForBatches) {
 		t.Run(f.name, func(t *testing.T) { overlayWith(t, f.edits) })
 	}
 	for _, s := range slices.Concat(namedSchedules, mutexNamedSchedules, unsimulatedFaults) {

@@ -21,6 +21,7 @@ var (
 	onlyReaders     = flag.Bool("readers", false, "skip the seeds that have no readers")
 	useDuels        = flag.Bool("duels", false, "draw plans with sim.Duel")
 	useDeploys      = flag.Bool("deploys", false, "draw plans with sim.Deploy")
+	useBatches      = flag.Bool("batches", false, "send each usual Acquire and Release in a batch")
 	useReducedPlans = flag.Bool("former", false, "run plans as Plan.Former returns them: single locks, and no suspended machines")
 )
 
@@ -36,6 +37,7 @@ func planOf(seed int64) sim.Plan {
 	if *useReducedPlans {
 		p = p.Former()
 	}
+	p.NodeBatches = *useBatches
 	return p
 }
 

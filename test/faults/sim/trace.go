@@ -81,6 +81,15 @@ func (l *ledger) recordSend(client, node int, op op, o owner, f messageFate) {
 	l.record("sends", client, node, op, o, 0, text)
 }
 
+// recordBatch records that a client sends a batch of so many requests.
+func (l *ledger) recordBatch(size int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if size > 1 {
+		l.net.Shared++
+	}
+}
+
 // recordArrival records a message that a node has acted on.
 func (l *ledger) recordArrival(client, node int, op op, o owner, r reply) {
 	l.mu.Lock()

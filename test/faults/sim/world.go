@@ -56,6 +56,7 @@ type MessageCounts struct {
 	Lost     int // requests that never arrived
 	Mute     int // requests whose answer never arrived
 	Twice    int // requests that arrived twice
+	Shared   int // batches of several requests
 }
 
 // Run simulates a plan in its own synctest bubble, and returns the report. If a goroutine leaks,
@@ -250,4 +251,5 @@ func (n *MessageCounts) Add(o MessageCounts) {
 	n.Lost += o.Lost
 	n.Mute += o.Mute
 	n.Twice += o.Twice
+	n.Shared += o.Shared
 }
