@@ -1,0 +1,163 @@
+package plainlock_test
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/adapters/internal/plainlock"
+	"github.com/distmutex/distmutex/adapters/redislock"
+	"github.com/distmutex/distmutex/adapters/redsync"
+	pool "github.com/distmutex/distmutex/adapters/redsync/redis/goredis/v9"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+)
+
+// restartUnder returns a client that took a lock before s restarted, and has made no try since.
+func restartUnder(t *testing.T, s *redistest.Server) *goredis.Client {
+	t.Helper()
+	c := newResendingClient(t, s.Addr)
+	mustSucceed(t, lockWithRedislock(c, "earlier", time.Hour, 1))
+	s.Restart()
+	return c
+}
+
+// beforeEachLook calls f with the number of each look of c, beginning with 1.
+func beforeEachLook(c *goredis.Client, f func(look int32)) *atomic.Int32 {
+	looks := new(atomic.Int32)
+	c.AddHook(commandHook(func(cmd goredis.Cmder, send func() error) error {
+		if cmd.Name() == "get" {
+			f(looks.Add(1))
+		}
+		return send()
+	}))
+	return looks
+}
+
+func TestTryInAPauseCountsIfTheKeyIsTaken(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+		c := restartUnder(t, s)
+		mustSucceed(t, lock(s.Client(), "k", time.Hour, 1))
+		wantRefusal(t, lock(c, "k", time.Hour, 1))
+		wantRefusal(t, lock(c, "k", time.Hour, 3))
+		wantPause(t, lock(c, "free", time.Hour, 1))
+	})
+}
+
+func TestPausedQuorumRefusesOnlyByAMajority(t *testing.T) {
+	servers := redistest.Start(t, redistest.Redis8, 3)
+	locks := redsync.New(pool.NewPool(restartUnder(t, servers[0])), pool.NewPool(restartUnder(t, servers[1])), pool.NewPool(restartUnder(t, servers[2])))
+	m := locks.NewMutex("k", redsync.WithExpiry(time.Hour))
+	mustSucceed(t, servers[0].Look().Set(t.Context(), "k", "value", time.Hour).Err())
+	wantPause(t, m.TryLock())
+	mustSucceed(t, servers[1].Look().Set(t.Context(), "k", "value", time.Hour).Err())
+	wantRefusal(t, m.TryLock())
+}
+
+func TestPausedTrySendsOnlyItsLook(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+		c := restartUnder(t, s)
+		wantPause(t, lock(c, "k", time.Hour, 1))
+		sent := recordCommands(c)
+		// redsync does not wait for the undo of a try that has failed, but the next try does.
+		beforeEachLook(c, func(look int32) {
+			if look == 3 {
+				plainlock.EndPause(c)
+			}
+		})
+		mustSucceed(t, lock(c, "k", time.Hour, 2))
+		if firstScript := slices.IndexFunc(*sent, func(name string) bool { return name != "get" }); firstScript < 3 {
+			t.Errorf("got the commands %q, want three looks first", *sent)
+		}
+	})
+}
+
+func TestAtMostFourLooksAreUnderWay(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+		c := restartUnder(t, s)
+		wantPause(t, lock(c, "k", time.Hour, 1))
+		mustSucceed(t, lock(s.Client(), "k", time.Hour, 1))
+		begun, goOn := make(chan struct{}), make(chan struct{})
+		looks := beforeEachLook(c, func(look int32) {
+			if look <= 4 {
+				begun <- struct{}{}
+				<-goOn
+			}
+		})
+		var slow sync.WaitGroup
+		for range 4 {
+			slow.Go(func() { _ = lock(c, "k", time.Hour, 1) })
+			<-begun
+		}
+		fifth, looksMade := lock(c, "k", time.Hour, 1), looks.Load()
+		close(goOn)
+		slow.Wait()
+		if wantPause(t, fifth); looksMade != 4 {
+			t.Errorf("got %d looks, want 4", looksMade)
+		}
+		wantRefusal(t, lock(c, "k", time.Hour, 1))
+	})
+}
+
+func TestSingleTryAfterIdlingWaitsForThePause(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+		c := restartUnder(t, s)
+		plainlock.Idle(c, plainlock.MaxPause)
+		looks := beforeEachLook(c, func(look int32) {
+			switch look {
+			case 3:
+				s.Look().Set(t.Context(), "run by another host", "value", time.Hour)
+			case 6:
+				plainlock.EndPause(c)
+			}
+		})
+		if wantRefusal(t, lock(c, "run by another host", time.Hour, 1)); looks.Load() != 3 {
+			t.Errorf("got a refusal after %d looks, want 3", looks.Load())
+		}
+		if mustSucceed(t, lock(c, "free", time.Hour, 1)); looks.Load() != 6 {
+			t.Errorf("got the lock after %d looks, want 6", looks.Load())
+		}
+	})
+}
+
+func TestContextEndsTheWaitOfASingleTry(t *testing.T) {
+	for name, try := range map[string]func(context.Context, *goredis.Client) error{
+		"redsync": func(ctx context.Context, c *goredis.Client) error {
+			return redsync.New(pool.NewPool(c)).NewMutex("k", redsync.WithExpiry(time.Hour)).TryLockContext(ctx)
+		},
+		"redislock": func(ctx context.Context, c *goredis.Client) error {
+			_, err := redislock.Obtain(ctx, c, "k", time.Hour, nil)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := restartUnder(t, redistest.Start(t, redistest.Redis8, 1)[0])
+			plainlock.Idle(c, plainlock.MaxPause)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			looks := beforeEachLook(c, func(look int32) {
+				if look == 2 {
+					cancel()
+				}
+			})
+			if wantPause(t, try(ctx, c)); looks.Load() != 2 {
+				t.Errorf("got %d looks, want 2", looks.Load())
+			}
+		})
+	}
+}
+
+func TestDisposableServerCausesNoPause(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+		c := restartUnder(t, s)
+		mustSucceed(t, redis.DeclareDisposable(t.Context(), c))
+		mustSucceed(t, lock(c, "k", time.Hour, 1))
+		s.Restart()
+		wantPause(t, lock(c, "k", time.Hour, 1))
+	})
+}
