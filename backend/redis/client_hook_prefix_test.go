@@ -30,14 +30,12 @@ func addPrefixAndRefuser(c goredis.UniversalClient) *refusingHook {
 	return refuser
 }
 
-// settleGuard lets b begin its record, which has the hook's prefix, before its first lock. Otherwise the guard
-// takes that lock for a lost one, since it is older than the record.
-func settleGuard(t *testing.T, s *redistest.Server, b *redis.Backend) {
+// skipWaitForRecord spares a backend the wait that begins with its new record, which has the hook's prefix.
+func skipWaitForRecord(t *testing.T, s *redistest.Server) {
 	t.Helper()
-	if err := redis.DeclareDisposable(t.Context(), s.Client()); err != nil { // spares the wait for a new record
+	if err := redis.DeclareDisposable(t.Context(), s.Client()); err != nil {
 		t.Fatal(err)
 	}
-	b.IdentifyServers(t.Context())
 }
 
 func holdForAMinute(t *testing.T, b *redis.Backend, key string) backend.Lease {
@@ -64,7 +62,7 @@ func TestHookPrefixIsAddedOnceAfterAReplicaRefuses(t *testing.T) {
 		c := defaultClient(t, s.Addr)
 		refuser := addPrefixAndRefuser(c)
 		scripted := newQuietBackend(t, c, redis.Options{MaxTTL: time.Minute})
-		settleGuard(t, s, scripted)
+		skipWaitForRecord(t, s)
 		holdForAMinute(t, scripted, "scripted")
 		wantHeldAfterRetry(t, scripted, "scripted", refuser, "evalsha", readOnlyReply)
 
@@ -113,7 +111,7 @@ func TestHookPrefixIsAddedOnceAfterARingRetries(t *testing.T) {
 				}
 				// A wrapper's requests are not pipelined, so the Ring retries them.
 				locks := newQuietBackend(t, wrappedClient{ring}, redis.Options{MaxTTL: time.Minute})
-				settleGuard(t, s, locks)
+				skipWaitForRecord(t, s)
 				holdForAMinute(t, locks, name)
 				wantHeldAfterRetry(t, locks, name, refuser, "evalsha", loadingReply)
 				if s.Look().Exists(t.Context(), c.prefix+name).Val() != 1 {
@@ -201,5 +199,35 @@ func TestPrefixHookOnAClusterGetsAdvice(t *testing.T) {
 		if _, err := backend.Prefix("app:")(newBackendWithOptions(t, connect(), nil)).Acquire(t.Context(), newLease("k", 20*time.Second)); err != nil {
 			t.Error(err)
 		}
+	})
+}
+
+// The server also has a record without the prefix, from other programs. That record is in order.
+func TestFirstLockBehindAPrefixHookUsesThePrefixedRecord(t *testing.T) {
+	newHookedBackend := func(t *testing.T, s *redistest.Server) *redis.Backend {
+		c := defaultClient(t, s.Addr)
+		c.AddHook(prefixHook("app:"))
+		return newBackend(t, c)
+	}
+	t.Run("after a restart", func(t *testing.T) {
+		onRealServer(t, func(t *testing.T, s *redistest.Server) {
+			record := s.Look().Keys(t.Context(), "*record").Val()[0]
+			if err := s.Look().Rename(t.Context(), record, "app:"+record).Err(); err != nil {
+				t.Fatal(err)
+			}
+			s.Restart()
+			_, err := newHookedBackend(t, s.DeclareNew()).Acquire(t.Context(), newLease("k", 20*time.Second))
+			if _, isQuarantined := errors.AsType[*redis.QuarantineError](err); !isQuarantined {
+				t.Errorf("got %v, want a quarantine", err)
+			}
+		}, redistest.Durable()...)
+	})
+	t.Run("on a healthy server", func(t *testing.T) {
+		onRealServer(t, func(t *testing.T, s *redistest.Server) {
+			b := newHookedBackend(t, s)
+			mustAcquire(t, b, newLease("first", 20*time.Second))
+			b.IdentifyServers(t.Context())
+			mustAcquire(t, b, newLease("second", 20*time.Second))
+		})
 	})
 }
