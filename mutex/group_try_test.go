@@ -1,0 +1,88 @@
+package mutex_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// newStoreWithOldHolder returns a store in which key has been held for too long to look like a race.
+func newStoreWithOldHolder(t *testing.T, key string) *memory.Backend {
+	store := memory.New(nil)
+	wantNoErr(t, newSession(t, store, nil).Mutex(key).Lock(t.Context()))
+	time.Sleep(time.Second)
+	return store
+}
+
+// newBackendWithLateReplies returns a client of store. The reply about each key of delays is that late.
+func newBackendWithLateReplies(store *memory.Backend, delays map[string]time.Duration) *batchingBackend {
+	b := newBatchingBackend(store)
+	b.onResult = func(ctx context.Context, want backend.Lease, r *result) {
+		if d := delays[want.Key]; d > 0 && !sleep.For(ctx, d) {
+			*r = result{Err: ctx.Err()}
+		}
+	}
+	return b
+}
+
+func TestRefusedGroupTryHoldHasGivenBackItsLaterKeys(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		store := newStoreWithOldHolder(t, "b")
+		s := newSession(t, newBackendWithLateReplies(store, map[string]time.Duration{"c": 499 * ms}), nil)
+		time.AfterFunc(100*ms, func() { wantKeysFree(t, store, "d") }) // it does not wait for c
+
+		_, err := s.All("a", "b", "c", "d").TryHold(t.Context())
+		wantErr(t, err, mutex.ErrHeld)
+		wantLocked(t, store, "b")
+		wantNoErr(t, s.Mutex("c").TryLock(t.Context()))
+	})
+}
+
+// The key c fails before b is refused. That must not cancel the request for d either.
+func TestRefusedGroupTryHoldHasGivenBackTheKeysAfterAFailure(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		store := newStoreWithOldHolder(t, "b")
+		b := newBackendWithLateReplies(store, map[string]time.Duration{"b": 10 * ms, "d": 100 * ms})
+		delay := b.onResult
+		b.onResult = func(ctx context.Context, want backend.Lease, r *result) {
+			if delay(ctx, want, r); want.Key == "c" {
+				*r = result{Err: backend.ErrFull}
+			}
+		}
+		began := time.Now()
+		_, err := newSession(t, b, nil).All("a", "b", "c", "d").TryHold(t.Context())
+		wantErr(t, err, mutex.ErrHeld)
+		wantLocked(t, store, "b")
+		wantElapsed(t, began, 104*ms) // the delay of d, and a round trip for a, the batch, d's release and a's
+	})
+}
+
+func TestRefusedGroupTryHoldWaitsHalfASecondForASilentServer(t *testing.T) {
+	for name, c := range map[string]struct {
+		deadline, want time.Duration
+		wantErrs       []error
+	}{
+		"a late deadline":   {time.Minute, 503 * ms, []error{mutex.ErrHeld}},
+		"an early deadline": {100 * ms, 100 * ms, []error{mutex.ErrHeld, context.DeadlineExceeded}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
+				store := newStoreWithOldHolder(t, "b")
+				s := newSession(t, newBackendWithLateReplies(store, map[string]time.Duration{"c": time.Hour}), nil)
+				began := time.Now()
+				_, err := s.All("a", "b", "c").TryHold(timeoutContext(t, c.deadline))
+				wantErr(t, err, c.wantErrs...)
+				if took := time.Since(began).Truncate(ms); took != c.want {
+					t.Errorf("the call took %v, want %v", took, c.want)
+				}
+				time.Sleep(10 * ms) // the rest is released in the background
+				wantLocked(t, store, "b")
+			})
+		})
+	}
+}
