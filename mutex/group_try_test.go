@@ -2,6 +2,9 @@ package mutex_test
 
 import (
 	"context"
+	"runtime"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -85,4 +88,36 @@ func TestRefusedGroupTryHoldWaitsHalfASecondForASilentServer(t *testing.T) {
 			})
 		})
 	}
+}
+
+// If rivals ask for their shared keys in the same order, the rival that is ahead gets them all.
+func TestGroupAsksForTheKeysOfABatchInTheirOrder(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // so that one goroutine runs after the other
+	runInBubble(t, func(t *testing.T) {
+		var mu sync.Mutex
+		var asked []string
+		b := newBatchingBackend(memory.New(nil))
+		b.onSend = func(key string) {
+			mu.Lock()
+			defer mu.Unlock()
+			asked = append(asked, key)
+		}
+		keys := []string{"a", "b", "c", "d", "e", "f"}
+		group := newSession(t, b, nil).All(keys...)
+
+		const rounds = 40
+		inOrder := 0
+		for range rounds {
+			asked = nil
+			hs, err := group.TryHold(t.Context())
+			wantNoErr(t, err)
+			if slices.Equal(asked, keys) {
+				inOrder++
+			}
+			wantNoErr(t, hs.Unlock(t.Context()))
+		}
+		if inOrder < rounds/2 { // a goroutine that is preempted can spoil a round
+			t.Errorf("the keys were in order in %d of %d rounds, want most", inOrder, rounds)
+		}
+	})
 }
