@@ -1,6 +1,8 @@
 package certmagiclock_test
 
 import (
+	"context"
+	"errors"
 	"runtime"
 	"sync"
 	"testing"
@@ -10,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/adapters/certmagiclock"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/mutex/mutextest"
 )
 
 // If each Unlock woke all waiters, the allocations would grow with the square of their number.
@@ -44,4 +47,22 @@ func TestWorkGrowsWithTheWaitersForAName(t *testing.T) {
 	if few, many := allocations(50), allocations(500); many > 20*few {
 		t.Errorf("got %d allocations for 50 waiters and %d for 500, want about ten times as many", few, many)
 	}
+}
+
+func TestMaxWaitLimitsTheWaitForAnotherGoroutine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		locker := certmagiclock.New(mutextest.New(t).Session(nil)).With(mutex.LockOptions{MaxWait: time.Second})
+		if err := locker.Lock(t.Context(), "example.com"); err != nil {
+			t.Fatal(err)
+		}
+		defer locker.Unlock(t.Context(), "example.com")
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		began := time.Now()
+		err := locker.Lock(ctx, "example.com")
+		if took := time.Since(began); !errors.Is(err, context.DeadlineExceeded) || took != time.Second {
+			t.Errorf("got %v after %v, want a time-out after 1s", err, took)
+		}
+	})
 }

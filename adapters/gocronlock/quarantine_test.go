@@ -215,3 +215,25 @@ func TestFormerLeaderWaitsOutAQuarantine(t *testing.T) {
 		}
 	})
 }
+
+func TestMaxWaitIncludesTheWaitForAnotherCallOfIsLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		silent := backendtest.New(memory.New(nil))
+		silent.OnAcquire(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
+			<-ctx.Done()
+			return backend.Lease{}, ctx.Err()
+		})
+		m := newHostSession(t, silent, mutex.Options{}).Mutex("leader")
+		e := gocronlock.NewElector(m.With(mutex.LockOptions{MaxWait: time.Second}))
+		began := time.Now()
+		var jobs sync.WaitGroup
+		for range 3 {
+			jobs.Go(func() {
+				if err := e.IsLeader(t.Context()); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != time.Second {
+					t.Errorf("got %v after %v, want a time-out after 1s", err, time.Since(began))
+				}
+			})
+		}
+		jobs.Wait()
+	})
+}

@@ -105,6 +105,7 @@ func (r *run) call(name string, m callKind, f func() error) (err error) {
 				r.failf("%s returned %q, %s", name, err, wrong)
 			}
 			r.checkReturnedPromptly(name, m, began)
+			r.checkMaxWait()
 		}
 	}()
 	err = f()
@@ -153,6 +154,9 @@ func (r *run) describeWrongError(m callKind, err error) string {
 	if e, ok := errors.AsType[*mutex.LostError](err); ok && e.Reason == mutex.Closed {
 		closed, lost = true, false
 	}
+	_, maxWaitIsOver := r.timeSinceMaxWait()
+	timedOut := maxWaitIsOver && errors.Is(err, context.DeadlineExceeded)
+	stopped := cancelled || closed || timedOut
 	switch {
 	case cancelled && r.cancelledAt.IsZero():
 		return "but its context has not ended"
@@ -160,18 +164,18 @@ func (r *run) describeWrongError(m callKind, err error) string {
 		return "but the session is open"
 	case held && r.sc.contention == noContender:
 		return "but nobody else wants the lock"
-	case held && m&failsIfHeld == 0 && !cancelled && !closed:
+	case held && m&failsIfHeld == 0 && !stopped:
 		return "but it should wait for the lock"
 	// Accept ErrLost after a duplicated request: the client can't know that the duplicate of its
 	// own release has freed the key.
 	case lost && !r.duplicatedAt.IsZero():
 	case lost && r.outageAt.IsZero() && r.panickedAt.IsZero():
 		return "but the backend was never unavailable for a term"
-	case errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, context.DeadlineExceeded) && !timedOut:
 		return "but its context has no deadline"
 	case unavailable && !faultyNet:
 		return "but the backend always answered"
-	case m&waitsForBackend != 0 && r.goexitAt.IsZero() && !r.entered && !held && !cancelled && !closed:
+	case m&waitsForBackend != 0 && r.goexitAt.IsZero() && !r.entered && !held && !stopped:
 		return "but it should wait for the backend, or name what ended the wait"
 	// Any other error means that the backend did not answer. That is wrong unless a network fault
 	// was injected.

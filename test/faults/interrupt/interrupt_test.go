@@ -50,7 +50,7 @@ func TestInterrupt(t *testing.T) {
 	// of the run time.
 	previous := debug.SetGCPercent(800)
 	t.Cleanup(func() { debug.SetGCPercent(previous) })
-	for _, row := range slices.Concat(rows, readerRows) {
+	for _, row := range slices.Concat(rows, readerRows, maxWaitRows) {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			for _, sc := range scenariosFor(row) {

@@ -119,8 +119,8 @@ func (r *run) enterProgramCriticalSection(h handle) *claim {
 	c.keysWanted = r.row.lock.keysWanted
 	c.shared = r.row.lock.reader == theProgram
 	since := time.Now()
+	r.noteEntry()
 	r.mu.Lock()
-	r.entered = true
 	if r.row.leads {
 		since = r.lastGrantAt
 	}
@@ -130,6 +130,14 @@ func (r *run) enterProgramCriticalSection(h handle) *claim {
 		r.expectMinHold(c, since)
 	}
 	return entered
+}
+
+// noteEntry records that the program has got the lock.
+func (r *run) noteEntry() {
+	r.checkMaxWait()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.entered = true
 }
 
 // work is the program's critical section. It stops early when ctx ends.
@@ -164,6 +172,9 @@ func (r *run) do(name string, m callKind, d time.Duration, call func(f func(cont
 		c := r.enterProgramCriticalSection(handleOf(ctx))
 		defer r.leaveCriticalSection(c)
 		r.step(functionStep, backend.Lease{}, func() error { sleep.For(ctx, d); return nil })
+		if _, ok := ctx.Deadline(); ok && r.row.hasMaxWait {
+			r.failf("%s has put MaxWait on its function", name)
+		}
 		return nil
 	}
 	if err := r.call(name, m, func() error { return call(f) }); err == nil && !ran {

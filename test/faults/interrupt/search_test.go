@@ -27,8 +27,8 @@ var (
 	isWorker    = flag.Bool("worker", false, "the search runs in this process, and prints its results for another")
 )
 
-// searchRows are the programs that TestSearch runs: all of TestInterrupt's, and those that need
-// real clients or return errors that TestInterrupt can't check.
+// searchRows are the programs that TestSearch runs: TestInterrupt's without MaxWait, and those that
+// need real clients or return errors that TestInterrupt can't check.
 var searchRows = slices.Concat(rows, readerRows, sequenceRows, adapterRows)
 
 // TestSearch runs each test program (row) on stores with real clients, and delays, duplicates or
