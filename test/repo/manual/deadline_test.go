@@ -12,9 +12,7 @@ import (
 )
 
 func exportAfterAShortWait(ctx context.Context, s *mutex.Session, export func(context.Context) error) error {
-	wait, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	h, err := s.Mutex("export").Hold(wait)
+	h, err := s.Mutex("export").With(mutex.LockOptions{MaxWait: 5 * time.Second}).Hold(ctx)
 	if err != nil {
 		return err
 	}
