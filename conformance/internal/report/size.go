@@ -39,20 +39,20 @@ func (s *Size) add(other Size) {
 func (s Size) String() string {
 	var parts []string
 	for _, figure := range []struct {
-		n    int
-		what string
+		n         int
+		one, many string
 	}{
-		{s.Waits, "Waits at once"},
-		{s.Cancels, "cancelled calls"},
-		{s.Watched, "s of watching for a cleaner"},
-		{s.Keys, "keys held at once"},
-		{s.Holds, "holds of one key"},
-		{s.Renewals, "renewals of one lease"},
-		{s.Writes, "writes of one record"},
-		{s.Reads, "reads during writes"},
+		{s.Waits, "Wait at once", "Waits at once"},
+		{s.Cancels, "cancelled call", "cancelled calls"},
+		{s.Watched, "s of watching for a cleaner", "s of watching for a cleaner"},
+		{s.Keys, "key held at once", "keys held at once"},
+		{s.Holds, "hold of one key", "holds of one key"},
+		{s.Renewals, "renewal of one lease", "renewals of one lease"},
+		{s.Writes, "write of one record", "writes of one record"},
+		{s.Reads, "read during writes", "reads during writes"},
 	} {
 		if figure.n > 0 {
-			parts = append(parts, fmt.Sprint(figure.n, " ", figure.what))
+			parts = append(parts, countOf(figure.n, figure.one, figure.many))
 		}
 	}
 	if s.MaxToken {
@@ -60,10 +60,17 @@ func (s Size) String() string {
 	}
 	text := cmp.Or(strings.Join(parts, ", "), verdictNotChecked)
 	if s.Untried > 0 {
-		text += fmt.Sprintf("; no time for %d collisions of hashes or long terms", s.Untried)
+		text += "; no time for " + countOf(s.Untried, "collision of hashes or long term", "collisions of hashes or long terms")
 	}
 	if s.Refused {
 		text += "; an error of the store ended a load early"
 	}
 	return text
+}
+
+func countOf(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprint(n, " ", many)
 }
