@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -132,6 +134,17 @@ var holdFaults = []plantedFault{
 				return before
 			}
 			return owner
+		})
+	}},
+	{fault: "owners stored as text", id: "owners/whole", plant: func(f *faultyBackend) {
+		f.rewriteAcquires(func(l backend.Lease) backend.Lease {
+			if !utf8.ValidString(l.Owner) {
+				l.Owner = strconv.Quote(l.Owner) // what is stored then equals no caller's owner
+			}
+			return l
+		}, func(want, got backend.Lease) backend.Lease {
+			got.Owner = want.Owner
+			return got
 		})
 	}},
 	{fault: "owners without regard to case", id: "owners/whole", plant: func(f *faultyBackend) { f.rewriteOwners(strings.ToLower) }},

@@ -20,7 +20,7 @@ func TestHintIsGivenOnlyForTheCheckOfItsCase(t *testing.T) {
 	})
 	hasHint := func(r *recorder) bool { return strings.Contains(r.String(), "hint: ") }
 	for _, id := range []string{
-		"acquire/start", "acquire/repeat", "exclusion/one-holder", "renew/foreign", "renew/repeat", "tokens/over-release",
+		"acquire/start", "acquire/repeat", "exclusion/one-holder", "renew/foreign", "renew/repeat", "owners/whole", "tokens/over-release",
 		"cancel/dead-context", "cancel/renew", "release/foreign", "release/repeat", "release/after-renewal", "expiry/calls", "expiry/retaken",
 		"churn/cancels", "cancel/abandoned", "share/after-writer", "share/writer-leaves", "keys/collisions", "edge/token",
 		"errors/kinds", "errors/text", "lost/unavailable", "renew/longer", "renew/ends", "crash/holds", "crash/tokens", "forget/tokens",
