@@ -61,33 +61,45 @@ func TestRefusedGroupTryHoldHasGivenBackTheKeysAfterAFailure(t *testing.T) {
 		_, err := newSession(t, b, nil).All("a", "b", "c", "d").TryHold(t.Context())
 		wantErr(t, err, mutex.ErrHeld)
 		wantLocked(t, store, "b")
-		wantElapsed(t, began, 104*ms) // the delay of d, and a round trip for a, the batch, d's release and a's
+		wantElapsed(t, began, 103*ms) // the delay of d, and a round trip for a, the batch and d's release
 	})
 }
 
 func TestRefusedGroupTryHoldWaitsHalfASecondForASilentServer(t *testing.T) {
-	for name, c := range map[string]struct {
-		deadline, want time.Duration
-		wantErrs       []error
-	}{
-		"a late deadline":   {time.Minute, 503 * ms, []error{mutex.ErrHeld}},
-		"an early deadline": {100 * ms, 100 * ms, []error{mutex.ErrHeld, context.DeadlineExceeded}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			runInBubble(t, func(t *testing.T) {
-				store := newStoreWithOldHolder(t, "b")
-				s := newSession(t, newBackendWithLateReplies(store, map[string]time.Duration{"c": time.Hour}), nil)
-				began := time.Now()
-				_, err := s.All("a", "b", "c").TryHold(timeoutContext(t, c.deadline))
-				wantErr(t, err, c.wantErrs...)
-				if took := time.Since(began).Truncate(ms); took != c.want {
-					t.Errorf("the call took %v, want %v", took, c.want)
-				}
-				time.Sleep(10 * ms) // the rest is released in the background
-				wantLocked(t, store, "b")
-			})
+	for deadline, want := range map[time.Duration]time.Duration{time.Minute: 502 * ms, 102 * ms: 52 * ms} {
+		runInBubble(t, func(t *testing.T) {
+			store := newStoreWithOldHolder(t, "b")
+			s := newSession(t, newBackendWithLateReplies(store, map[string]time.Duration{"c": time.Hour}), nil)
+			time.AfterFunc(10*ms, func() { wantKeysFree(t, store, "a") }) // it does not wait for c
+			began, ctx := time.Now(), timeoutContext(t, deadline)
+			_, err := s.All("a", "b", "c").TryHold(ctx)
+			wantErr(t, err, mutex.ErrHeld)
+			if took := time.Since(began).Truncate(ms); took != want || ctx.Err() != nil {
+				t.Errorf("with a deadline of %v, the call took %v, want %v", deadline, took, want)
+			}
+			time.Sleep(10 * ms) // the rest is released in the background
+			wantLocked(t, store, "b")
 		})
 	}
+}
+
+func TestRefusedGroupTryHoldWaitsHalfASecondForARelease(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		store := newStoreWithOldHolder(t, "b")
+		slowRelease := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if c.Op == backend.OpRelease && c.Keys()[0] == "c" && !sleep.For(ctx, 700*ms) {
+				return backend.Reply{}, ctx.Err()
+			}
+			return c.Next(ctx)
+		}})
+		s := newSession(t, slowRelease(newBackendWithLateReplies(store, map[string]time.Duration{"c": 5 * ms})), nil)
+		began := time.Now()
+		_, err := s.All("a", "b", "c").TryHold(t.Context())
+		wantErr(t, err, mutex.ErrHeld)
+		wantElapsed(t, began, 507*ms)
+		time.Sleep(time.Second) // c is released in the background
+		wantLocked(t, store, "b")
+	})
 }
 
 // If rivals ask for their shared keys in the same order, the rival that is ahead gets them all.
