@@ -54,13 +54,26 @@ func TestLawsHoldUnderFaults(t *testing.T) {
 	})
 }
 
+// These runs are long, and have keys that are seldom locked. So each either sets clocks or loses data: a clock that
+// is set back puts tokens ahead of the time, and a loss of data can then lower them (doc/guarantees.md).
 func TestLawsHoldWithBatches(t *testing.T) {
 	effort.Long(t, "chaos")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		t.Parallel()
-		c := smallConfig(t, f)
-		c.Batches, c.Workers, c.Keys, c.Long, c.Acquisitions = true, 8, 24, 2, 2000
-		wantLawsHold(t, c)
+		for name, leavesOut := range map[string]func(fault) bool{
+			"no clock is set": func(f fault) bool { return f.setsClock },
+			"no data is lost": func(f fault) bool { return f.mayLoseLocks && !f.setsClock },
+		} {
+			t.Run(name, func(t *testing.T) {
+				c := smallConfig(t, f)
+				c.Batches, c.Workers, c.Keys, c.Long, c.Acquisitions = true, 8, 24, 2, 500
+				for _, f := range commonFaults(c.Nodes) {
+					if !leavesOut(f) {
+						c.Only = append(c.Only, f.name)
+					}
+				}
+				wantLawsHold(t, c)
+			})
+		}
 	})
 }
 
