@@ -29,11 +29,11 @@ local write = field('role') == 'slave' and redis.pcall('SET', KEYS[1], '', 'NX',
 return write and string.find(write.err or '', 'READONLY') and write or {field('run_id'), field('master_replid'),
   field('master_replid2'), field('uptime_in_seconds'), field('redis_version'), field('dragonfly_version')}`
 
-	// checkFormat ends a script unless the server has the given run ID and replication ID. Before
-	// version 5, Redis lets a script write after INFO only if it has called replicate_commands.
+	// checkFormat ends a script unless the server has the given run ID, and was not promoted since it had the
+	// given replication ID. Before version 5, Redis lets a script write after INFO only after replicate_commands.
 	checkFormat = `if redis.replicate_commands then redis.replicate_commands() end
 local function field(section, name) return string.match(tostring(redis.pcall('INFO', section)), '\n' .. name .. ':(%%w+)') or '' end
-if field('server', 'run_id') ~= '%s' or field('replication', 'master_replid') ~= '%s' then
+if field('server', 'run_id') ~= '%s' or field('replication', 'master_replid') ~= '%s' and string.find(field('replication', 'master_replid2'), '[^0]') then
   return redis.error_reply('NOSCRIPT the server has changed')
 end
 `
@@ -129,15 +129,13 @@ func (r Grant) surveyAndRun(ctx context.Context, conn goredis.Scripter, g *guard
 	facts, err := conn.Eval(ctx, surveyScript, []string{key}).StringSlice()
 	found, isFirst := parseSurvey(facts), last.runID == ""
 	_, unreachable := errors.AsType[net.Error](err)
-	refusesOnlyKey := isRefusal(err) && !strings.Contains(err.Error(), " command")
-	hidesProcess := isRefusal(err) || err == nil && found.runID == ""
+	refusesOnlyFirstKey := isFirst && isRefusal(err) && !strings.Contains(err.Error(), " command")
+	hidesProcess := isRefusal(err) && !refusesOnlyFirstKey || err == nil && found.runID == ""
 	switch {
-	case isFirst && refusesOnlyKey:
-		return nil
 	case hidesProcess:
 		g.update(func(s *serverState) { s.unguardedUntil = time.Now().Add(surveyRetryPause) })
 		return nil
-	case isFirst && err != nil && !unreachable: // as from a mock, which expects no survey
+	case isFirst && err != nil && !unreachable: // as for a refused key, or from a mock that expects no survey
 		return nil
 	case err != nil:
 		return goredis.NewCmdResult(nil, err)
@@ -149,8 +147,10 @@ func (r Grant) surveyAndRun(ctx context.Context, conn goredis.Scripter, g *guard
 	if err := server.pauseError(r.Expiry); err != nil {
 		return goredis.NewCmdResult(nil, err)
 	}
-	if _, isSingle := conn.(*goredis.Tx); isSingle {
+	if pool, isPool := conn.(*goredis.Client); !isPool {
 		return r.send(ctx, g, conn.Eval, r.textFor(found.runID))
+	} else if !pool.Options().ContextTimeoutEnabled {
+		ctx = context.WithoutCancel(ctx) // logging in may have outlasted ctx, which a single request would survive
 	}
 	return r.send(ctx, g, conn.Eval, r.Script)
 }

@@ -118,10 +118,16 @@ func TestFailbackUnderAnIdleClientBeginsAPause(t *testing.T) {
 }
 
 func TestIdleClientLocksWithOneRequest(t *testing.T) {
-	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, other *redistest.Server) {
 		c := s.Client()
+		host, port, _ := strings.Cut(s.Addr, ":")
 		mustSucceed(t, lock(c, "first", time.Hour, 1))
 		plainlock.Idle(c, time.Hour)
+		// A primary also changes its replication ID when its first replica attaches.
+		mustSucceed(t, other.Look().Do(t.Context(), "REPLICAOF", host, port).Err())
+		for !strings.Contains(s.Look().Info(t.Context(), "replication").Val(), "connected_slaves:1") {
+			time.Sleep(time.Millisecond)
+		}
 		sent := recordCommands(c)
 		mustSucceed(t, lock(c, "rare", time.Hour, 1))
 		stayBusy(c)
@@ -129,6 +135,23 @@ func TestIdleClientLocksWithOneRequest(t *testing.T) {
 		if want := []string{"eval", "evalsha"}; !slices.Equal(*sent, want) {
 			t.Errorf("got the commands %q, want %q", *sent, want)
 		}
+	})
+}
+
+// The original libraries send one request, which goes on if logging in has taken all of the try's time.
+func TestLockFollowsASurveyThatHasOutlastedItsContext(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, _ lockFunc, s, _ *redistest.Server) {
+		c := goredis.NewClient(s.Logins()["StreamingCredentialsProvider"])
+		defer c.Close()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		c.AddHook(commandHook(func(cmd goredis.Cmder, send func() error) error {
+			if isSurvey(cmd) {
+				defer cancel()
+			}
+			return send()
+		}))
+		mustSucceed(t, plainlock.Grant{Script: "return 1", Keys: []string{"k"}, Expiry: time.Hour}.Run(ctx, c).Err())
 	})
 }
 
