@@ -140,8 +140,7 @@ func (r Grant) surveyAndRun(ctx context.Context, conn goredis.Scripter, g *guard
 	case err != nil:
 		return goredis.NewCmdResult(nil, err)
 	case !isFirst && found.history() != last.history():
-		mark := redisclient.NewScript(redisclient.DisposableMark(found.runID))
-		found.isDisposable = mark.EvalSha(ctx, conn, []string{key}).Err() == nil
+		found.isDisposable = redisclient.NewScript(redisclient.DisposableMark(found.runID)).EvalSha(ctx, conn, []string{key}).Err() == nil
 	}
 	server := g.update(func(s *serverState) { s.noteSurvey(key, found) })
 	if err := server.pauseError(r.Expiry); err != nil {
@@ -149,16 +148,17 @@ func (r Grant) surveyAndRun(ctx context.Context, conn goredis.Scripter, g *guard
 	}
 	if pool, isPool := conn.(*goredis.Client); !isPool {
 		return r.send(ctx, g, conn.Eval, r.textFor(found.runID))
-	} else if !pool.Options().ContextTimeoutEnabled {
-		ctx = context.WithoutCancel(ctx) // logging in may have outlasted ctx, which a single request would survive
+	} else if ctx.Err() != nil && !pool.Options().ContextTimeoutEnabled { // a single request would have survived a slow login
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), LookInterval) // enough to get the connection again
+		defer cancel()
+		return r.send(ctx, g, conn.Eval, r.Script)
 	}
 	return r.send(ctx, g, conn.Eval, r.Script)
 }
 
 // send calls Eval with a text of the script, or EvalSha with its hash, and tells g if it has run.
 func (r Grant) send(ctx context.Context, g *guard, eval func(context.Context, string, []string, ...any) *goredis.Cmd, script string) *goredis.Cmd {
-	sent := time.Now()
-	cmd := eval(ctx, script, r.Keys, r.Args...)
+	sent, cmd := time.Now(), eval(ctx, script, r.Keys, r.Args...)
 	if cmd.Err() == nil {
 		g.update(func(s *serverState) { s.noteRun(sent) })
 	}
