@@ -4,6 +4,7 @@ import (
 	"context"
 	"runtime"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -83,23 +84,44 @@ func TestRefusedGroupTryHoldWaitsHalfASecondForASilentServer(t *testing.T) {
 	}
 }
 
-func TestRefusedGroupTryHoldWaitsHalfASecondForARelease(t *testing.T) {
+// slowReleases returns a layer that delays the release of each key for which delayOf is not zero.
+func slowReleases(delayOf func(key string) time.Duration) backend.Middleware {
+	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Op == backend.OpRelease && delayOf(c.Keys()[0]) > 0 && !sleep.For(ctx, delayOf(c.Keys()[0])) {
+			return backend.Reply{}, ctx.Err()
+		}
+		return c.Next(ctx)
+	}})
+}
+
+func TestRefusedGroupTryHoldGivesEachOfManyReleasesItsTime(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		store := newStoreWithOldHolder(t, "b")
-		slowRelease := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
-			if c.Op == backend.OpRelease && c.Keys()[0] == "c" && !sleep.For(ctx, 700*ms) {
-				return backend.Reply{}, ctx.Err()
-			}
-			return c.Next(ctx)
-		}})
-		s := newSession(t, slowRelease(newBackendWithLateReplies(store, map[string]time.Duration{"c": 5 * ms})), nil)
-		began := time.Now()
-		_, err := s.All("a", "b", "c").TryHold(t.Context())
+		store, keys := newStoreWithOldHolder(t, "z"), []string{"z"}
+		for i := range 600 { // they are released in three waves
+			keys = append(keys, strconv.Itoa(i))
+		}
+		s := newSession(t, slowReleases(func(string) time.Duration { return 300 * ms })(newBatchingBackend(store)), nil)
+		_, err := s.All(keys...).TryHold(t.Context())
 		wantErr(t, err, mutex.ErrHeld)
-		wantElapsed(t, began, 507*ms)
-		time.Sleep(time.Second) // c is released in the background
-		wantLocked(t, store, "b")
+		wantLocked(t, store, "z")
 	})
+}
+
+func TestRefusedGroupTryHoldWaitsHalfASecondForARelease(t *testing.T) {
+	for slowKey, want := range map[string]time.Duration{"a": 502 * ms, "c": 507 * ms} {
+		runInBubble(t, func(t *testing.T) {
+			store := newStoreWithOldHolder(t, "b")
+			delays := map[string]time.Duration{slowKey: 700 * ms}
+			b := newBackendWithLateReplies(store, map[string]time.Duration{"c": 5 * ms})
+			s := newSession(t, slowReleases(func(key string) time.Duration { return delays[key] })(b), nil)
+			began := time.Now()
+			_, err := s.All(slowKey, "b", "a").TryHold(t.Context())
+			wantErr(t, err, mutex.ErrHeld)
+			wantElapsed(t, began, want)
+			time.Sleep(time.Second) // the slow key is released in the background
+			wantLocked(t, store, "b")
+		})
+	}
 }
 
 // If rivals ask for their shared keys in the same order, the rival that is ahead gets them all.
