@@ -34,7 +34,7 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	}
 	err = b.extend(ctx, "park", held, func() (server.Reply, error) { return b.scripted.Park(ctx, held, d, text) })
 	if err == nil {
-		b.guard.StopProtecting(held) // another process may take the lease over, and end it unseen
+		b.guard().StopProtecting(held) // another process may take the lease over, and end it unseen
 	}
 	return err
 }
@@ -63,8 +63,8 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, b.wrapError(ctx, "transfer", to.Key, b.endRefusedAttempt(to, backend.ErrLost))
 	}
 	to.Token, to.First = r.Token, r.Token
-	b.guard.NoteEnded(from)
-	b.guard.NoteHeld(to)
+	b.guard().NoteEnded(from)
+	b.guard().NoteHeld(to)
 	return to, nil
 }
 

@@ -45,7 +45,7 @@ func (h *handoffQueue) wait(ctx context.Context, want backend.Lease) (seen backe
 		nextOwner = invitationPrefix + readerID(want.Owner)
 	}
 	id := newWaiterID()
-	if s.Guard != nil {
+	if s.Guard() != nil {
 		id = "0" + id // tells a release that the waiter keeps the guard's ledger
 	}
 	w, err := s.listenInQueue(ctx, want.Key, id)
@@ -128,7 +128,8 @@ func (h *handoffQueue) mayHaveArrived(want backend.Lease, err error) bool {
 // without asking the server again. A reader may not. Nor may a waiter with Options.Quarantine,
 // since the release that sent the grant may not have checked for a quarantine.
 func (h *handoffQueue) trustsGrant(want backend.Lease) bool {
-	isStrict := h.protocol.Guard != nil && h.protocol.Guard.Strict
+	g := h.protocol.Guard()
+	isStrict := g != nil && g.Strict
 	return !want.Reader && !isStrict
 }
 

@@ -53,7 +53,7 @@ func (s *Protocol) admissionArgs(q *ticketQueue, l backend.Lease, handoffEntry s
 // wait.
 func (s *Protocol) readArgs(verb string, q *ticketQueue, want backend.Lease, handoffEntry string, joinedAt int64) []any {
 	twins := quorum.Twins(want.Owner)
-	inQuorum := s.GuardsNode || len(twins) > 0
+	inQuorum := s.isGuardedNode() || len(twins) > 0
 	holdsElsewhere := want.Token > 0 && want.Ticket == ""
 	if verb == "acquire" && inQuorum && holdsElsewhere {
 		// The reader already holds a majority of the other nodes, so let it skip this node's queue.

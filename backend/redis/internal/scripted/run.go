@@ -17,7 +17,7 @@ import (
 // runScript runs a script. Outside a quorum, it runs the guarded variant if there is one. A quorum needs
 // the guard only for Acquire, which calls runGuarded itself.
 func (s *Protocol) runScript(ctx context.Context, script *script, keys []string, owner *server.Secret, args ...any) (server.Reply, error) {
-	if script.guarded != nil && s.Guard != nil {
+	if script.guarded != nil && s.Guard() != nil {
 		return s.runGuarded(ctx, script, keys, owner, args)
 	}
 	return s.runOnTerms(ctx, script, nil, keys, owner, args)
@@ -65,7 +65,7 @@ func (s *Protocol) withVerdict(r server.Reply, err error) (server.Reply, error) 
 	if err == nil {
 		return r, nil
 	}
-	if _, uncounted := errors.AsType[*quarantine.Error](err); uncounted && s.GuardsNode {
+	if _, uncounted := errors.AsType[*quarantine.Error](err); uncounted && s.isGuardedNode() {
 		return server.Reply{QuarantineErr: err}, nil
 	}
 	return server.Reply{}, err
