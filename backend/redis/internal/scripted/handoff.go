@@ -64,7 +64,7 @@ func (h *handoffQueue) wait(ctx context.Context, want backend.Lease) (seen backe
 		// After an error, remember the entry, so that the Release that follows can remove it.
 		if err != nil && joined {
 			h.entries.add(want, id, entry)
-			s.Owners.Update(want, func(o *server.OwnerState) { o.StrayAcquire = true })
+			s.Owners.NoteLeftInQueue(want)
 		}
 	}()
 	first := time.Now()
@@ -121,7 +121,7 @@ func (h *handoffQueue) wait(ctx context.Context, want backend.Lease) (seen backe
 // mayHaveArrived reports whether a waiter's request, which has just returned err, has reached the
 // server or may still reach it.
 func (h *handoffQueue) mayHaveArrived(want backend.Lease, err error) bool {
-	return err == nil || client.IsReply(err) || h.protocol.Owners.State(want).StrayAcquire
+	return err == nil || client.IsReply(err) || h.protocol.Owners.MayStillLock(want)
 }
 
 // trustsGrant reports whether the waiter may accept a grant that arrives as a Pub/Sub message,

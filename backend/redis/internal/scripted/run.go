@@ -25,11 +25,7 @@ func (s *Protocol) runScript(ctx context.Context, script *script, keys []string,
 
 // runInOrder runs a script that may grant the lock or a place in a queue, after the owner's earlier calls.
 func (s *Protocol) runInOrder(ctx context.Context, want backend.Lease, script *script, keys []string, value *server.Secret, args ...any) (server.Reply, error) {
-	if err := s.Owners.Begin(ctx, want); err != nil {
-		return server.NotSent(err)
-	}
-	r, err := s.runScript(ctx, script, keys, value, args...)
-	return r, s.Owners.EndGrant(ctx, want, value, err)
+	return s.Owners.AskForGrant(ctx, want, value, func() (server.Reply, error) { return s.runScript(ctx, script, keys, value, args...) })
 }
 
 // askInOrder is like runInOrder, for a script that leaves nothing to release.
