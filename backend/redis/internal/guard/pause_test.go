@@ -226,7 +226,7 @@ func TestPrimaryStaysCutOffUntilAReplicaOrAnOperatorSpeaks(t *testing.T) {
 		{replicasSilent, 1, true}, {replicasSilent, 2, true}, {"unknown", 2, true}, {"unknown", 3, false},
 	} {
 		s.replicas, s.elections = step.replicas, step.elections
-		if s.record = s.judge(s.viewpoint); (s.record.cutOff > 0) != step.cutOff {
+		if s.record = s.judge(s.viewpoint); s.record.isCutOff() != step.cutOff {
 			t.Fatalf("%+v: got the record %v", step, s.record)
 		}
 	}
@@ -236,7 +236,7 @@ func TestShardGoesOnOnceItHasDroppedItsSilentReplicas(t *testing.T) {
 	s := usualSituation()
 	inCluster(s)
 	for _, s.replicas = range []replicaState{replicasSilent, "unknown"} {
-		if s.record = s.judge(s.viewpoint); (s.record.cutOff > 0) != (s.replicas == replicasSilent) {
+		if s.record = s.judge(s.viewpoint); s.record.isCutOff() != (s.replicas == replicasSilent) {
 			t.Errorf("%s: got the record %v", s.replicas, s.record)
 		}
 	}

@@ -56,7 +56,7 @@ type record struct {
 	primarySince time.Time // the server has been the primary since this time at the latest
 	replicas     int       // it had this many replicas at primarySince, as far as a client has checked
 	elections    int       // how often it has run REPLICAOF
-	cutOff       int       // if all its replicas have fallen silent, one more than its count of REPLICAOF then
+	cutOff       cutOff
 
 	lostAt  time.Time     // when locks may last have been lost
 	lostTTL time.Duration // their leases end this long after lostAt
@@ -67,7 +67,39 @@ type record struct {
 }
 
 func (r record) wasDeclaredNew() bool { return r.serverTime.IsZero() }
-func (r record) isCutOff() bool       { return r.cutOff > 0 }
+func (r record) exists() bool         { return r.generation != "" }
+func (r record) isCutOff() bool       { return r.cutOff.lasts }
+func (r record) asksForLedger() bool  { return !r.ledgerSince.IsZero() }
+
+// isReplacedBy reports whether r exists, and the other record is missing or has another generation.
+func (r record) isReplacedBy(other record) bool {
+	return r.exists() && r.generation != other.generation
+}
+
+// beforeAllLeases is the ledgerSince of a ledger that has begun with its generation, and so lacks no lease.
+// It is stored as 1, since 0 means that there is no ledger.
+func beforeAllLeases() time.Time { return time.UnixMicro(1) }
+
+// cutOff says whether all replicas of a primary have fallen silent, so that it may have been replaced.
+type cutOff struct {
+	lasts     bool
+	elections int // the server's count of REPLICAOF when they fell silent
+}
+
+// stored returns the number in a record's text: 0 unless the cut-off lasts, and otherwise one more than the count.
+func (c cutOff) stored() int64 {
+	if !c.lasts {
+		return 0
+	}
+	return int64(c.elections) + 1
+}
+
+func parseCutOff(stored int64) cutOff {
+	if stored == 0 {
+		return cutOff{}
+	}
+	return cutOff{lasts: true, elections: int(stored - 1)}
+}
 
 // lossCause says why a server may have lost locks. Its values are stored.
 type lossCause int
@@ -105,7 +137,7 @@ func (r record) String() string {
 	add("primary", micros(r.primarySince))
 	add("replicas", int64(r.replicas))
 	add("elections", int64(r.elections))
-	add("cutoff", int64(r.cutOff))
+	add("cutoff", r.cutOff.stored())
 	add("lost", micros(r.lostAt))
 	add("lostTTL", r.lostTTL.Milliseconds())
 	add("cause", int64(r.cause))
@@ -140,7 +172,7 @@ func parseRecord(text string) record {
 	return record{
 		runID: words[0], replID: words[1], generation: words[2],
 		serverTime: timeFromMicros(n["server"]), clientTime: timeFromMicros(n["client"]), maxTTL: time.Duration(n["ttl"]) * time.Millisecond,
-		primarySince: timeFromMicros(n["primary"]), replicas: int(n["replicas"]), elections: int(n["elections"]), cutOff: int(n["cutoff"]),
+		primarySince: timeFromMicros(n["primary"]), replicas: int(n["replicas"]), elections: int(n["elections"]), cutOff: parseCutOff(n["cutoff"]),
 		lostAt: timeFromMicros(n["lost"]), lostTTL: time.Duration(n["lostTTL"]) * time.Millisecond, cause: lossCause(n["cause"]),
 		ledgerSince: timeFromMicros(n["ledger"]), evicted: n["evicted"] > 0,
 	}
@@ -214,7 +246,8 @@ func (s snapshot) tenureIn(list string, replicas int) *time.Time {
 	name := fmt.Sprintf("%s/%d", s.replID, replicas)
 	millis, listed := newest(name)
 	elections, counted := newest(name + "/elections")
-	if electedAgain := counted && s.elections != 0 && int64(s.elections) != elections; !listed || electedAgain {
+	electedAgain := counted && s.wasElectedSince(int(elections))
+	if !listed || electedAgain {
 		return nil
 	}
 	return new(timeFromMicros(millis * 1000))

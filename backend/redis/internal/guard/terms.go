@@ -151,7 +151,8 @@ func IsMismatch(err error, t *Terms) bool {
 	if err == nil || t == nil {
 		return false
 	}
-	return goredis.HasErrorPrefix(err, "UNCHECKED ") || t.mayUndeclare && refusesKeys(err)
+	mayWorkUndeclared := t.mayUndeclare && refusesKeys(err)
+	return goredis.HasErrorPrefix(err, "UNCHECKED ") || mayWorkUndeclared
 }
 
 // refusesKeys reports whether a server has refused a whole script because of a key that it declares.

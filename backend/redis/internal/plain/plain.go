@@ -124,7 +124,8 @@ func (p Protocol) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	defer w.Leave()
 	look := func() (server.Reply, error) {
 		holder, left, err := p.readLock(ctx, want.Key)
-		if err != nil || holder != "" && holder != want.Owner {
+		heldByAnother := holder != "" && holder != want.Owner
+		if err != nil || heldByAnother {
 			// Assume that the holder uses another library. Without a token counter, nothing shows
 			// whether the holder will announce its release.
 			return server.Reply{Outcome: server.LockTaken, Left: left, Foreign: true}, err

@@ -159,7 +159,8 @@ func (s *script) command(t *guard.Terms, use scriptUse, keys []string, args []an
 	guardKeys, guardArgs := t.Parts(use != repeatedUse)
 	keyCount := len(keys) + len(guardKeys)
 	command := append(make([]any, 0, firstKeyArg+keyCount+len(args)+len(guardArgs)), "evalsha", s.hash, keyCount)
-	if use == afterNoScript || use == firstUse && s.isUrgent {
+	cantRiskNoScript := use == firstUse && s.isUrgent
+	if use == afterNoScript || cantRiskNoScript {
 		command[0], command[1] = "eval", s.text
 	}
 	for _, key := range keys {

@@ -22,8 +22,7 @@ local refused = not isCached and (function()
   if isKnown and has('node') then
     local replication = redis.pcall('INFO', 'replication')
     if type(replication) == 'string' and find(replication, 'master_replid:' .. string.match(record, '^%S+ (%S+)') .. '\r', 1, true) then
-      noteClock(floorKey)
-      local clockWasSetBack = ARGV.floor
+      local _, clockWasSetBack = noteClock(floorKey)
       if mayUseCache and not clockWasSetBack then
         cache(checkedKey, '2')
       end
@@ -92,11 +91,11 @@ local refused = not isCached and (function()
       passes, seen = isCurrent(replication)
     end
     if passes then
-      noteClock(floorKey)
-    end
-    local clockWasSetBack, ignoresLedger = ARGV.floor, hasLedger and not ledgerKey
-    if passes and seen and cacheKey and not clockWasSetBack and not ignoresLedger then
-      cache(cacheKey, '50')
+      local _, clockWasSetBack = noteClock(floorKey)
+      local ignoresLedger = hasLedger and not ledgerKey
+      if seen and cacheKey and not clockWasSetBack and not ignoresLedger then
+        cache(cacheKey, '50')
+      end
     end
   end
   local isUnidentified = accepted == ''

@@ -46,7 +46,7 @@ local holder = redis.call('GET', lockKey)
 if holder and '\0unawaited\0' .. holder == owner then -- a waiter took the mark off
   holder = owner
 end
-local text = redis.call('GET', counterKey) or ARGV.floor or '0'
+local text = redis.call('GET', counterKey) or ARGV.clockFloor or '0'
 --#include lib/last
 if holder and holder ~= owner then
   return {string.find(holder, '\0readers\0', 1, true) and -3 or 0, text, redis.call('PTTL', lockKey), now}

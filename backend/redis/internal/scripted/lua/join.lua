@@ -60,7 +60,7 @@ if holder == owner then
   -- The lock was passed to the caller, which now claims it for its whole term.
   local token = floor
   if redis.call('PTTL', counterKey) == -2 then -- the counter was lost
-    token = math.max(floor + 0, now, (ARGV.floor or 0) + 0)
+    token = math.max(floor + 0, now, (ARGV.clockFloor or 0) + 0)
   end
   --#include lib/assert
   redis.call('ZREM', handoffKey, entry)

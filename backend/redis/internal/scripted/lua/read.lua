@@ -28,7 +28,7 @@ local twins = ARGV[15]        -- the IDs of the same reader on the other nodes o
 
 local id, came = redis.sha1hex(owner), waitingSince + 0
 
-local text = redis.call('GET', counterKey) or ARGV.floor or '0'
+local text = redis.call('GET', counterKey) or ARGV.clockFloor or '0'
 --#include lib/last
 if redis.call('ZSCORE', tombstonesKey, id) then
   return {-1, text, micros()}
@@ -43,7 +43,7 @@ if not value and head and not readerIn(handoffKey, head) and verb ~= 'repair' th
   else
     redis.call('DEL', lockKey)
   end
-  text = redis.call('GET', counterKey) or ARGV.floor or '0'
+  text = redis.call('GET', counterKey) or ARGV.clockFloor or '0'
 end
 local group = groupOf(value, readersKey)
 

@@ -14,7 +14,7 @@ local longLife = ARGV[3]   -- otherwise, how long it is kept after this server's
 
 --#include lib/counter
 
-local text = redis.call('GET', counterKey) or ARGV.floor or '0'
+local text = redis.call('GET', counterKey) or ARGV.clockFloor or '0'
 --#include lib/last
 if last == 2 ^ 53 then
   return redis.error_reply('ERR the token counter has reached 2^53')

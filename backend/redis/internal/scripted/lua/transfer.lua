@@ -24,7 +24,7 @@ local tombstoneLife = ARGV[6] -- how long the old owner's tombstone is kept, in 
 --#include lib/counter
 
 local value = redis.call('GET', lockKey)
-local text = redis.call('GET', counterKey) or ARGV.floor or '0'
+local text = redis.call('GET', counterKey) or ARGV.clockFloor or '0'
 local last = string.find(text, '^%d+$') and tonumber(text)
 if not last or last >= 2 ^ 53 then
   return redis.error_reply('ERR the token counter of this lock is not an integer below 2^53')

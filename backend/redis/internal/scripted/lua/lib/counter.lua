@@ -1,17 +1,17 @@
 -- Shared by the scripts that write a token counter. Tokens and now are in microseconds.
 --
 -- A counter may expire soon, since the server's clock then takes its place. If that clock has been set
--- back, the guard sets ARGV.floor, which is above all tokens of expired counters: see floor.lua there.
+-- back, the guard sets ARGV.clockFloor, which is above all tokens of expired counters: see floor.lua there.
 
 -- counterTermOf returns for how many milliseconds a counter with this token has to be kept, for a lock
 -- with that term. That is usual unless the token is ahead of the clock, and at most a day more than the
 -- term. It adds only whole steps, as lib/offset.lua requires.
 local function counterTermOf(token, now, term, usual)
-  local lead, fromFloor = token - now, ARGV.floor and token - ARGV.floor <= 1e6
-  if fromFloor and token - ARGV.floor > 0 then
+  local lead, fromFloor = token - now, ARGV.clockFloor and token - ARGV.clockFloor <= 1e6
+  if fromFloor and token - ARGV.clockFloor > 0 then
     local raised = string.format('%.0f', token + 0)
-    fromFloor = not redis.pcall('SET', ARGV.floorKey, raised .. '!', 'KEEPTTL').err -- a full server refuses it
-    ARGV.floor = fromFloor and raised or ARGV.floor
+    fromFloor = not redis.pcall('SET', ARGV.clockFloorKey, raised .. '!', 'KEEPTTL').err -- a full server refuses it
+    ARGV.clockFloor = fromFloor and raised or ARGV.clockFloor
   end
   if lead <= 30e6 then
     return usual

@@ -31,7 +31,7 @@ end
 -- grant makes owner the holder, in place of the one before, and returns its token. If
 -- that fails, it returns false and an error reply, and has changed nothing but the counter.
 local function grant(owner, term, floor, life)
-  local text = redis.call('GET', counterKey) or ARGV.floor or '0'
+  local text = redis.call('GET', counterKey) or ARGV.clockFloor or '0'
   local last = string.find(text, '^%d+$') and tonumber(text)
   if not last or last >= 2 ^ 53 then
     return false, redis.error_reply('ERR the token counter of this lock is not an integer below 2^53')
