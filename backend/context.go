@@ -64,4 +64,4 @@ func ReleaseAfterPark(ctx context.Context) { repair.ReleaseOnTime(ctx) }
 // If the writes of readers can conflict in the store, the backend may refuse such a reader early,
 // and let it keep trying in Wait. That has two advantages: a slow Acquire would look like an
 // outage, and the time spent in Wait does not use up the lease's term.
-func WillWait(ctx context.Context) bool { return willwait.IsMarked(ctx) }
+func WillWait(ctx context.Context) bool { return willwait.In(ctx) }

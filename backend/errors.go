@@ -57,7 +57,7 @@ type RepeatedError struct{ error }
 func (e RepeatedError) Unwrap() error { return e.error }
 
 // Repeated wraps err in a [RepeatedError], which has the same text. It returns nil for nil. Without
-// this mark, callers assume that the error of the last attempt describes the whole call.
+// it, callers assume that the error of the last attempt describes the whole call.
 //
 // Don't mark the error if the first attempt of a Release already got ErrLost, since that would hide
 // a real loss.

@@ -208,38 +208,38 @@ func TestBothProcessesReportASemaphoreSizeMismatch(t *testing.T) {
 	})
 }
 
-// markerCounter counts the reads and writes of the marker locks, with which sessions publish a
+// sizeLockCounter counts the reads and writes of the size locks, with which sessions publish a
 // semaphore's size.
-type markerCounter struct {
+type sizeLockCounter struct {
 	*memory.Backend
 	reads, writes atomic.Int32
 }
 
-func (b *markerCounter) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+func (b *sizeLockCounter) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	b.reads.Add(1)
 	return b.Backend.Inspect(ctx, key)
 }
 
-func (b *markerCounter) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (b *sizeLockCounter) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if strings.Contains(want.Key, "#n") {
 		b.writes.Add(1)
 	}
 	return b.Backend.Acquire(ctx, want)
 }
 
-func TestBriefSemaphoreUseCostsOneMarkerRead(t *testing.T) {
+func TestBriefSemaphoreUseCostsOneSizeLockRead(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		b := &markerCounter{Backend: memory.New(nil)}
+		b := &sizeLockCounter{Backend: memory.New(nil)}
 		wantNoErr(t, newSession(t, b, nil).Semaphore("k", 3).Do(t.Context(), 1, func(context.Context) error { time.Sleep(900 * ms); return nil }))
 		if time.Sleep(time.Minute); b.reads.Load() != 1 || b.writes.Load() != 0 {
-			t.Errorf("%d reads and %d writes of the markers, want 1 and 0", b.reads.Load(), b.writes.Load())
+			t.Errorf("%d reads and %d writes of the size locks, want 1 and 0", b.reads.Load(), b.writes.Load())
 		}
 	})
 }
 
-// Sessions publish a semaphore's size on two marker locks. A session that uses the semaphore only
-// briefly does not read the second marker if the first is free. So when the first marker becomes
-// free, the session that holds the second marker must move to the first.
+// Sessions publish a semaphore's size on two locks. A session that uses the semaphore only
+// briefly does not read the second size lock if the first is free. So when the first size lock becomes
+// free, the session that holds the second size lock must move to the first.
 func TestBriefSemaphoreUseNoticesASizeMismatch(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b, quiet := memory.New(nil), &mutex.Options{Report: func(string, error) {}}

@@ -143,8 +143,8 @@ func (c *call) writeQueue(ctx context.Context, q *queue) error {
 }
 
 // startNextTurn reads the queue, reserves the free key for the first waiter, and returns that
-// waiter's entry. If nobody waits, it removes the queue mark from s. If the queue can't be read,
-// the key stays reserved for the number in the mark, whether or not a waiter has that number.
+// waiter's entry. If nobody waits, it removes the queue stub from s. If the queue can't be read,
+// the key stays reserved for the number in the stub, whether or not a waiter has that number.
 func (c *call) startNextTurn(ctx context.Context, s *state) (called queueEntry, ok bool) {
 	// Spend at most half of the remaining time on reading the queue, so that the caller still has
 	// time to write the lock's record.
@@ -158,19 +158,19 @@ func (c *call) startNextTurn(ctx context.Context, s *state) (called queueEntry, 
 		return q.giveTurnToFirst(s)
 	}
 	if s.next == 0 { // nobody has ever had a queue entry
-		s.removeQueueMark()
+		s.removeQueueStub()
 	}
 	return queueEntry{}, false
 }
 
 // giveTurnToFirst reserves the free key for the first waiter in q, and returns that waiter's entry.
-// If q is empty, it removes the lock's queue mark and returns false.
+// If q is empty, it removes the lock's queue stub and returns false.
 func (q *queue) giveTurnToFirst(lock *state) (called queueEntry, ok bool) {
 	if len(q.entries) == 0 {
-		lock.removeQueueMark()
+		lock.removeQueueStub()
 		return queueEntry{}, false
 	}
-	lock.setQueueMark(q.entries[0].number)
+	lock.setQueueStub(q.entries[0].number)
 	lock.free()
 	return q.entries[0], true
 }

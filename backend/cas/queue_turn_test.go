@@ -13,7 +13,7 @@ import (
 // turnCheckAge is the age at which a turn is checked on a store without latency.
 const turnCheckAge = 110*ms + fineClockResolution + time.Microsecond
 
-// addWaiterThatHasLeft leaves the queue mark with the number of an entry that is gone.
+// addWaiterThatHasLeft leaves the queue stub with the number of an entry that is gone.
 func (s heldKeyFixture) addWaiterThatHasLeft() {
 	c := s.newClient()
 	addDeadWaiter(s.T, c, "gone")

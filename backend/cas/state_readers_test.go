@@ -344,7 +344,7 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 		wantErrorIs(t, "Release", c.Release(t.Context(), newLease("k", "writer", time.Minute)), nil)
 		mustAcquireShared(t, c, "b", time.Hour)
 	})
-	runInBubble(t, "without a queue, the mark stops readers", func(t *testing.T) {
+	runInBubble(t, "without a queue, the stub stops readers", func(t *testing.T) {
 		s := newFakeServer(fineClockResolution)
 		reader, writer := newCheckedClient(t, s), newCheckedClient(t, s)
 		for _, c := range []*client{reader, writer} {

@@ -13,8 +13,8 @@ import (
 type keepAliveBreaker struct {
 	timeout time.Duration // Options.Timeout
 
-	mu        sync.Mutex
-	nextProbe time.Time // zero while keep-alives are answered
+	mu      sync.Mutex
+	nextTry time.Time // zero while keep-alives are answered
 }
 
 // proxyBlockTime is how long keep-alives are blocked after an answer that is typical of the proxy.
@@ -40,20 +40,20 @@ func (b *keepAliveBreaker) silenceLimit(ctx context.Context, roundTrip time.Dura
 func (b *keepAliveBreaker) blocks() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return time.Now().Before(b.nextProbe)
+	return time.Now().Before(b.nextTry)
 }
 
 // admit reports whether a keep-alive may be sent. After a block, it admits only one keep-alive per
-// Options.Timeout, to find out whether they work again. With more such probes, a renewal that is
+// Options.Timeout, to find out whether they work again. With more such tries, a renewal that is
 // being retried would waste its little remaining time on another unanswered keep-alive.
 func (b *keepAliveBreaker) admit() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch now := time.Now(); {
-	case now.Before(b.nextProbe):
+	case now.Before(b.nextTry):
 		return false
-	case !b.nextProbe.IsZero():
-		b.nextProbe = now.Add(b.timeout)
+	case !b.nextTry.IsZero():
+		b.nextTry = now.Add(b.timeout)
 	}
 	return true
 }
@@ -61,12 +61,12 @@ func (b *keepAliveBreaker) admit() bool {
 func (b *keepAliveBreaker) blockFor(d time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.nextProbe = time.Now().Add(d)
+	b.nextTry = time.Now().Add(d)
 }
 
 // reset lets all keep-alives through again.
 func (b *keepAliveBreaker) reset() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.nextProbe = time.Time{}
+	b.nextTry = time.Time{}
 }

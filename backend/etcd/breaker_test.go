@@ -25,7 +25,7 @@ func TestStalledLeader(t *testing.T) {
 		}
 		all.Wait()
 	}
-	runInBubble(t, "gets only probes until it answers", func(t *testing.T) {
+	runInBubble(t, "gets only single tries until it answers", func(t *testing.T) {
 		m := &fakeEtcdServer{answer: answersInOrder(errSilence, errSilence), ttl: 10}
 		c := m.connect(t, "a:1")
 		keepAlive(t, c, testTimeout/3, errNoKeepAlive)
@@ -33,7 +33,7 @@ func TestStalledLeader(t *testing.T) {
 		time.Sleep(testTimeout)
 		keepManyAlive(t, c, errNoKeepAlive)
 		if got := m.requests.Load(); got != 2 {
-			t.Errorf("got %d requests, want the first and one probe", got)
+			t.Errorf("got %d requests, want the first and one try", got)
 		}
 		time.Sleep(testTimeout)
 		keepAlive(t, c, time.Hour, nil)

@@ -42,14 +42,14 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 			left, err := l.b.cluster.timeToLive(ctx, e.lease, v.raftTerm)
 			return ttlUpperBound(left), err
 		}
-		mark, err := l.markSpentOp(ctx, e)
+		spend, err := l.markSpentOp(ctx, e)
 		if err != nil {
 			return 0, err
 		}
 		next := e.revoked()
-		out, err := l.write(ctx, e, putOp(e.key, next.encode(), next.lease), mark)
+		out, err := l.write(ctx, e, putOp(e.key, next.encode(), next.lease), spend)
 		if isLeaseGone(err) { // the term is over, and only a park has kept the entry
-			out, err = l.write(ctx, e, deleteKey(e.key), mark)
+			out, err = l.write(ctx, e, deleteKey(e.key), spend)
 		}
 		if err != nil {
 			return 0, err
@@ -100,7 +100,7 @@ func (l lock) revokeReaders(ctx context.Context, token backend.Token) (time.Dura
 // revoked any.
 func (l lock) markReadersRevoked(ctx context.Context, readers queue) (marked bool, _ error) {
 	longest := slices.MaxFunc(readers, func(a, b *entry) int { return cmp.Compare(a.TTL, b.TTL) })
-	spent, err := l.b.cluster.grantLease(ctx, longest.TTL+spentMarkMargin)
+	spent, err := l.b.cluster.grantLease(ctx, longest.TTL+spentKeyMargin)
 	if err != nil {
 		return false, err
 	}
@@ -180,14 +180,14 @@ func (l lock) revokeReadersTxn(readers queue, spent leaseID) *pb.TxnRequest {
 	return all
 }
 
-// spentMarkMargin is how long, beyond its TTL, an owner that was revoked or has transferred its
+// spentKeyMargin is how long, beyond its TTL, an owner that was revoked or has transferred its
 // lease is barred from acquiring again. The owner may retry until it learns that it has lost the
 // lock, and that request may arrive late.
-const spentMarkMargin seconds = 60
+const spentKeyMargin seconds = 60
 
 // markSpentOp returns the change that keeps e's owner from creating another entry.
 func (l lock) markSpentOp(ctx context.Context, e *entry) (*pb.RequestOp, error) {
-	id, err := l.b.cluster.grantLease(ctx, e.TTL+spentMarkMargin)
+	id, err := l.b.cluster.grantLease(ctx, e.TTL+spentKeyMargin)
 	return putOp(l.keys.spent(e.Owner), nil, id), err
 }
 

@@ -39,7 +39,7 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 		if token > backend.MaxToken {
 			return nil, errNoToken
 		}
-		mark, err := a.markSpentOp(ctx, e)
+		spend, err := a.markSpentOp(ctx, e)
 		if err != nil {
 			return nil, err
 		}
@@ -49,7 +49,7 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 		next := *e
 		next.record = record{Owner: a.owner, TTL: a.lease.ttl, Term: a.lease.id, Token: token}
 		next.lease = a.lease.id
-		out, err := a.write(ctx, e, append(a.storeOps(&next, v), mark)...)
+		out, err := a.write(ctx, e, append(a.storeOps(&next, v), spend)...)
 		if out.inFlight {
 			a.markLeaseForRevocation()
 			a.lastWriteErr = err

@@ -185,7 +185,7 @@ func TestSplitVoteDoesNotWaitForAPing(t *testing.T) {
 		}
 		time.Sleep(ms)
 		if f.queuedTotal.Load() == asked {
-			t.Error("the frozen node was not probed")
+			t.Error("the frozen node was not asked again")
 		}
 		f.thaw()
 		if err := q.Close(t.Context()); err != nil {

@@ -167,9 +167,9 @@ func TestWaiterLeavesQueueDespitePendingRelease(t *testing.T) {
 		}
 		// Wait until the release of the failed attempt is pending, and is being resent.
 		time.Sleep(2500 * ms)
-		probe := leaseFor("b")
-		probe.Key = "other"
-		_, _ = q.Acquire(t.Context(), probe)
+		extra := leaseFor("b")
+		extra.Key = "other"
+		_, _ = q.Acquire(t.Context(), extra)
 		_ = q.Release(t.Context(), want)
 		time.Sleep(2 * time.Second)
 		sick.silent.Store(false)

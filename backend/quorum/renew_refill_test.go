@@ -125,9 +125,9 @@ func TestNodeSetAsideIsAskedIfAnotherIsQuarantined(t *testing.T) {
 			}
 			time.Sleep(200 * ms)
 		}
-		_, _ = q.Acquire(t.Context(), leaseFor("probe"))
+		_, _ = q.Acquire(t.Context(), leaseFor("extra"))
 		nodes[0].unreachable.Store(false)
-		for _, owner := range []string{"a", "b", "c", "d", "e", "probe"} {
+		for _, owner := range []string{"a", "b", "c", "d", "e", "extra"} {
 			_ = q.Release(t.Context(), leaseFor(owner))
 		}
 		if _, err := q.Acquire(t.Context(), leaseFor("z")); err != nil {

@@ -60,7 +60,7 @@ func FuzzKeys(f *testing.F) {
 		if backend.ValidateKey(key) != nil || backend.ValidateKey(other) != nil {
 			return
 		}
-		seen := map[string]string{guard.MarkerKey: "the marker"}
+		seen := map[string]string{guard.NodeRecordKey: "the record"}
 		for _, k := range []string{key, other} {
 			for kind, side := range sides {
 				name, whose := side(k), kind+" of "+strconv.Quote(k)

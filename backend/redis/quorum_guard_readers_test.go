@@ -112,8 +112,8 @@ func TestInspectAndProbeDistrustARestartedServerAndWriteNothing(t *testing.T) {
 				t.Errorf("%s: Probe: got %v, %v; want the first key held", name, stamps, err)
 			}
 		}
-		if s[0].Look().Exists(t.Context(), guard.MarkerKey).Val() != 0 {
-			t.Error("a marker was written")
+		if s[0].Look().Exists(t.Context(), guard.NodeRecordKey).Val() != 0 {
+			t.Error("a record was written")
 		}
 	})
 }

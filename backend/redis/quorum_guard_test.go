@@ -153,7 +153,7 @@ func TestClientDoesNotCopyAMistakenMaxTTLToEmptiedNodes(t *testing.T) {
 		}
 		eventually(t, "the running client marks every node, and judges by the largest MaxTTL", func() bool {
 			left := running.awaitQuarantine(t)
-			return left > guard.QuarantineLength(usual.MaxTTL) && !slices.ContainsFunc(s, lacksKey(guard.MarkerKey))
+			return left > guard.QuarantineLength(usual.MaxTTL) && !slices.ContainsFunc(s, lacksKey(guard.NodeRecordKey))
 		})
 		if got, want := newQuorumClient(t, usual, s...).awaitQuarantine(t), guard.QuarantineLength(usual.MaxTTL); got > want {
 			t.Errorf("a new client got a quarantine of %v, want at most %v", got, want)
@@ -162,7 +162,7 @@ func TestClientDoesNotCopyAMistakenMaxTTLToEmptiedNodes(t *testing.T) {
 }
 
 // These are the steps of "Lowering MaxTTL" in doc/stores/quorum.md.
-func TestDeletingTheMarkersLowersMaxTTLAndKeepsLocks(t *testing.T) {
+func TestDeletingTheRecordsLowersMaxTTLAndKeepsLocks(t *testing.T) {
 	usual, mistaken := redis.Options{MaxTTL: time.Second}, redis.Options{MaxTTL: 24 * time.Hour}
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		old := newQuorumClient(t, mistaken, s...)
@@ -284,7 +284,7 @@ func TestNewServersCountAfterDeclareNewOrAQuarantine(t *testing.T) {
 			t.Errorf("one has a key: got %v, want ErrNotNew of node2 alone", err)
 		}
 		for i, x := range s {
-			if n := x.Client().Exists(t.Context(), guard.MarkerKey).Val(); n != 0 {
+			if n := x.Client().Exists(t.Context(), guard.NodeRecordKey).Val(); n != 0 {
 				t.Errorf("node %d was declared new, though not all of them are", i+1)
 			}
 		}
@@ -326,7 +326,7 @@ func TestNewServersCountAfterDeclareNewOrAQuarantine(t *testing.T) {
 }
 
 // After a failover to a lagging replica and back, a server has lost its latest locks, although its
-// process and its data-loss marker are unchanged. It must still be quarantined.
+// process and its record are unchanged. It must still be quarantined.
 func TestNodeThatFollowedItsOwnReplicaIsQuarantined(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		o := redis.Options{MaxTTL: 6 * time.Second}

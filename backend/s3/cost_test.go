@@ -44,7 +44,7 @@ func TestCostOfShortCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, nothing := newFakeBucket(), func(context.Context) error { return nil }
 		f.mustOpen(t, nil)
-		wantRequestCounts(t, f, "the first probe of a bucket", 1, 4)
+		wantRequestCounts(t, f, "the first check of a bucket", 1, 4)
 
 		s := newSession(t, newBackend(t, f.client(), nil), 0)
 		wantErrorIs(t, s.Mutex("k").Do(t.Context(), nothing), nil)

@@ -192,7 +192,7 @@ func TestUnsafeServersAreRefusedWithTheReason(t *testing.T) {
 		err := tryAcquire(t, newBackend(t, f.client(), nil), "k", "a")
 		wantOnlySentinel(t, err, cas.ErrUnsafe)
 		if !strings.Contains(err.Error(), c.reason) || len(f.objects) != 1 {
-			t.Errorf("got %v and %d objects, want the reason %q and only the probe's object", err, len(f.objects), c.reason)
+			t.Errorf("got %v and %d objects, want the reason %q and only the check's object", err, len(f.objects), c.reason)
 		}
 	}
 }

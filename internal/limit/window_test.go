@@ -111,7 +111,7 @@ func TestWindowOpensIfClosingHasNotHelped(t *testing.T) {
 	wantSize(t, "after slow requests", w, trialWindowSize)
 	sendRequests(w, Ordinary, trialWindowSize)
 	endPeriods(w, 2, true)
-	wantSize(t, "after slow probes", w, minOpenWindow)
+	wantSize(t, "after slow baselines", w, minOpenWindow)
 }
 
 func TestWindowRemembersThatTheStoreIsSlow(t *testing.T) {
@@ -130,9 +130,9 @@ func TestWindowRemembersThatTheStoreIsSlow(t *testing.T) {
 		}, usual},
 	} {
 		w := newWindowOnTrial(t)
-		probe := sendRequests(w, Ordinary, 1)[0]
+		baseline := sendRequests(w, Ordinary, 1)[0]
 		endPeriods(w, 2, true)
-		answerRequest(w, Ordinary, probe)
+		answerRequest(w, Ordinary, baseline)
 		wantSize(t, "after a slow answer", w, minOpenWindow)
 		c.then(w)
 		if got := renewBehindBacklog(w); got != c.want {

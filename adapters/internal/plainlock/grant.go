@@ -140,7 +140,7 @@ func (r Grant) surveyAndRun(ctx context.Context, conn goredis.Scripter, g *guard
 	case err != nil:
 		return goredis.NewCmdResult(nil, err)
 	case !isFirst && found.history() != last.history():
-		found.isDisposable = redisclient.NewScript(redisclient.DisposableMark(found.runID)).EvalSha(ctx, conn, []string{key}).Err() == nil
+		found.isDisposable = redisclient.NewScript(redisclient.DisposableScript(found.runID)).EvalSha(ctx, conn, []string{key}).Err() == nil
 	}
 	server := g.update(func(s *serverState) { s.noteSurvey(key, found) })
 	if err := server.pauseError(r.Expiry); err != nil {

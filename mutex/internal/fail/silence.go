@@ -168,9 +168,9 @@ func (s *Silence) Err(r *LastRequest, callWaited time.Duration) error {
 	return nil
 }
 
-// Mark makes err match backend.ErrUnavailable if it says that a call got no answer, and Err finds a
+// Classify makes err match backend.ErrUnavailable if it says that a call got no answer, and Err finds a
 // silence. The text stays as it is.
-func (s *Silence) Mark(err error, r *LastRequest, callWaited time.Duration) error {
+func (s *Silence) Classify(err error, r *LastRequest, callWaited time.Duration) error {
 	if !errors.Is(err, ErrUnknown) || errors.Is(err, backend.ErrLost) || s.Err(r, callWaited) == nil {
 		return err
 	}

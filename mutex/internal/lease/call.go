@@ -86,7 +86,7 @@ func (m *Manager) markSilence(err error, begun time.Time) error {
 	if err == nil {
 		return nil
 	}
-	return m.pool.Silence.Mark(err, &m.lastRequest, time.Since(begun))
+	return m.pool.Silence.Classify(err, &m.lastRequest, time.Since(begun))
 }
 
 // beginCall notes that a call is in progress, and unlocks mu.

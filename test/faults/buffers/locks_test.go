@@ -171,7 +171,7 @@ func TestLockOutlastsTheCallersBuffers(t *testing.T) {
 					}
 				}
 				must(t, unlock(c.ctx))
-				time.Sleep(5 * time.Second) // a semaphore releases its marker key after a delay
+				time.Sleep(5 * time.Second) // a semaphore releases its size lock after a delay
 				if left, err := c.s.List(c.ctx, ""); err != nil || len(left) > 0 {
 					t.Errorf("after the unlock: got %+v, %v; want no lock", left, err)
 				}

@@ -73,7 +73,7 @@ func wipeAll(n *nemesis, s *injection) {
 }
 
 // flushNodes sends FLUSHALL to running servers. A client that has never seen a flushed server
-// before can't detect the data loss, and trusts the server. If the server's marker key shows that
+// before can't detect the data loss, and trusts the server. If the server's record shows that
 // such a client was the first to reach it after the flush, the injection is flagged as outside the
 // guarantees.
 func flushNodes(n *nemesis, s *injection) {
@@ -81,14 +81,14 @@ func flushNodes(n *nemesis, s *injection) {
 		s.failed(n.host(node).do("flushall"))
 	}
 	if n.Nodes == 1 {
-		return // only the nodes of a quorum have a marker key
+		return // only the nodes of a quorum have a record
 	}
 	for _, node := range s.Nodes {
 		for range 100 {
-			marker, err := withClient(n.host(node), func(ctx context.Context, c *goredis.Client) (string, error) {
+			record, err := withClient(n.host(node), func(ctx context.Context, c *goredis.Client) (string, error) {
 				return c.Get(ctx, "distmutex:1:node\x00").Result()
 			})
-			if f := strings.Fields(marker); err == nil && len(f) == 6 {
+			if f := strings.Fields(record); err == nil && len(f) == 6 {
 				s.exceededGuarantees = s.exceededGuarantees || f[3] == "0"
 				break
 			}

@@ -26,12 +26,12 @@ func TestDisposableServerNeverPauses(t *testing.T) {
 		}
 		mustBeGranted(t, holder, "other")
 		if text := logged(); strings.Count(text, "\n") != 1 || !strings.Contains(text, "declared disposable") {
-			t.Errorf("got the log %q, want one line about the mark", text)
+			t.Errorf("got the log %q, want one line about the declaration", text)
 		}
 	})
 }
 
-func TestDisposableMarkBelongsToOneProcess(t *testing.T) {
+func TestDisposableDeclarationBelongsToOneProcess(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		s := startServers(t, f, 2)
 		attachReplicas(t, s[0], s[1])

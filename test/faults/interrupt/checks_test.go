@@ -482,8 +482,8 @@ func (r *run) checkNothingLeft() {
 		r.failf("%v are still locked", locked)
 	}
 	r.stopFaults()
-	time.Sleep(markerKeyLifetime)
-	if locked := r.lockedKeys(r.row.lock.markers); len(locked) > 0 {
+	time.Sleep(sizeLockLifetime)
+	if locked := r.lockedKeys(r.row.lock.sizeLocks); len(locked) > 0 {
 		r.failf("%v are still locked", locked)
 	}
 }

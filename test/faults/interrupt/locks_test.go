@@ -23,7 +23,7 @@ type handle interface {
 type lockSpec struct {
 	keys         []string // the keys that a caller can hold
 	internalKeys []string // the keys that package mutex locks for itself
-	markers      []string // keys that package mutex keeps for up to markerKeyLifetime after their last use
+	sizeLocks    []string // keys that package mutex keeps for up to sizeLockLifetime after their last use
 	keysWanted   int      // how many of keys the program asks for
 	reader       party    // which party, if any, only reads
 
@@ -41,7 +41,7 @@ const (
 
 type takeFunc func(context.Context, *mutex.Session, mutex.LockOptions) (handle, error)
 
-const markerKeyLifetime = 2 * time.Second
+const sizeLockLifetime = 2 * time.Second
 
 const (
 	key          = "job"
@@ -71,7 +71,7 @@ func semaphoreLock(weight, n int) lockSpec {
 			return s.Semaphore(semaphoreKey, n).With(o).Acquire(ctx, weight)
 		}
 	}
-	l := lockSpec{internalKeys: []string{semaphoreKey + "#door"}, markers: []string{semaphoreKey + "#n1", semaphoreKey + "#n2"}, keysWanted: weight, takePart: acquire(n - weight + 1), takeAll: acquire(n)}
+	l := lockSpec{internalKeys: []string{semaphoreKey + "#door"}, sizeLocks: []string{semaphoreKey + "#n1", semaphoreKey + "#n2"}, keysWanted: weight, takePart: acquire(n - weight + 1), takeAll: acquire(n)}
 	for i := range n {
 		l.keys = append(l.keys, fmt.Sprint(semaphoreKey, "#", i))
 	}

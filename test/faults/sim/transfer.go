@@ -61,7 +61,7 @@ func (w waitingDriver) Transfer(ctx context.Context, from, to backend.Lease) (ba
 }
 
 func (t *tap) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-	// Don't record a call with invalid arguments. It only probes whether the backend supports
+	// Don't record a call with invalid arguments. It only asks whether the backend supports
 	// Transfer.
 	if backend.ValidateTransfer(from, to) != nil {
 		return backend.Resolve(t.inner).Transfer(ctx, from, to)

@@ -51,9 +51,9 @@ func testKubernetesCredentials(t *testing.T, c *kubetest.Cluster) {
 		h := newHost(t, n.URL, "KUBECONFIG=", "KUBERNETES_SERVICE_HOST="+ip, "KUBERNETES_SERVICE_PORT="+port)
 		h.writeFile("serviceaccount/token", n.Config.BearerToken)
 		h.writeFile("serviceaccount/ca.crt", string(n.Config.CAData))
-		probe := exec.Command(pod[0], append(pod[1:], "true")...)
-		probe.Dir = h.dir
-		if out, err := probe.CombinedOutput(); err != nil {
+		dryRun := exec.Command(pod[0], append(pod[1:], "true")...)
+		dryRun.Dir = h.dir
+		if out, err := dryRun.CombinedOutput(); err != nil {
 			t.Skipf("not checked: a pod's service account, since unshare says %v: %s", err, out)
 		}
 		h.startWithWrapper(pod, "run", "a", "--", "true").wantExit(0, "")

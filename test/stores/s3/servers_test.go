@@ -34,7 +34,7 @@ func TestGarageIsRefused(t *testing.T) {
 		t.Logf("%s: %v", server.Version, err)
 	}
 	if names := listObjects(t, client, s3test.Bucket); len(names) != 1 {
-		t.Errorf("the bucket has %q, want only the probe's object", names)
+		t.Errorf("the bucket has %q, want only the check's object", names)
 	}
 }
 

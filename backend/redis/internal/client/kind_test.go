@@ -42,7 +42,7 @@ func explainNonTLSServer(ctx context.Context, t *testing.T, answer func(net.Conn
 	return redis.ExplainKind(ctx, io.EOF)
 }
 
-func TestTLSMismatchProbeUsesTheURLsDialTimeout(t *testing.T) {
+func TestTLSDiagnosisUsesTheURLsDialTimeout(t *testing.T) {
 	t.Parallel()
 	err := explainNonTLSServer(t.Context(), t, func(nc net.Conn) {
 		time.Sleep(1500 * time.Millisecond) // longer than the default
@@ -53,7 +53,7 @@ func TestTLSMismatchProbeUsesTheURLsDialTimeout(t *testing.T) {
 	}
 }
 
-func TestProbeOfASilentServerEndsWithItsContext(t *testing.T) {
+func TestTLSDiagnosisOfASilentServerEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -61,7 +61,7 @@ func TestProbeOfASilentServerEndsWithItsContext(t *testing.T) {
 		cancel()
 		_ = nc.SetDeadline(time.Now().Add(time.Minute))
 		if _, err := io.Copy(io.Discard, nc); err != nil {
-			t.Errorf("the probe did not hang up: %v", err)
+			t.Errorf("the diagnosis did not hang up: %v", err)
 		}
 	})
 	if err != nil {

@@ -152,7 +152,7 @@ func TestRequestBehindASilentConnectionGetsThroughASlowLogin(t *testing.T) {
 		mustConnect(t, c)
 		go sendSlowRequest(t, context.Background(), c, time.Minute)
 		synctest.Wait()
-		want := loginTime + 2*requestTime // the probe, and the request itself
+		want := loginTime + 2*requestTime // the dial's command, and the request itself
 		if got := longestOverlappingCall(t, c, time.Second, time.Second, nil); got > want {
 			t.Errorf("the call took %v, want %v at most", got, want)
 		}

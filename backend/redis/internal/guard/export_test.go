@@ -39,29 +39,29 @@ type Snapshot struct {
 	Info          string // says only whether the server was flushed
 	Uptime        time.Duration
 	Server, Local time.Time
-	Marker        string
+	Record        string
 }
 
-// Judge returns the marker that a server should have, and its remaining quarantine. serverTime and
+// Judge returns the record that a server should have, and its remaining quarantine. serverTime and
 // localTime say when the client last saw the given generation, by the server's clock and by its
 // own.
 func Judge(s Snapshot, generation string, serverTime, localTime time.Time, maxTTL time.Duration) (m string, left time.Duration) {
 	state := snapshot{
 		runID: s.RunID, replID: s.ReplID, promoted: s.Promoted, writesAOF: s.Durable, uptime: s.Uptime,
-		serverTime: s.Server, localTime: s.Local, text: s.Marker, record: parseRecord(s.Marker),
+		serverTime: s.Server, localTime: s.Local, text: s.Record, record: parseRecord(s.Record),
 		flushed: snapshotOf(Info(s.Info), 0).flushed,
 	}
 	known := lastSeen{record: record{generation: generation}, seenAt: serverTime, seenAtLocal: localTime}
-	got := state.judgeMarker(viewpoint{maxTTL: maxTTL, ttl: maxTTL, durable: true, known: known})
+	got := state.judgeNode(viewpoint{maxTTL: maxTTL, ttl: maxTTL, durable: true, known: known})
 	return got.String(), max(0, QuarantineLength(got.maxTTL)-state.intactFor(got, known))
 }
 
-// MarkerText returns a marker as it is stored on a server.
-func MarkerText(runID, replID, generation string, server, local time.Time, maxTTL time.Duration) string {
+// RecordText returns a record as it is stored on a server.
+func RecordText(runID, replID, generation string, server, local time.Time, maxTTL time.Duration) string {
 	return record{runID: runID, replID: replID, generation: generation, serverTime: server, clientTime: local, maxTTL: maxTTL}.String()
 }
 
-// GenerationOf returns a marker's generation, which is new whenever locks may have been lost.
+// GenerationOf returns a record's generation, which is new whenever locks may have been lost.
 func GenerationOf(m string) string { return parseRecord(m).generation }
 
 // ClockWatch follows a server's clock.
@@ -79,8 +79,8 @@ func ReadInfo(info string) (uptime time.Duration, promoted bool, unfitness error
 	return s.uptime, s.promoted, Info(info).Unfit()
 }
 
-// ReadMarker parses a marker and formats it again.
-func ReadMarker(text string) (again string, maxTTL time.Duration) {
+// ReadRecord parses a record and formats it again.
+func ReadRecord(text string) (again string, maxTTL time.Duration) {
 	m := parseRecord(text)
 	return m.String(), m.maxTTL
 }
@@ -92,9 +92,9 @@ func NewCheckedGuard(c *client.Client) *Node {
 	return g
 }
 
-// PeekAtUnmarked returns Peek's answer for a server without a marker, after another node has
+// PeekWithoutRecord returns Peek's answer for a server without a record, after another node has
 // reported the given MaxTTL.
-func (f Group) PeekAtUnmarked(uptime, reported time.Duration, flushed bool) error {
+func (f Group) PeekWithoutRecord(uptime, reported time.Duration, flushed bool) error {
 	g, now := f.all[0], time.Now()
 	raise(&g.clocks.maxTTL, reported)
 	return g.quarantineOf(snapshot{runID: "run", uptime: uptime, flushed: flushed, serverTime: now, localTime: now}, now)

@@ -10,14 +10,14 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// No value at the marker's key can end the quarantine early, except a marker that was written for
+// No value at the record's key can end the quarantine early, except a record that was written for
 // this same server process.
-func FuzzMarker(f *testing.F) {
+func FuzzNodeRecord(f *testing.F) {
 	server := time.UnixMicro(1_795_000_000_000_000)
 	old := server.Add(-time.Hour)
 	for _, s := range []string{
-		"", " ", "r p b 0 0 30000", guard.MarkerText("r", "p", "b", old, old, 30*time.Second), guard.MarkerText("r", "p", "b", server, server, 30*time.Second),
-		guard.MarkerText("x", "p", "b", old, old, time.Second), "r p b -1 0 30000", "r p b 0 0 -1", "r p b 0 0 9223372036854", "r p b 0 0 9223372036855",
+		"", " ", "r p b 0 0 30000", guard.RecordText("r", "p", "b", old, old, 30*time.Second), guard.RecordText("r", "p", "b", server, server, 30*time.Second),
+		guard.RecordText("x", "p", "b", old, old, time.Second), "r p b -1 0 30000", "r p b 0 0 -1", "r p b 0 0 9223372036854", "r p b 0 0 9223372036855",
 		"r p b 0 0 18446744073710", "r p b 1 1 9223372036854775807", "r p b 9223372036854775807 1 1", "r p b 0 0 0", "r p b 0 0 1 1", "r  p\tb\n0 0 1",
 		"r p b 00 0 86400000", "r p b 0 0 86400001", "\x00 \xff b 0 0 1", "r p b 1e9 0 1",
 	} {
@@ -25,14 +25,14 @@ func FuzzMarker(f *testing.F) {
 		f.Add(s, "b")
 	}
 	f.Fuzz(func(t *testing.T, text, known string) {
-		again, maxTTL := guard.ReadMarker(text)
-		if twice, _ := guard.ReadMarker(again); twice != again && again != "   0 0 0" {
+		again, maxTTL := guard.ReadRecord(text)
+		if twice, _ := guard.ReadRecord(again); twice != again && again != "   0 0 0" {
 			t.Errorf("%q is read as %q, and that as %q", text, again, twice)
 		}
 		if maxTTL < 0 || maxTTL > backend.MaxTTL {
 			t.Errorf("%q has a MaxTTL of %v", text, maxTTL)
 		}
-		s := guard.Snapshot{RunID: "r", ReplID: "p", Server: server, Local: server, Marker: text}
+		s := guard.Snapshot{RunID: "r", ReplID: "p", Server: server, Local: server, Record: text}
 		m, left := guard.Judge(s, known, old, old, 30*time.Second)
 		fields := strings.Fields(text)
 		own := len(fields) >= 6 && fields[0] == "r"
@@ -43,7 +43,7 @@ func FuzzMarker(f *testing.F) {
 			}
 		}
 		if full := guard.QuarantineLength(30 * time.Second); left < full && !own || left > guard.QuarantineLength(backend.MaxTTL) || len(fields) <= 6 && strings.Count(m, " ") != 5 {
-			t.Errorf("%q: the node counts in %v, not %v, and gets the marker %q", text, left, full, m)
+			t.Errorf("%q: the node counts in %v, not %v, and gets the record %q", text, left, full, m)
 		}
 	})
 }

@@ -36,7 +36,7 @@ func TestPeekJudgesAnUptimeByTheLongestMaxTTLOfAnyNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, own, reported = 3, 30 * time.Second, 5 * time.Minute
 		for uptime, want := range map[time.Duration]bool{time.Minute: true, time.Hour: false} {
-			if err := guard.NewGroup(nodes, own).PeekAtUnmarked(uptime, reported, false); (err != nil) != want {
+			if err := guard.NewGroup(nodes, own).PeekWithoutRecord(uptime, reported, false); (err != nil) != want {
 				t.Errorf("up for %v: got %v, want a quarantine: %v", uptime, err, want)
 			}
 		}
@@ -44,7 +44,7 @@ func TestPeekJudgesAnUptimeByTheLongestMaxTTLOfAnyNode(t *testing.T) {
 }
 
 func TestPeekDistrustsTheUptimeOfAFlushedServer(t *testing.T) {
-	if err := guard.NewGroup(3, time.Second).PeekAtUnmarked(time.Hour, 0, true); err == nil {
+	if err := guard.NewGroup(3, time.Second).PeekWithoutRecord(time.Hour, 0, true); err == nil {
 		t.Error("got no error, want a quarantine")
 	}
 }

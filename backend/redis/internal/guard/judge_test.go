@@ -17,8 +17,8 @@ func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 		now := time.Now()
 		full := guard.QuarantineLength(term)
 		ago := func(d time.Duration) time.Time { return now.Add(-d) }
-		mark := func(runID, replID, generation string, since time.Time) string {
-			return guard.MarkerText(runID, replID, generation, since, since, term)
+		text := func(runID, replID, generation string, since time.Time) string {
+			return guard.RecordText(runID, replID, generation, since, since, term)
 		}
 		var never time.Time
 		good := guard.Snapshot{RunID: "run", ReplID: "repl", Uptime: time.Hour, Server: now, Local: now}
@@ -27,12 +27,12 @@ func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 			change(&s)
 			return s
 		}
-		marked := func(m string) guard.Snapshot { return with(func(s *guard.Snapshot) { s.Marker = m }) }
+		having := func(m string) guard.Snapshot { return with(func(s *guard.Snapshot) { s.Record = m }) }
 		after := func(command, m string) guard.Snapshot {
-			return with(func(s *guard.Snapshot) { s.Marker, s.Info = m, "cmdstat_"+command+":calls=1,usec=9\r\n" })
+			return with(func(s *guard.Snapshot) { s.Record, s.Info = m, "cmdstat_"+command+":calls=1,usec=9\r\n" })
 		}
 		setBack := func(m string) guard.Snapshot {
-			return with(func(s *guard.Snapshot) { s.Marker, s.Server = m, ago(time.Hour) })
+			return with(func(s *guard.Snapshot) { s.Record, s.Server = m, ago(time.Hour) })
 		}
 		for name, tc := range map[string]struct {
 			snapshot        guard.Snapshot
@@ -41,58 +41,58 @@ func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 			left            time.Duration // the expected rest of the quarantine
 			keepsGeneration bool
 		}{
-			"no marker, up for long":                   {snapshot: good},
-			"no marker, up for long but seen before":   {snapshot: good, generation: "b", seen: ago(time.Hour), left: full},
-			"no marker, after FLUSHALL":                {snapshot: after("flushall", ""), left: full},
-			"no marker, after FLUSHDB":                 {snapshot: after("flushdb", ""), left: full},
-			"no marker, after SWAPDB":                  {snapshot: after("swapdb", ""), left: full},
-			"declared new after a flush":               {snapshot: after("flushall", mark("run", "repl", "b", never)), keepsGeneration: true},
-			"no marker, young":                         {snapshot: with(func(s *guard.Snapshot) { s.Uptime = full + time.Second }), left: full},
-			"no marker, uptime negative":               {snapshot: with(func(s *guard.Snapshot) { s.Uptime = -time.Hour }), left: full},
-			"no marker, its clock is an hour ahead":    {snapshot: with(func(s *guard.Snapshot) { s.Server = now.Add(time.Hour) }), left: full},
-			"no marker, its clock is an hour behind":   {snapshot: with(func(s *guard.Snapshot) { s.Server = ago(time.Hour) }), left: full},
-			"declared new":                             {snapshot: marked(mark("run", "repl", "b", never)), keepsGeneration: true},
-			"declared new, known":                      {snapshot: marked(mark("run", "repl", "b", never)), generation: "b", seen: now, keepsGeneration: true},
-			"forgot 10 s ago":                          {snapshot: marked(mark("run", "repl", "b", ago(10*time.Second))), left: full - 10*time.Second, keepsGeneration: true},
-			"forgot an hour ago":                       {snapshot: marked(mark("run", "repl", "b", ago(time.Hour))), keepsGeneration: true},
-			"forgot in the future":                     {snapshot: marked(mark("run", "repl", "b", now.Add(time.Hour))), left: full, keepsGeneration: true},
-			"forgot an hour ago by the server's clock": {snapshot: marked(guard.MarkerText("run", "repl", "b", ago(time.Hour), ago(time.Second), term)), left: full - time.Second, keepsGeneration: true},
-			"forgot an hour ago by the client's clock": {snapshot: marked(guard.MarkerText("run", "repl", "b", ago(time.Second), ago(time.Hour), term)), left: full - time.Second, keepsGeneration: true},
-			"another process":                          {snapshot: marked(mark("old", "repl", "b", never)), left: full},
-			"another process, known":                   {snapshot: marked(mark("old", "repl", "b", never)), generation: "b", seen: ago(time.Second), left: full},
-			"promoted":                                 {snapshot: with(func(s *guard.Snapshot) { s.Marker, s.Promoted = mark("run", "other", "b", never), true }), left: full},
-			"first replica came":                       {snapshot: marked(mark("run", "other", "b", never)), keepsGeneration: true},
-			"promoted long ago, marked since":          {snapshot: with(func(s *guard.Snapshot) { s.Marker, s.Promoted = mark("run", "repl", "b", never), true }), keepsGeneration: true},
-			"durable restart":                          {snapshot: with(func(s *guard.Snapshot) { s.Marker, s.Durable = mark("old", "other", "b", never), true }), generation: "b", seen: now, keepsGeneration: true},
-			"durable restart of one that recovers":     {snapshot: with(func(s *guard.Snapshot) { s.Marker, s.Durable = mark("old", "other", "b", ago(time.Second)), true }), left: full - time.Second, keepsGeneration: true},
+			"no record, up for long":                   {snapshot: good},
+			"no record, up for long but seen before":   {snapshot: good, generation: "b", seen: ago(time.Hour), left: full},
+			"no record, after FLUSHALL":                {snapshot: after("flushall", ""), left: full},
+			"no record, after FLUSHDB":                 {snapshot: after("flushdb", ""), left: full},
+			"no record, after SWAPDB":                  {snapshot: after("swapdb", ""), left: full},
+			"declared new after a flush":               {snapshot: after("flushall", text("run", "repl", "b", never)), keepsGeneration: true},
+			"no record, young":                         {snapshot: with(func(s *guard.Snapshot) { s.Uptime = full + time.Second }), left: full},
+			"no record, uptime negative":               {snapshot: with(func(s *guard.Snapshot) { s.Uptime = -time.Hour }), left: full},
+			"no record, its clock is an hour ahead":    {snapshot: with(func(s *guard.Snapshot) { s.Server = now.Add(time.Hour) }), left: full},
+			"no record, its clock is an hour behind":   {snapshot: with(func(s *guard.Snapshot) { s.Server = ago(time.Hour) }), left: full},
+			"declared new":                             {snapshot: having(text("run", "repl", "b", never)), keepsGeneration: true},
+			"declared new, known":                      {snapshot: having(text("run", "repl", "b", never)), generation: "b", seen: now, keepsGeneration: true},
+			"forgot 10 s ago":                          {snapshot: having(text("run", "repl", "b", ago(10*time.Second))), left: full - 10*time.Second, keepsGeneration: true},
+			"forgot an hour ago":                       {snapshot: having(text("run", "repl", "b", ago(time.Hour))), keepsGeneration: true},
+			"forgot in the future":                     {snapshot: having(text("run", "repl", "b", now.Add(time.Hour))), left: full, keepsGeneration: true},
+			"forgot an hour ago by the server's clock": {snapshot: having(guard.RecordText("run", "repl", "b", ago(time.Hour), ago(time.Second), term)), left: full - time.Second, keepsGeneration: true},
+			"forgot an hour ago by the client's clock": {snapshot: having(guard.RecordText("run", "repl", "b", ago(time.Second), ago(time.Hour), term)), left: full - time.Second, keepsGeneration: true},
+			"another process":                          {snapshot: having(text("old", "repl", "b", never)), left: full},
+			"another process, known":                   {snapshot: having(text("old", "repl", "b", never)), generation: "b", seen: ago(time.Second), left: full},
+			"promoted":                                 {snapshot: with(func(s *guard.Snapshot) { s.Record, s.Promoted = text("run", "other", "b", never), true }), left: full},
+			"first replica came":                       {snapshot: having(text("run", "other", "b", never)), keepsGeneration: true},
+			"promoted long ago, recorded since":        {snapshot: with(func(s *guard.Snapshot) { s.Record, s.Promoted = text("run", "repl", "b", never), true }), keepsGeneration: true},
+			"durable restart":                          {snapshot: with(func(s *guard.Snapshot) { s.Record, s.Durable = text("old", "other", "b", never), true }), generation: "b", seen: now, keepsGeneration: true},
+			"durable restart of one that recovers":     {snapshot: with(func(s *guard.Snapshot) { s.Record, s.Durable = text("old", "other", "b", ago(time.Second)), true }), left: full - time.Second, keepsGeneration: true},
 			"durable, but promoted": {snapshot: with(func(s *guard.Snapshot) {
-				s.Marker, s.Durable, s.Promoted = mark("old", "other", "b", never), true, true
+				s.Record, s.Durable, s.Promoted = text("old", "other", "b", never), true, true
 			}), left: full},
 			"durable, but empty":                        {snapshot: with(func(s *guard.Snapshot) { s.Durable, s.Uptime = true, 0 }), left: full},
-			"emptied, and another trusted its uptime":   {snapshot: marked(mark("run", "repl", "new", never)), generation: "b", seen: ago(time.Minute), left: full},
-			"emptied, and another saw it 5 s ago":       {snapshot: marked(mark("run", "repl", "new", ago(5*time.Second))), generation: "b", seen: ago(time.Minute), left: full - 5*time.Second, keepsGeneration: true},
-			"an older marker put back":                  {snapshot: marked(mark("run", "repl", "old", ago(time.Hour))), generation: "b", seen: ago(time.Minute), left: full},
-			"older, by a client an hour ahead":          {snapshot: marked(guard.MarkerText("run", "repl", "old", ago(time.Hour), now, term)), generation: "b", seen: ago(time.Minute), left: full},
-			"older, and its clock was set back":         {snapshot: setBack(guard.MarkerText("run", "repl", "old", ago(time.Hour), ago(time.Hour), term)), generation: "b", seen: ago(time.Minute), left: full},
-			"forgot 5 s ago, its clock was set back":    {snapshot: setBack(guard.MarkerText("run", "repl", "new", ago(time.Hour+5*time.Second), ago(5*time.Second), term)), generation: "b", seen: ago(time.Minute), left: full, keepsGeneration: true},
-			"nonsense":                                  {snapshot: marked("nonsense"), left: full},
-			"nonsense of six words":                     {snapshot: marked("run repl b 0 0 x"), left: full},
-			"a marker of a MaxTTL of 60 s":              {snapshot: marked(guard.MarkerText("run", "repl", "b", ago(term), ago(term), 2*term)), left: guard.QuarantineLength(2*term) - term, keepsGeneration: true},
-			"a marker of a smaller MaxTTL":              {snapshot: marked(guard.MarkerText("run", "repl", "b", ago(10*time.Second), ago(10*time.Second), time.Second)), left: full - 10*time.Second, keepsGeneration: true},
-			"another's marker of a larger MaxTTL stays": {snapshot: marked(guard.MarkerText("old", "repl", "b", never, never, 2*term)), left: guard.QuarantineLength(2 * term)},
+			"emptied, and another trusted its uptime":   {snapshot: having(text("run", "repl", "new", never)), generation: "b", seen: ago(time.Minute), left: full},
+			"emptied, and another saw it 5 s ago":       {snapshot: having(text("run", "repl", "new", ago(5*time.Second))), generation: "b", seen: ago(time.Minute), left: full - 5*time.Second, keepsGeneration: true},
+			"an older record put back":                  {snapshot: having(text("run", "repl", "old", ago(time.Hour))), generation: "b", seen: ago(time.Minute), left: full},
+			"older, by a client an hour ahead":          {snapshot: having(guard.RecordText("run", "repl", "old", ago(time.Hour), now, term)), generation: "b", seen: ago(time.Minute), left: full},
+			"older, and its clock was set back":         {snapshot: setBack(guard.RecordText("run", "repl", "old", ago(time.Hour), ago(time.Hour), term)), generation: "b", seen: ago(time.Minute), left: full},
+			"forgot 5 s ago, its clock was set back":    {snapshot: setBack(guard.RecordText("run", "repl", "new", ago(time.Hour+5*time.Second), ago(5*time.Second), term)), generation: "b", seen: ago(time.Minute), left: full, keepsGeneration: true},
+			"nonsense":                                  {snapshot: having("nonsense"), left: full},
+			"nonsense of six words":                     {snapshot: having("run repl b 0 0 x"), left: full},
+			"a record of a MaxTTL of 60 s":              {snapshot: having(guard.RecordText("run", "repl", "b", ago(term), ago(term), 2*term)), left: guard.QuarantineLength(2*term) - term, keepsGeneration: true},
+			"a record of a smaller MaxTTL":              {snapshot: having(guard.RecordText("run", "repl", "b", ago(10*time.Second), ago(10*time.Second), time.Second)), left: full - 10*time.Second, keepsGeneration: true},
+			"another's record of a larger MaxTTL stays": {snapshot: having(guard.RecordText("old", "repl", "b", never, never, 2*term)), left: guard.QuarantineLength(2 * term)},
 		} {
 			m, left := guard.Judge(tc.snapshot, tc.generation, tc.seen, tc.seen, term)
 			if left != tc.left {
 				t.Errorf("%s: does not count for %v, want %v", name, left, tc.left)
 			}
-			if was := guard.GenerationOf(tc.snapshot.Marker); (guard.GenerationOf(m) == was && was != "") != tc.keepsGeneration {
-				t.Errorf("%s: marker %q, then %q; birth kept should be %v", name, tc.snapshot.Marker, m, tc.keepsGeneration)
+			if was := guard.GenerationOf(tc.snapshot.Record); (guard.GenerationOf(m) == was && was != "") != tc.keepsGeneration {
+				t.Errorf("%s: record %q, then %q; birth kept should be %v", name, tc.snapshot.Record, m, tc.keepsGeneration)
 			}
-			// Judging the same marker again does not lengthen the quarantine.
-			tc.snapshot.Marker = m
+			// Judging the same record again does not lengthen the quarantine.
+			tc.snapshot.Record = m
 			again, after := guard.Judge(tc.snapshot, guard.GenerationOf(m), tc.snapshot.Server, tc.snapshot.Local, term)
 			if again != m || after > left {
-				t.Errorf("%s: the marker %q became %q at once, %v left", name, m, again, after)
+				t.Errorf("%s: the record %q became %q at once, %v left", name, m, again, after)
 			}
 		}
 	})
@@ -104,7 +104,7 @@ func TestSmallMaxTTLLiftsNoQuarantineOfALargeOne(t *testing.T) {
 	now := time.Now()
 	s := guard.Snapshot{RunID: "run", ReplID: "repl", Uptime: uptime, Server: now, Local: now}
 	var left time.Duration
-	if s.Marker, left = guard.Judge(s, "", time.Time{}, time.Time{}, small); left != 0 {
+	if s.Record, left = guard.Judge(s, "", time.Time{}, time.Time{}, small); left != 0 {
 		t.Errorf("the small MaxTTL waits for %v, want no quarantine", left)
 	}
 	want := guard.QuarantineLength(large) - uptime
@@ -113,22 +113,22 @@ func TestSmallMaxTTLLiftsNoQuarantineOfALargeOne(t *testing.T) {
 	}
 }
 
-// Clients that remember different markers soon agree, and don't keep overwriting each other's
-// markers.
-func TestClientsAgreeOnOneMarker(t *testing.T) {
+// Clients that remember different records soon agree, and don't keep overwriting each other's
+// records.
+func TestClientsAgreeOnOneRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const term = time.Second
 		seen := time.Now().Add(time.Hour) // before the server's clock was set back
 		known := []string{"b", "b", "b", "c", ""}
 		at := []time.Time{seen, seen, seen, seen, {}}
 		local := slices.Repeat([]time.Time{time.Now()}, len(known))
-		m := guard.MarkerText("run", "repl", "x", time.Time{}, time.Time{}, term)
+		m := guard.RecordText("run", "repl", "x", time.Time{}, time.Time{}, term)
 		writes := 0
 		for range 10 {
 			for i := range known {
 				time.Sleep(10 * time.Millisecond)
 				now := time.Now()
-				next, _ := guard.Judge(guard.Snapshot{RunID: "run", ReplID: "repl", Server: now, Local: now, Marker: m}, known[i], at[i], local[i], term)
+				next, _ := guard.Judge(guard.Snapshot{RunID: "run", ReplID: "repl", Server: now, Local: now, Record: m}, known[i], at[i], local[i], term)
 				if next != m {
 					writes++
 				}
@@ -136,24 +136,24 @@ func TestClientsAgreeOnOneMarker(t *testing.T) {
 			}
 		}
 		if writes != 1 {
-			t.Errorf("%d markers were written by %d processes, want 1", writes, len(known))
+			t.Errorf("%d records were written by %d processes, want 1", writes, len(known))
 		}
 	})
 }
 
-// Clients agree on one marker under load too. Between one client's check and its write of the new
-// marker, the clients that know the old marker still get that marker in their replies.
-func TestClientsAgreeOnOneMarkerUnderLoad(t *testing.T) {
+// Clients agree on one record under load too. Between one client's check and its write of the new
+// record, the clients that know the old record still get that record in their replies.
+func TestClientsAgreeOnOneRecordUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const term = time.Second
-		m := guard.MarkerText("run", "repl", "trusting", time.Time{}, time.Time{}, term)
+		m := guard.RecordText("run", "repl", "trusting", time.Time{}, time.Time{}, term)
 		known, seen := []string{"b", "trusting", "b"}, []time.Time{time.Now(), time.Now(), time.Now()}
 		writes := 0
 		for n := range 30 {
 			time.Sleep(10 * time.Millisecond)
 			i, now := n%len(known), time.Now()
-			next, _ := guard.Judge(guard.Snapshot{RunID: "run", ReplID: "repl", Server: now, Local: now, Marker: m}, known[i], seen[i], seen[i], term)
-			time.Sleep(10 * time.Millisecond) // the new marker is on its way
+			next, _ := guard.Judge(guard.Snapshot{RunID: "run", ReplID: "repl", Server: now, Local: now, Record: m}, known[i], seen[i], seen[i], term)
+			time.Sleep(10 * time.Millisecond) // the new record is on its way
 			for j := range known {
 				if known[j] == guard.GenerationOf(m) {
 					seen[j] = time.Now()
@@ -165,7 +165,7 @@ func TestClientsAgreeOnOneMarkerUnderLoad(t *testing.T) {
 			m, known[i], seen[i] = next, guard.GenerationOf(next), now
 		}
 		if writes > 1 {
-			t.Errorf("%d markers were written for one loss", writes)
+			t.Errorf("%d records were written for one loss", writes)
 		}
 	})
 }

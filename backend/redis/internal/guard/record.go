@@ -18,8 +18,8 @@ const (
 	// ListsKey is the key of the lists of nodes that are in use, on a node of a quorum.
 	ListsKey = "distmutex:1:lists\x00"
 
-	// MarkerKey is the key of the record on a node of a quorum.
-	MarkerKey = "distmutex:1:node\x00"
+	// NodeRecordKey is the key of the record on a node of a quorum.
+	NodeRecordKey = "distmutex:1:node\x00"
 
 	// tenuresKey begins the keys on any other server, since users have a key pattern for it.
 	tenuresKey = "distmutex:1:tenures\x00"
@@ -34,7 +34,7 @@ func (k keyNames) hasLedger() bool { return k.ledger != "" }
 
 var (
 	guardKeys = keyNames{keyPrefix + "record", keyPrefix + "floor", keyPrefix + "checked:", keyPrefix + "ledger"}
-	nodeKeys  = keyNames{record: MarkerKey, floor: MarkerKey + "floor", checked: MarkerKey + ":checked:"}
+	nodeKeys  = keyNames{record: NodeRecordKey, floor: NodeRecordKey + "floor", checked: NodeRecordKey + ":checked:"}
 )
 
 // unknownID stands for an ID that a client was not allowed to read.

@@ -67,9 +67,9 @@ func (s *Protocol) withVerdict(r server.Reply, err error) (server.Reply, error) 
 	return server.Reply{}, err
 }
 
-// RunCheck is guard.Config.Probe.
+// RunCheck is guard.Config.RunCheck.
 func (s *Protocol) RunCheck(ctx context.Context, key string, t *guard.Terms) (time.Time, error) {
-	r, err := s.runOnTerms(ctx, probeScript, t, []string{key}, &server.Secret{}, nil)
+	r, err := s.runOnTerms(ctx, checkOnlyScript, t, []string{key}, &server.Secret{}, nil)
 	return r.Time, err
 }
 

@@ -146,7 +146,7 @@ func (s *Protocol) chooseInbox(ctx context.Context, key string) (reachable bool)
 	if perLock {
 		slices.Reverse(channels)
 	}
-	r, err := s.runScript(ctx, publishProbeScript, []string{key}, &server.Secret{}, channels...)
+	r, err := s.runScript(ctx, publishTestScript, []string{key}, &server.Secret{}, channels...)
 	// The reply's Position is the index of the first channel that works.
 	switch noneWorks, onlyTheOtherWorks := r.Position < 0, r.Position > 0; {
 	case err != nil:

@@ -13,7 +13,7 @@ import (
 // checkPrefix warns if existing keys suggest that the URL has the wrong prefix. prefix ends with a
 // slash. Keys that this user may not read are ignored.
 func checkPrefix(ctx context.Context, kv clientv3.KV, prefix string, cluster *serverFindings) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	twin, hasSlash := strings.CutPrefix(prefix, "/")
 	if !hasSlash {

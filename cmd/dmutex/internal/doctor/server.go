@@ -16,9 +16,9 @@ const (
 	// servers' clocks, so a larger difference makes tokens jump.
 	maxClockOffset = time.Second
 
-	// probeTimeout is the time limit of one request. It equals the time limit of a backend's call,
+	// requestTimeout is the time limit of one request. It equals the time limit of a backend's call,
 	// so a server that exceeds it is also too slow to grant locks.
-	probeTimeout = 5 * time.Second
+	requestTimeout = 5 * time.Second
 
 	// checkTimeout limits all the checks of one server together.
 	checkTimeout = 20 * time.Second
@@ -46,7 +46,7 @@ func (n *serverFindings) measureLatency(ctx context.Context, limit time.Duration
 	var took [1 + latencySamples]time.Duration
 	for i := range took {
 		began := time.Now()
-		if err := probe(ctx, request); err != nil {
+		if err := askInTime(ctx, request); err != nil {
 			return err
 		}
 		took[i] = time.Since(began)
@@ -60,14 +60,14 @@ func (n *serverFindings) measureLatency(ctx context.Context, limit time.Duration
 	return nil
 }
 
-// probe makes a request within probeTimeout.
-func probe(ctx context.Context, request func(context.Context) error) error {
-	deadline := time.Now().Add(probeTimeout)
+// askInTime makes a request within requestTimeout.
+func askInTime(ctx context.Context, request func(context.Context) error) error {
+	deadline := time.Now().Add(requestTimeout)
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	err := request(ctx)
 	if err != nil && !time.Now().Before(deadline) {
-		return fmt.Errorf("no answer within %v: %w", probeTimeout, err)
+		return fmt.Errorf("no answer within %v: %w", requestTimeout, err)
 	}
 	return err
 }

@@ -146,7 +146,7 @@ func Guard(args []string) bool {
 const firstScanDelay = 200 * time.Millisecond
 
 // scanInterval is the time between further scans of a job that has no process group of its own.
-// These scans find orphans that have dropped the job's marker variable from their environment.
+// These scans find orphans that have dropped the job's own variable from their environment.
 const scanInterval = 500 * time.Millisecond
 
 // isGuard reports whether p is the guard of a dmutex.

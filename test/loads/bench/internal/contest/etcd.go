@@ -19,9 +19,9 @@ func (h *fakeTB) startEtcd() *serverSet {
 	return &serverSet{addrs: c.Endpoints(), version: c.Version}
 }
 
-func (h *fakeTB) etcdProbes(addr string) latencyProbes {
+func (h *fakeTB) etcdRequests(addr string) timedRequests {
 	c := etcdtest.Connect(h, clientv3.Config{Endpoints: []string{addr}})
-	return latencyProbes{
+	return timedRequests{
 		read: func(ctx context.Context) error {
 			_, err := c.Get(ctx, "writes", clientv3.WithSerializable())
 			return err

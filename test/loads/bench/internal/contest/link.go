@@ -99,7 +99,7 @@ type linkDelays struct {
 
 // calibrate reduces the configured delay by the proxy's own overhead, and returns the measured
 // latencies. It finds the overhead by timing requests with and without the proxy.
-func (l *delayLink) calibrate(ctx context.Context, direct, linked latencyProbes) (d linkDelays, err error) {
+func (l *delayLink) calibrate(ctx context.Context, direct, linked timedRequests) (d linkDelays, err error) {
 	const corrections = 2
 	want := l.delay.Load()
 	for i := range corrections + 1 {

@@ -23,15 +23,15 @@ func postgresURL(addr string) string {
 	return "postgres://postgres@" + addr + "/postgres?sslmode=disable"
 }
 
-func (h *fakeTB) postgresProbes(addr string) latencyProbes {
+func (h *fakeTB) postgresRequests(addr string) timedRequests {
 	db := sqltest.Open(h, "pgx", postgresURL(addr))
-	send := func(statement string) latencyProbe {
+	send := func(statement string) timedRequest {
 		return func(ctx context.Context) error {
 			_, err := db.ExecContext(ctx, statement)
 			return err
 		}
 	}
-	return latencyProbes{read: send("SELECT 1"), write: send("INSERT INTO writes DEFAULT VALUES")}
+	return timedRequests{read: send("SELECT 1"), write: send("INSERT INTO writes DEFAULT VALUES")}
 }
 
 // openDistmutexOnPostgres connects as doc/stores/sql.md does.

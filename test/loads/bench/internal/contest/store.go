@@ -16,17 +16,17 @@ const (
 	onEtcd
 )
 
-// latencyProbe sends one request to a server, so that its caller can time it.
-type latencyProbe func(context.Context) error
+// timedRequest sends one request to a server, so that its caller can time it.
+type timedRequest func(context.Context) error
 
-// latencyProbes sends a server's cheapest read and write, on one connection.
-type latencyProbes struct {
-	read  latencyProbe
-	write latencyProbe // a write that waits for the disk; nil if the server has no such write
+// timedRequests sends a server's cheapest read and write, on one connection.
+type timedRequests struct {
+	read  timedRequest
+	write timedRequest // a write that waits for the disk; nil if the server has no such write
 }
 
-// median runs the probe repeatedly, and returns its median time in microseconds.
-func (r latencyProbe) median(ctx context.Context) (float64, error) {
+// median sends the request repeatedly, and returns its median time in microseconds.
+func (r timedRequest) median(ctx context.Context) (float64, error) {
 	var took []float64
 	for range 100 {
 		began := time.Now()
@@ -42,17 +42,17 @@ func (r latencyProbe) median(ctx context.Context) (float64, error) {
 // delay. They run until h finishes.
 func (h *fakeTB) startServers(ctx context.Context, f redistest.Flavour, sc scenario) (*serverSet, error) {
 	var s *serverSet
-	var connect func(addr string) latencyProbes
+	var connect func(addr string) timedRequests
 	switch sc.job.Store {
 	case onRedis:
 		s = h.startRedis(f, sc)
-		connect = h.redisProbes
+		connect = h.redisRequests
 	case onPostgres:
 		s = h.startPostgres()
-		connect = h.postgresProbes
+		connect = h.postgresRequests
 	case onEtcd:
 		s = h.startEtcd()
-		connect = h.etcdProbes
+		connect = h.etcdRequests
 	}
 	if sc.linkDelay == 0 {
 		return s, nil
@@ -72,8 +72,8 @@ func (h *fakeTB) startServers(ctx context.Context, f redistest.Flavour, sc scena
 	return s, sc.job.Topology.routeOverLinks(ctx, s)
 }
 
-func (h *fakeTB) redisProbes(addr string) latencyProbes {
+func (h *fakeTB) redisRequests(addr string) timedRequests {
 	c := dialRedis(addr)
 	h.Cleanup(func() { c.Close() })
-	return latencyProbes{read: func(ctx context.Context) error { return c.Ping(ctx).Err() }}
+	return timedRequests{read: func(ctx context.Context) error { return c.Ping(ctx).Err() }}
 }
