@@ -47,7 +47,7 @@ func (h *History) Picture(heading string, v *Violation, seed uint64) string {
 	c.drawAxis()
 	c.shadeOverlap()
 	for _, owner := range c.owners {
-		c.drawLane(owner)
+		c.drawRow(owner)
 	}
 	for _, x := range c.calls {
 		c.drawCall(x)
@@ -118,8 +118,8 @@ func (c *canvas) holdEndX(a *hold) int {
 	return gutterWidth + columnWidth*len(c.events)
 }
 
-// drawLane draws an owner's label, and its hold as a bar.
-func (c *canvas) drawLane(owner string) {
+// drawRow draws an owner's label, and its hold as a bar.
+func (c *canvas) drawRow(owner string) {
 	y := c.y(owner)
 	c.line(0, y+rowHeight, gutterWidth+columnWidth*len(c.events), y+rowHeight, "#f0f0f0")
 	first := slices.IndexFunc(c.calls, func(x *Call) bool { return x.asked.Owner == owner })

@@ -16,9 +16,9 @@ func clockTokens(t *trial) {
 }
 
 func clockBack(t *trial) {
-	if t.virtual { // in real time, fastClock makes this probe
+	if t.virtual { // in real time, fastClock makes this try
 		c := &movedClock{t: t}
-		_ = c.probeExpiry(":clock") // only for the report's note, since no result breaks a rule
+		_ = c.tryToExpire(":clock") // only for the report's note, since no result breaks a rule
 		t.terms.skipAhead(0)        // starts the time-out anew
 	}
 	t.faults.awaitRecovery()

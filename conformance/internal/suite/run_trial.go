@@ -124,7 +124,7 @@ func (t *trial) runAndCleanUp() {
 		defer t.conclude()
 		t.applyTimeAllowance()
 		if f := t.missing(t); f != (report.Finding{}) {
-			if try := unclaimedFeatureProbes[t.id]; try != nil {
+			if try := unclaimedFeatureTries[t.id]; try != nil {
 				t.seen.Works = try(t)
 			}
 			t.end(f)

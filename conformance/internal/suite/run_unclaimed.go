@@ -2,14 +2,14 @@ package suite
 
 import "time"
 
-// unclaimedFeatureProbes run in place of a skipped case. Each tries a feature that the harness says
+// unclaimedFeatureTries run in place of a skipped case. Each tries a feature that the harness says
 // the backend lacks, and returns what it saw working, for the report.
-var unclaimedFeatureProbes = map[string]func(*trial) string{
-	"tokens/over-release": probeTokens,
-	"term/ends":           probeExpiry,
+var unclaimedFeatureTries = map[string]func(*trial) string{
+	"tokens/over-release": tryTokens,
+	"term/ends":           tryExpiry,
 }
 
-func probeTokens(t *trial) string {
+func tryTokens(t *trial) string {
 	var last int64
 	for range 3 {
 		got, err := t.tryAcquire(t.b, t.newLease(longTTL))
@@ -24,7 +24,7 @@ func probeTokens(t *trial) string {
 	return "tokens that rise (the harness says Unfenced)"
 }
 
-func probeExpiry(t *trial) string {
+func tryExpiry(t *trial) string {
 	if _, err := t.tryAcquire(t.b, t.newLease(t.shortTTL)); err != nil {
 		return ""
 	}

@@ -26,7 +26,7 @@ func fastClock(t *trial) caseClock {
 		tries = 1 // time is short, and longest/term has tried before
 	}
 	for try := 0; try < tries && c.lag == 0; try++ {
-		if f := c.probeExpiry(fmt.Sprint(":clock", try)); f != (report.Finding{}) {
+		if f := c.tryToExpire(fmt.Sprint(":clock", try)); f != (report.Finding{}) {
 			t.end(f)
 		}
 		*t.h.clockLag = c.lag
@@ -75,10 +75,10 @@ func (c *movedClock) restore() {
 	}
 }
 
-// probeExpiry returns the zero finding if advancing the clock expires a lease. Otherwise it leaves
+// tryToExpire returns the zero finding if advancing the clock expires a lease. Otherwise it leaves
 // a note for the report: the backend may go by its clients' clocks or a monotonic clock, or be a
 // quorum of which only a minority's clocks move.
-func (c *movedClock) probeExpiry(keySuffix string) report.Finding {
+func (c *movedClock) tryToExpire(keySuffix string) report.Finding {
 	const term = 5 * time.Minute // outlasts a slow MoveClock and the wait for a late store
 	t := c.t
 	t.faults.awaitRecovery()
