@@ -56,7 +56,7 @@ var namedSchedules = []namedSchedule{
 		{quorumPkg, "s.countFunc(supports) >=", "s.countFunc(supports) >"},
 	}},
 	{"a refused connection that leads to no question who answers next", "backend/quorum", "TestOneServerHasOneVote", "want that the others can't be reached", []edit{
-		{quorumPkg.in("run"), "nr.server.invalidate()", "if timedOut {\nnr.server.invalidate()\n}"},
+		{quorumPkg.in("runInSlot"), "nr.server.invalidate()", "if timedOut {\nnr.server.invalidate()\n}"},
 	}},
 
 	{"a majority of the nodes that granted", "backend/quorum", "TestTokenNeedsAMajorityOfTheConfiguredNodes", "want 10, then 11", countOnlyGrantingNodes},
