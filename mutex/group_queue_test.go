@@ -11,6 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -80,22 +81,27 @@ func TestSingleGroupInALongQueueKeepsItsKeysAndItsPlace(t *testing.T) {
 // Each worker begins its next transfer at once, and waits for at most two rounds of the queue.
 func TestGroupsPassTheLanesInOrder(t *testing.T) {
 	for _, workers := range []int{50, 300} {
-		runInBubble(t, func(t *testing.T) {
-			const work = 5 * ms
-			s := newSession(t, memory.New(nil), nil)
-			var all sync.WaitGroup
-			for w := range workers {
-				all.Go(func() {
-					for i := range 10 {
-						ctx := timeoutContext(t, 2*time.Duration(workers)*work)
-						wantNoErr(t, s.All(fmt.Sprint("account/", w, "/", i), "treasury").Do(ctx, func(context.Context, *mutex.Holds) error {
-							time.Sleep(work)
-							return nil
-						}))
-					}
-				})
+		t.Run(fmt.Sprint(workers, " workers"), func(t *testing.T) {
+			if workers > 50 {
+				effort.Full(t, "the longer queue")
 			}
-			all.Wait()
+			runInBubble(t, func(t *testing.T) {
+				const work = 5 * ms
+				s := newSession(t, memory.New(nil), nil)
+				var all sync.WaitGroup
+				for w := range workers {
+					all.Go(func() {
+						for i := range 10 {
+							ctx := timeoutContext(t, 2*time.Duration(workers)*work)
+							wantNoErr(t, s.All(fmt.Sprint("account/", w, "/", i), "treasury").Do(ctx, func(context.Context, *mutex.Holds) error {
+								time.Sleep(work)
+								return nil
+							}))
+						}
+					})
+				}
+				all.Wait()
+			})
 		})
 	}
 }

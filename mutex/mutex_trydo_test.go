@@ -13,6 +13,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -25,6 +26,9 @@ func TestJobRunsOnOneOfManyHosts(t *testing.T) {
 			"every night":  {interval: 24 * time.Hour, maxSkew: 10 * time.Minute, minHold: 15 * time.Minute, rounds: 3},
 		} {
 			t.Run(fmt.Sprint(nodes, " nodes ", name), func(t *testing.T) {
+				if nodes > 1 && job.rounds > 3 {
+					effort.Full(t, "many rounds on a quorum")
+				}
 				runInBubble(t, func(t *testing.T) {
 					stores := make([]backend.Backend, nodes)
 					for i := range stores {

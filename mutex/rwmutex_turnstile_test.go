@@ -15,6 +15,7 @@ import (
 	"github.com/distmutex/distmutex/backend/move"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -49,6 +50,9 @@ func TestReadersLetInAWriterThatOnlyPolls(t *testing.T) {
 		for _, length := range []time.Duration{30 * ms, 3 * time.Second, time.Minute} {
 			for _, bothSides := range []bool{true, false} {
 				t.Run(fmt.Sprintf("%s/reads of %v/layer on both sides: %v", name, length, bothSides), func(t *testing.T) {
+					if name == "quorum" {
+						effort.Full(t, "minutes of reads on a quorum")
+					}
 					runInBubble(t, func(t *testing.T) {
 						b := store(t)
 						readers := b

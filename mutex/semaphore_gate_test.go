@@ -13,6 +13,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -109,6 +110,7 @@ func TestWaitersBeyondTheSlotsSendNoRequests(t *testing.T) {
 }
 
 func TestBatchKeepsTheSlotsBusy(t *testing.T) {
+	effort.Full(t, "a batch of 1,500 jobs")
 	runInBubble(t, func(t *testing.T) {
 		s, _ := newDistantSession(t, memory.New(nil))
 		took := runJobs(t, 1500, func(int) error { return s.Semaphore("k", 100).Do(t.Context(), 1, jobOf(100*ms)) })
@@ -165,6 +167,9 @@ func TestBatchLetsOtherCallersIn(t *testing.T) {
 		"its own session": {ownSession: true, batchLimit: 10, weight: 1, patience: 500 * ms},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "another process" {
+				effort.Full(t, "the other kinds of caller beside a batch")
+			}
 			runInBubble(t, func(t *testing.T) {
 				b := memory.New(nil)
 				s, _ := newDistantSession(t, b)

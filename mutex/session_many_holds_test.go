@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -19,6 +20,7 @@ import (
 // the session would briefly start a goroutine to store the description of each hold that is a
 // second old.
 func TestTenThousandHoldsNeedNoGoroutines(t *testing.T) {
+	effort.Full(t, "thousands of idle holds")
 	runInBubble(t, func(t *testing.T) {
 		const many = 10_000
 		// With this TTL, no renewal is due during the test.
@@ -64,6 +66,7 @@ func TestTenThousandHoldsNeedNoGoroutines(t *testing.T) {
 // When many holds renew against a dead server, the number of concurrent calls is bounded, and every
 // loss is signalled in time.
 func TestManyRenewalsAreBoundedAndDelayNoLoss(t *testing.T) {
+	effort.Full(t, "thousands of holds in an outage")
 	runInBubble(t, func(t *testing.T) {
 		const many = 2000
 		n := newDouble()

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/mutex/mutextest"
 )
@@ -27,6 +28,9 @@ func TestHoldLastsAndIsReportedOnceAfterAnHour(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "Lock" {
+				effort.Full(t, "hours of renewals for the other kinds of hold")
+			}
 			runInBubble(t, func(t *testing.T) {
 				var told reportLog
 				store := mutextest.New(t)

@@ -14,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -253,6 +254,7 @@ func TestReleaseThatHasPanickedIsNotRepeated(t *testing.T) {
 }
 
 func TestManyRepeatedReleasesShareFewGoroutines(t *testing.T) {
+	effort.Full(t, "thousands of releases in an outage")
 	const leases = 10_000
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -141,6 +141,9 @@ func TestManyKeysMakeFewSpans(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "semaphore" {
+				effort.Full(t, "the spans of many slots")
+			}
 			onServerAndQuorum(t, mutex.Options{}, func(t *testing.T, c *clusterRig) {
 				var hs *mutex.Holds
 				c.wantFewSpans("the Lock", func() {
@@ -223,6 +226,7 @@ func TestRenewOfManyKeysSharesOneSpanBudget(t *testing.T) {
 }
 
 func TestCloseOfManyHoldsMakesFewSpans(t *testing.T) {
+	effort.Full(t, "the spans of a Close with many holds")
 	for name, o := range map[string]mutex.Options{"releases": {}, "parks": {MinHold: time.Hour}} {
 		t.Run(name, func(t *testing.T) {
 			onServerAndQuorum(t, o, func(t *testing.T, c *clusterRig) {

@@ -24,6 +24,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/telemetry"
 )
@@ -129,6 +130,7 @@ func TestKeySeparatorsBoundTheSeriesOfEveryInstrument(t *testing.T) {
 // The loss counter must be exported as 0 before any loss. Otherwise an alert on its increase would
 // miss the first loss.
 func TestCachesStayBoundedWithAnyNumberOfKeys(t *testing.T) {
+	effort.Full(t, "more keys than the caches hold")
 	const seriesLimit = 100
 	provider := sdkmetric.NewMeterProvider(sdkmetric.WithReader(sdkmetric.NewManualReader()), sdkmetric.WithCardinalityLimit(seriesLimit))
 	tel, err := telemetry.New(&telemetry.Options{KeySeparators: "/", MeterProvider: provider})

@@ -22,6 +22,7 @@ import (
 // requests for leases that are already released, so that more cycles mean neither more goroutines
 // nor a slower Close.
 func TestSlowMinorityCostsNothing(t *testing.T) {
+	effort.Full(t, "thousands of cycles beside a slow node")
 	minorities := [][]int{{0, 1}, {1, 3}, {2, 4}, {0}, {1}, {2}, {3}, {4}}
 	for _, slow := range minorities[:effort.Rounds(len(minorities))] {
 		t.Run(fmt.Sprint(slow), func(t *testing.T) {

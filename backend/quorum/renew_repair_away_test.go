@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -312,6 +313,9 @@ func TestPendingRepairsAreDroppedWhenLeasesEnd(t *testing.T) {
 func TestNodeThatStaysDownIsAskedOnceASecond(t *testing.T) {
 	for _, busy := range []bool{false, true} {
 		t.Run(fmt.Sprint("busy ", busy), func(t *testing.T) {
+			if busy {
+				effort.Full(t, "thousands of cycles beside a dead node")
+			}
 			synctest.Test(t, func(t *testing.T) {
 				q, nodes := newFaultyQuorum(t)
 				s, err := mutex.NewSession(q, nil)
@@ -340,6 +344,7 @@ func TestNodeThatStaysDownIsAskedOnceASecond(t *testing.T) {
 }
 
 func TestRepairComesSoonerAfterAShortAbsence(t *testing.T) {
+	effort.Full(t, "a repair in each phase of the back-off")
 	for away, within := range map[time.Duration]time.Duration{
 		400 * ms:        150 * ms,
 		2 * time.Second: 650 * ms,
