@@ -26,7 +26,7 @@ var exemptMessageParts = []string{
 	"Options.NoPanicOnLoss", "longer than its MaxTTL", "a shorter expiry",
 	// Operators never see these messages: dmutex refuses the input first, or deals with the
 	// situation itself.
-	"leave out s3://", "more than the MaxTTL of", "MinHold ends at most", "set MaxHold to Unlimited",
+	"leave out s3://", "more than the MaxTTL of", "MinHold ends at most", "set MaxHold to Unlimited", "less than the default TTL",
 }
 
 func TestOperatorMessagesContainNoGoIdentifiers(t *testing.T) {
