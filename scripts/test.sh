@@ -114,7 +114,7 @@ case $level in
   oldest)
     # The workspace has the newest OpenTelemetry and clients, and each module alone the oldest that it supports.
     fetch_redis
-    GOWORK=off go test -short -vet="${VET:-off}" -count=1 -p="$at_a_time" -parallel=8 $redis ./adapters/... ./telemetry
+    GOWORK=off go test -short -vet="${VET:-off}" -count=1 -p="$at_a_time" -parallel=8 $redis ./adapters/... ./internal/redisclient ./telemetry
     # With -short, this table leaves out sentinels, clusters and quorums.
     GOWORK=off go test -vet="${VET:-off}" -count=1 -parallel=8 -run='^TestRequestsFollowTheRulesOnEachClient$' ./backend/redis
     run_alone backend/kubernetes
