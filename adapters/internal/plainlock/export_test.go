@@ -15,3 +15,23 @@ func Idle(c *goredis.Client, d time.Duration) {
 func EndPause(c *goredis.Client) {
 	guardOf(c).update(func(s *serverState) { s.tookOver = time.Time{} })
 }
+
+// HoldLooks takes all turns of c's looks. The function that it returns waits until the next look
+// has n keys, and then lets that look begin, but no other.
+func HoldLooks(c *goredis.Client) (sendOne func(n int)) {
+	l := &guardOf(c).looker
+	for range maxLooks {
+		l.turns <- struct{}{}
+	}
+	return func(n int) {
+		for keys := 0; keys < n; time.Sleep(time.Millisecond) {
+			l.mu.Lock()
+			if l.next != nil {
+				keys = len(l.next.gets)
+			}
+			l.mu.Unlock()
+		}
+		<-l.turns
+		l.turns <- struct{}{}
+	}
+}

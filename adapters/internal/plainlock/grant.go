@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,10 +16,6 @@ import (
 )
 
 const (
-	// LookInterval is how often a single try that waits looks at its key, so that it sees another
-	// host's run. It is also how long a look waits for its turn.
-	LookInterval = 50 * time.Millisecond
-
 	// surveyScript identifies the process that has KEYS[1]. On a replica it tries a write that can't
 	// succeed, since the error READONLY makes go-redis look for the primary.
 	surveyScript = `local info = redis.pcall('INFO')
@@ -74,7 +69,7 @@ func (r Grant) Run(ctx context.Context, client goredis.Scripter) *goredis.Cmd {
 	}
 	g := guardOf(c)
 	cmd := r.runUnlessPaused(ctx, c, g)
-	if isPaused := cmd != nil && errors.Is(cmd.Err(), ErrPaused); isPaused && r.looksTaken(ctx, c, g) {
+	if isPaused := cmd != nil && errors.Is(cmd.Err(), ErrPaused); isPaused && r.looksTaken(ctx, c, &g.looker, cmd.Err()) {
 		return goredis.NewCmdResult(int64(0), nil)
 	}
 	return cmd
@@ -94,12 +89,9 @@ func (r Grant) runUnlessPaused(ctx context.Context, c *goredis.Client, g *guard)
 		// ctx may be over by now. Then the next try has to begin with the survey, or no try would get to it.
 		g.update(func(s *serverState) { s.needsSurvey = true })
 	}
-	if !lendsConnections(c) {
-		return r.surveyAndRun(ctx, c, g, server)
-	}
 	for resends := c.Options().MaxRetries; ; resends-- {
 		// Without keys, Watch only lends a connection. Client.Conn would change the client's options without their mutex.
-		_ = c.Watch(ctx, func(conn *goredis.Tx) error { cmd = r.surveyAndRun(ctx, conn, g, server); return nil })
+		_ = redisclient.Watch(ctx, c, func(conn *goredis.Tx) error { cmd = r.surveyAndRun(ctx, conn, g, server); return nil })
 		// go-redis can't resend on a single connection. This text shows that it would have done so.
 		if cmd == nil || !strings.Contains(fmt.Sprint(cmd.Err()), "Conn is in a bad state") {
 			return cmd
@@ -109,22 +101,19 @@ func (r Grant) runUnlessPaused(ctx context.Context, c *goredis.Client, g *guard)
 	}
 }
 
-// lendsConnections is false where go-redis 9.23 would panic if a single connection had to log in.
-func lendsConnections(c *goredis.Client) bool { return c.Options().StreamingCredentialsProvider == nil }
-
 // runOnKnown runs the script with one request, or gets NOSCRIPT if the server has changed. Usually
 // it is proof enough that the server knows the text with its run ID. Otherwise the script asks INFO.
 func (r Grant) runOnKnown(ctx context.Context, c *goredis.Client, g *guard, known serverState) *goredis.Cmd {
 	mayHaveFailedBack := time.Since(known.lastRun) >= minFailbackTime
-	if known.keepsScripts || mayHaveFailedBack || !lendsConnections(c) {
+	if known.keepsScripts || mayHaveFailedBack {
 		return r.send(ctx, g, c.Eval, fmt.Sprintf(checkFormat, known.runID, known.replID)+r.Script)
 	}
 	return r.send(ctx, g, c.EvalSha, redisclient.NewScript(r.textFor(known.runID)).Hash())
 }
 
-// surveyAndRun names the surveyed process in the text only if conn is a single connection. Otherwise
-// a successor could get that text, and would then pass for that process with all clients.
-func (r Grant) surveyAndRun(ctx context.Context, conn goredis.Scripter, g *guard, last serverState) *goredis.Cmd {
+// surveyAndRun needs a single connection. Otherwise a successor could get the text that names the
+// surveyed process, and would then pass for that process with all clients.
+func (r Grant) surveyAndRun(ctx context.Context, conn *goredis.Tx, g *guard, last serverState) *goredis.Cmd {
 	key := cmp.Or(last.surveyKey, r.Keys[0])
 	facts, err := conn.Eval(ctx, surveyScript, []string{key}).StringSlice()
 	found, isFirst := parseSurvey(facts), last.runID == ""
@@ -146,14 +135,7 @@ func (r Grant) surveyAndRun(ctx context.Context, conn goredis.Scripter, g *guard
 	if err := server.pauseError(r.Expiry); err != nil {
 		return goredis.NewCmdResult(nil, err)
 	}
-	if pool, isPool := conn.(*goredis.Client); !isPool {
-		return r.send(ctx, g, conn.Eval, r.textFor(found.runID))
-	} else if ctx.Err() != nil && !pool.Options().ContextTimeoutEnabled { // a single request would have survived a slow login
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), LookInterval) // enough to get the connection again
-		defer cancel()
-		return r.send(ctx, g, conn.Eval, r.Script)
-	}
-	return r.send(ctx, g, conn.Eval, r.Script)
+	return r.send(ctx, g, conn.Eval, r.textFor(found.runID))
 }
 
 // send calls Eval with a text of the script, or EvalSha with its hash, and tells g if it has run.
@@ -163,23 +145,6 @@ func (r Grant) send(ctx context.Context, g *guard, eval func(context.Context, st
 		g.update(func(s *serverState) { s.noteRun(sent) })
 	}
 	return cmd
-}
-
-// looksTaken looks at the keys in a pause. A caller that only waited could outlast their holder, and
-// then repeat its job. Paused calls pile up, so a try that does not get its turn soon does without a look.
-func (r Grant) looksTaken(ctx context.Context, c *goredis.Client, g *guard) bool {
-	select {
-	case g.looks <- struct{}{}:
-		defer func() { <-g.looks }()
-		return slices.ContainsFunc(r.Keys, func(key string) bool {
-			holder, err := c.Get(ctx, key).Result()
-			isOwn := r.Token != "" && strings.HasPrefix(holder, r.Token)
-			return err == nil && !isOwn
-		})
-	case <-time.After(LookInterval):
-	case <-ctx.Done():
-	}
-	return false
 }
 
 func (r Grant) textFor(runID string) string { return r.Script + "\n-- " + runID }

@@ -20,6 +20,7 @@ func TestEachWayToLogInGrantsLocks(t *testing.T) {
 	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
 		var clients []*goredis.Client
 		for way, o := range s.Logins() {
+			o.ConnMaxLifetime = time.Nanosecond // so that each connection has to log in
 			c := goredis.NewClient(o)
 			defer c.Close()
 			if err := lock(c, way, time.Hour, 1); err != nil {
@@ -29,8 +30,10 @@ func TestEachWayToLogInGrantsLocks(t *testing.T) {
 		}
 		s.Restart()
 		s.Logins() // the server has forgotten the user
+		mustSucceed(t, lock(s.Client(), "taken", time.Hour, 1))
 		for _, c := range clients {
 			wantPause(t, lock(c, "k", time.Hour, 1))
+			wantRefusal(t, lock(c, "taken", time.Hour, 1))
 		}
 	})
 }
@@ -152,26 +155,5 @@ func TestLockFollowsASurveyThatHasOutlastedItsContext(t *testing.T) {
 			return send()
 		}))
 		mustSucceed(t, plainlock.Grant{Script: "return 1", Keys: []string{"k"}, Expiry: time.Hour}.Run(ctx, c).Err())
-	})
-}
-
-// A client with streaming credentials may send its survey and its lock on different connections.
-func TestStreamingCredentialsHideNoRestartFromOthers(t *testing.T) {
-	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
-		holder := newResendingClient(t, s.Addr)
-		mustSucceed(t, lock(holder, "k", time.Hour, 1))
-		newcomer := goredis.NewClient(s.Logins()["StreamingCredentialsProvider"])
-		defer newcomer.Close()
-		restart := sync.OnceFunc(func() {
-			s.Restart()
-			s.Logins()
-		})
-		newcomer.AddHook(commandHook(func(_ goredis.Cmder, send func() error) error {
-			defer restart()
-			return send()
-		}))
-		mustSucceed(t, lock(newcomer, "other", time.Hour, 1))
-		stayBusy(holder)
-		wantPause(t, lock(holder, "k", time.Hour, 1))
 	})
 }

@@ -3,7 +3,6 @@ package plainlock_test
 import (
 	"context"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -74,33 +73,6 @@ func TestPausedTrySendsOnlyItsLook(t *testing.T) {
 		if firstScript := slices.IndexFunc(*sent, func(name string) bool { return name != "get" }); firstScript < 3 {
 			t.Errorf("got the commands %q, want three looks first", *sent)
 		}
-	})
-}
-
-func TestAtMostFourLooksAreUnderWay(t *testing.T) {
-	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
-		c := restartUnder(t, s)
-		wantPause(t, lock(c, "k", time.Hour, 1))
-		mustSucceed(t, lock(s.Client(), "k", time.Hour, 1))
-		begun, goOn := make(chan struct{}), make(chan struct{})
-		looks := beforeEachLook(c, func(look int32) {
-			if look <= 4 {
-				begun <- struct{}{}
-				<-goOn
-			}
-		})
-		var slow sync.WaitGroup
-		for range 4 {
-			slow.Go(func() { _ = lock(c, "k", time.Hour, 1) })
-			<-begun
-		}
-		fifth, looksMade := lock(c, "k", time.Hour, 1), looks.Load()
-		close(goOn)
-		slow.Wait()
-		if wantPause(t, fifth); looksMade != 4 {
-			t.Errorf("got %d looks, want 4", looksMade)
-		}
-		wantRefusal(t, lock(c, "k", time.Hour, 1))
 	})
 }
 
