@@ -38,6 +38,35 @@ func TestRenewalsMayResumeAMomentAfterAFault(t *testing.T) {
 	}
 }
 
+// quarantinedClient refuses new locks until a given time, as Redis does after a restart.
+type quarantinedClient struct {
+	*simConn
+	until *time.Time
+}
+
+func (q *quarantinedClient) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	if time.Now().Before(*q.until) {
+		return backend.Lease{}, backend.ErrUnavailable
+	}
+	return q.simConn.Acquire(ctx, want)
+}
+
+func TestOnlyAKeptLeaseHoldsOverAQuarantineThatOutlastsItsTerm(t *testing.T) {
+	for _, forgets := range []bool{false, true} {
+		var until time.Time
+		h := simHarness(simDefect{crashLosesLeases: forgets, client: func(c *simConn) backend.Backend { return &quarantinedClient{c, &until} }})
+		crash := h.Faults.Crash
+		h.Faults.Crash = func(t testing.TB, b backend.Backend) func() {
+			until = time.Now().Add(30 * time.Second)
+			return crash(t, b)
+		}
+		r := recordCase(t, h, "crash/holds")
+		if holds := !r.failed && !r.skipped; holds == forgets {
+			t.Errorf("the store forgets leases: %v; the case holds: %v\n%s", forgets, holds, r)
+		}
+	}
+}
+
 // slotLimitLayer limits the number of Acquires with an unknown outcome. Each occupies a slot until
 // its owner retries or releases.
 func slotLimitLayer(slots int) backend.Middleware {
