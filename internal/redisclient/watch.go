@@ -1,11 +1,15 @@
 package redisclient
 
 import (
+	"cmp"
 	"context"
 	"reflect"
 	"strings"
+	"sync/atomic"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // forgetsStreams is true for go-redis 9.23, which does not give a transaction its client's manager of
@@ -16,8 +20,8 @@ var forgetsStreams = strings.HasPrefix(goredis.Version(), "9.23.")
 // Watch is client.Watch, but also works with a StreamingCredentialsProvider in go-redis 9.23. There it
 // gives the transaction the manager before the first command, as later versions do.
 //
-// It can't do that for a wrapper around a cluster client or a Ring: only the wrapper knows where a
-// key goes, and its Watch sends the first command itself.
+// It can't do that for a wrapper, unless Below finds a single client in it. Only the wrapper knows
+// where a key goes, and its Watch sends the first command itself. A cluster client or a Ring needs a key.
 func Watch(ctx context.Context, client goredis.UniversalClient, f func(*goredis.Tx) error, keys ...string) error {
 	if !forgetsStreams {
 		return client.Watch(ctx, f, keys...)
@@ -26,20 +30,19 @@ func Watch(ctx context.Context, client goredis.UniversalClient, f func(*goredis.
 	case *goredis.AutoPipeliner:
 		return Watch(ctx, belowPipeliner(c), f, keys...)
 	case *goredis.ClusterClient:
-		if c.Options().StreamingCredentialsProvider != nil {
-			return watchInCluster(ctx, c, f, keys)
+		// Ask the node, since the option NewClient may give each its own provider.
+		if primary, err := c.MasterForKey(ctx, keys[0]); err != nil {
+			return err
+		} else if hasStream(primary) {
+			return watchInCluster(ctx, c, primary, f, keys)
 		}
 	case *goredis.Ring:
-		if c.Options().StreamingCredentialsProvider != nil {
-			shard, err := c.GetShardClientForKey(keys[0])
-			if err != nil {
-				return err
-			}
+		if shard, err := c.GetShardClientForKey(keys[0]); err == nil && hasStream(shard) {
 			client = shard
 		}
 	}
 	single, ok := belowPipeliner(Below(client)).(*goredis.Client)
-	if !ok || single.Options().StreamingCredentialsProvider == nil {
+	if !ok || !hasStream(single) {
 		return client.Watch(ctx, f, keys...)
 	}
 	// Without keys, Watch sends nothing.
@@ -55,21 +58,30 @@ func Watch(ctx context.Context, client goredis.UniversalClient, f func(*goredis.
 	})
 }
 
-// watchInCluster runs the transaction on the primary of the first key. Like the cluster client's own
-// Watch, it looks for that primary again if WATCH fails, and never calls f twice.
-func watchInCluster(ctx context.Context, c *goredis.ClusterClient, f func(*goredis.Tx) error, keys []string) error {
-	for redirects := c.Options().MaxRedirects; ; redirects-- {
-		primary, err := c.MasterForKey(ctx, keys[0])
-		if err != nil {
-			return err
-		}
+func hasStream(c *goredis.Client) bool { return c.Options().StreamingCredentialsProvider != nil }
+
+// watchInCluster runs the transaction on primary. Like the cluster client's own Watch, it backs off and
+// follows a redirection if WATCH fails, and never calls f twice.
+func watchInCluster(ctx context.Context, c *goredis.ClusterClient, primary *goredis.Client, f func(*goredis.Tx) error, keys []string) error {
+	o := c.Options()
+	for attempt := 1; ; attempt++ {
 		called := false
-		err = Watch(ctx, primary, func(tx *goredis.Tx) error { called = true; return f(tx) }, keys...)
-		if called || redirects <= 0 || ctx.Err() != nil {
+		err := Watch(ctx, primary, func(tx *goredis.Tx) error { called = true; return f(tx) }, keys...)
+		if called || attempt > o.MaxRedirects || !sleep.For(ctx, min(o.MinRetryBackoff<<attempt, o.MaxRetryBackoff)) {
 			return err
 		}
-		// Unlike ReloadState, ForEachMaster waits for the new slot map.
-		_ = c.ForEachMaster(ctx, func(context.Context, *goredis.Client) error { return nil })
+		movedTo, _ := goredis.IsMovedError(err)
+		var named atomic.Pointer[goredis.Client]
+		// Unlike ReloadState, ForEachShard waits for the new slot map.
+		_ = c.ForEachShard(ctx, func(_ context.Context, node *goredis.Client) error {
+			// With the option ClusterSlots, go-redis leaves a loopback host out of a node's address.
+			if addr := node.Options().Addr; addr == movedTo || strings.HasPrefix(addr, ":") && strings.HasSuffix(movedTo, addr) {
+				named.Store(node)
+			}
+			return nil
+		})
+		mapped, _ := c.MasterForKey(ctx, keys[0])
+		primary = cmp.Or(named.Load(), mapped, primary)
 	}
 }
 

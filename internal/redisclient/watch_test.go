@@ -1,6 +1,7 @@
 package redisclient_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
@@ -34,6 +35,15 @@ func wantTransactions(t *testing.T, c goredis.UniversalClient, other *goredis.Cl
 	}
 }
 
+// streamingNodes is an option NewClient that gives each node the streaming credentials of s.
+func streamingNodes(s *redistest.Server) func(*goredis.Options) *goredis.Client {
+	stream := s.Logins()["StreamingCredentialsProvider"].StreamingCredentialsProvider
+	return func(o *goredis.Options) *goredis.Client {
+		o.StreamingCredentialsProvider, o.ConnMaxLifetime = stream, time.Nanosecond
+		return goredis.NewClient(o)
+	}
+}
+
 func TestWatchLogsInWithStreamingCredentials(t *testing.T) {
 	s := redistest.Start(t, redistest.Redis8, 1)[0]
 	o := s.Logins()["StreamingCredentialsProvider"]
@@ -44,9 +54,7 @@ func TestWatchLogsInWithStreamingCredentials(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ring := goredis.NewRing(&goredis.RingOptions{
-		Addrs: map[string]string{"only": s.Addr}, StreamingCredentialsProvider: o.StreamingCredentialsProvider, ConnMaxLifetime: o.ConnMaxLifetime,
-	})
+	ring := goredis.NewRing(&goredis.RingOptions{Addrs: map[string]string{"only": s.Addr}, NewClient: streamingNodes(s)})
 	defer ring.Close()
 	for name, c := range map[string]goredis.UniversalClient{
 		"Client": single, "wrapper": pointerWrapper{single}, "AutoPipeliner": piped, "wrapped AutoPipeliner": interfaceWrapper{piped}, "Ring": ring,
@@ -57,14 +65,22 @@ func TestWatchLogsInWithStreamingCredentials(t *testing.T) {
 
 func TestWatchWithStreamingCredentialsFollowsAMovedSlot(t *testing.T) {
 	cluster := redistest.StartCluster(t, redistest.Redis8, 2, 0)
-	o := &goredis.ClusterOptions{Addrs: redistest.Addrs(cluster.Masters), ConnMaxLifetime: time.Nanosecond}
-	for _, s := range cluster.Masters {
-		o.StreamingCredentialsProvider = s.Logins()["StreamingCredentialsProvider"].StreamingCredentialsProvider
+	cluster.Masters[1].Logins()
+	newNode := streamingNodes(cluster.Masters[0])
+	learning := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: redistest.Addrs(cluster.Masters), NewClient: newNode})
+	defer learning.Close()
+	firstSlots := []goredis.ClusterSlot{
+		{Start: 0, End: 8191, Nodes: []goredis.ClusterNode{{Addr: cluster.Masters[0].Addr}}},
+		{Start: 8192, End: 16383, Nodes: []goredis.ClusterNode{{Addr: cluster.Masters[1].Addr}}},
 	}
-	c := goredis.NewClusterClient(o)
-	defer c.Close()
-	wantTransactions(t, c, cluster.Owner("k").Look())
+	stale := goredis.NewClusterClient(&goredis.ClusterOptions{
+		ClusterSlots: func(context.Context) ([]goredis.ClusterSlot, error) { return firstSlots, nil }, NewClient: newNode,
+	})
+	defer stale.Close()
+
+	wantTransactions(t, learning, cluster.Owner("k").Look())
 	move := cluster.Migrate("k")
 	move.End()
-	wantTransactions(t, c, move.To.Look())
+	wantTransactions(t, learning, move.To.Look())
+	wantTransactions(t, stale, move.To.Look())
 }
