@@ -26,8 +26,8 @@ func HoldLooks(c *goredis.Client) (sendOne func(n int)) {
 	return func(n int) {
 		for keys := 0; keys < n; time.Sleep(time.Millisecond) {
 			l.mu.Lock()
-			if l.next != nil {
-				keys = len(l.next.gets)
+			if l.latest != nil {
+				keys = len(l.latest.gets)
 			}
 			l.mu.Unlock()
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -69,8 +70,14 @@ func (r Grant) Run(ctx context.Context, client goredis.Scripter) *goredis.Cmd {
 	}
 	g := guardOf(c)
 	cmd := r.runUnlessPaused(ctx, c, g)
-	if isPaused := cmd != nil && errors.Is(cmd.Err(), ErrPaused); isPaused && r.looksTaken(ctx, c, &g.looker, cmd.Err()) {
-		return goredis.NewCmdResult(int64(0), nil)
+	switch {
+	case cmd == nil || cmd.Err() == nil:
+		return cmd
+	case errors.Is(cmd.Err(), ErrPaused):
+		return r.lookInPause(ctx, c, &g.looker, cmd.Err())
+	case IsTimeout(cmd.Err()) && g.isSurveyingAfterIdling():
+		// The surveys have taken the time that a single request would have had, so a rare try goes again.
+		return goredis.NewCmdResult(nil, fmt.Errorf("%w: %w", ErrPausedAfterIdling, cmd.Err()))
 	}
 	return cmd
 }
@@ -87,7 +94,7 @@ func (r Grant) runUnlessPaused(ctx context.Context, c *goredis.Client, g *guard)
 			return cmd
 		}
 		// ctx may be over by now. Then the next try has to begin with the survey, or no try would get to it.
-		g.update(func(s *serverState) { s.needsSurvey = true })
+		g.update((*serverState).noteRefusedScript)
 	}
 	for resends := c.Options().MaxRetries; ; resends-- {
 		// Without keys, Watch only lends a connection. Client.Conn would change the client's options without their mutex.
@@ -148,6 +155,11 @@ func (r Grant) send(ctx context.Context, g *guard, eval func(context.Context, st
 }
 
 func (r Grant) textFor(runID string) string { return r.Script + "\n-- " + runID }
+
+// IsTimeout reports whether a try has run out of time. The server may have granted it all the same.
+func IsTimeout(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+}
 
 // isRefusal reports whether err says that the server will not run a script of the guard.
 func isRefusal(err error) bool {

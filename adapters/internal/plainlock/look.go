@@ -3,6 +3,7 @@ package plainlock
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -14,64 +15,76 @@ import (
 
 const (
 	// LookInterval is how often a single try that waits looks at its key, so that it sees another
-	// host's run. It is also how long any other try waits for its look to begin.
+	// host's run. It is also how long any other try waits for the turn of its look.
 	LookInterval = 50 * time.Millisecond
 
-	maxLooks = 4 // how many connections of a client its looks use at a time
+	maxLooks    = 4               // how many connections of a client its looks use at a time
+	lookTimeout = 2 * time.Second // stands in for the contexts of a look's tries, none of which may end it
 
 	// replyGrace is how long a try waits for its look's reply after its context has ended. go-redis also
 	// awaits a reply beyond the context, and redsync's contexts can be shorter than a round trip.
 	replyGrace = 250 * time.Millisecond
 )
 
-var errLookTooSlow = errors.New("the try did not wait for the reply to its look")
-
-// looksTaken looks at the keys in a pause. A caller that only waited could outlast their holder, and
-// then repeat its job.
-func (r Grant) looksTaken(ctx context.Context, c *goredis.Client, l *looker, pause error) (taken bool) {
+// lookInPause answers 0 if it sees that a key is taken, and otherwise fails with pause. A caller that
+// only waited could outlast the key's holder, and then repeat its job.
+func (r Grant) lookInPause(ctx context.Context, c *goredis.Client, l *looker, pause error) *goredis.Cmd {
+	gets := make([]*goredis.StringCmd, len(r.Keys))
 	// The transaction takes no connection. It is a copy of c, to which a hook can be added. So the
 	// program's hooks see each GET with the try's context, and may change its key, before it joins a look.
 	_ = c.Watch(ctx, func(hooked *goredis.Tx) error {
 		hooked.AddHook(&lastHook{process: func(ctx context.Context, get goredis.Cmder) error {
 			return l.join(ctx, c, get, errors.Is(pause, ErrPausedAfterIdling))
 		}})
-		for _, key := range r.Keys {
-			holder, err := hooked.Get(ctx, key).Result()
-			isOwn := r.Token != "" && strings.HasPrefix(holder, r.Token)
-			if taken = holder != "" && !isOwn; taken || errors.Is(err, errLookTooSlow) {
-				break
-			}
+		var all sync.WaitGroup
+		for i, key := range r.Keys {
+			all.Go(func() { gets[i] = hooked.Get(ctx, key) })
 		}
+		all.Wait()
 		return nil
 	})
-	return taken
+	for _, get := range gets {
+		holder := get.Val()
+		isOwn := r.Token != "" && strings.HasPrefix(holder, r.Token)
+		if holder != "" && !isOwn {
+			return goredis.NewCmdResult(int64(0), nil)
+		} else if errors.Is(get.Err(), goredis.ErrClosed) { // a try that waits must not hold up the program's end
+			return goredis.NewCmdResult(nil, get.Err())
+		}
+	}
+	return goredis.NewCmdResult(nil, pause)
 }
 
 // looker sends the looks of one client. Paused calls pile up, and must not use up the program's pool.
-// So the tries that find maxLooks under way all share the next one.
+// So the tries that find a look under way all share the next one.
 type looker struct {
-	turns chan struct{} // has an element for each look that is under way
+	turns chan struct{} // has an element for each look that has its turn
 
-	mu   sync.Mutex
-	next *look // the look that waits for its turn, or nil
+	mu     sync.Mutex
+	latest *look // nil before the first
 }
 
 // look is one pipeline of GETs.
 type look struct {
-	gets        []goredis.Cmder
-	begun, done chan struct{}
+	hasTurn, done chan struct{}
+
+	// The looker's mutex guards these.
+	gets   []goredis.Cmder
+	isSent bool
 }
 
-// join adds get to the next look, and waits for its reply. Unless the try will wait anyway, it
-// gives up if that look does not begin soon.
+// join adds get to the next look, and waits for its reply. Unless the try will wait anyway, it gives
+// up if that look does not get its turn soon. A GET that gives up has an empty reply: an error would tell
+// the program's hooks, such as a circuit breaker, that the server has failed.
 func (l *looker) join(ctx context.Context, c *goredis.Client, get goredis.Cmder, willWait bool) error {
-	sent := goredis.NewStringCmd(ctx, get.Args()...) // a copy, since the look may outlast the try
+	// The look may outlast the try, after which a hook may restore the arguments.
+	sent := goredis.NewStringCmd(ctx, slices.Clone(get.Args())...)
 	l.mu.Lock()
-	if l.next == nil {
-		l.next = &look{begun: make(chan struct{}), done: make(chan struct{})}
-		go l.send(c, l.next)
+	if previous := l.latest; previous == nil || previous.isSent {
+		l.latest = &look{hasTurn: make(chan struct{}), done: make(chan struct{})}
+		go l.send(c, l.latest, previous)
 	}
-	joined := l.next
+	joined := l.latest
 	joined.gets = append(joined.gets, sent)
 	l.mu.Unlock()
 
@@ -80,22 +93,22 @@ func (l *looker) join(ctx context.Context, c *goredis.Client, get goredis.Cmder,
 		tooLate = time.After(LookInterval)
 	}
 	select {
-	case <-joined.begun:
+	case <-joined.hasTurn:
 	case <-tooLate:
-		return errLookTooSlow
+		return nil
 	case <-ctx.Done():
-		return errLookTooSlow
+		return nil
 	}
 	select {
 	case <-joined.done:
 	case <-ctx.Done():
 		if c.Options().ContextTimeoutEnabled {
-			return errLookTooSlow
+			return nil
 		}
 		select {
 		case <-joined.done:
 		case <-time.After(replyGrace):
-			return errLookTooSlow
+			return nil
 		}
 	}
 	if reply, ok := get.(*goredis.StringCmd); ok {
@@ -104,20 +117,28 @@ func (l *looker) join(ctx context.Context, c *goredis.Client, get goredis.Cmder,
 	return sent.Err()
 }
 
-// send waits for a turn, and sends the look past the program's hooks, which have seen its GETs.
-func (l *looker) send(c *goredis.Client, next *look) {
+// send waits for a turn, and sends next past the program's hooks, which have seen its GETs.
+func (l *looker) send(c *goredis.Client, next, previous *look) {
 	l.turns <- struct{}{}
+	close(next.hasTurn)
 	defer func() { <-l.turns; close(next.done) }()
+	if previous != nil { // keep a distance, or the first four tries of a crowd would take all turns
+		select {
+		case <-previous.done:
+		case <-time.After(LookInterval):
+		}
+	}
 	l.mu.Lock()
-	l.next = nil
+	gets := next.gets
+	next.gets, next.isSent = nil, true
 	l.mu.Unlock()
-	close(next.begun)
 
-	ctx := context.Background() // no single try may end the look of the others
+	ctx, cancel := context.WithTimeout(context.Background(), lookTimeout)
+	defer cancel()
 	_ = redisclient.Watch(ctx, c, func(conn *goredis.Tx) error {
 		var hook lastHook
 		conn.AddHook(&hook)
-		return hook.sendPipeline(ctx, next.gets)
+		return hook.sendPipeline(ctx, gets)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -16,11 +17,7 @@ import (
 
 func TestAtMostFourLooksAreUnderWay(t *testing.T) {
 	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
-		c := goredis.NewClient(&goredis.Options{Addr: s.Addr, ReadTimeout: time.Minute})
-		defer c.Close()
-		mustSucceed(t, lock(c, "earlier", time.Hour, 1))
-		s.Restart()
-		wantPause(t, lock(c, "k", time.Hour, 1))
+		c := pausedClient(t, s, goredis.Options{ReadTimeout: time.Minute})
 		mustSucceed(t, lock(s.Client(), "k", time.Hour, 1))
 		busy := func() uint32 { stats := c.PoolStats(); return stats.TotalConns - stats.IdleConns }
 		s.Freeze()
@@ -42,13 +39,15 @@ func TestAtMostFourLooksAreUnderWay(t *testing.T) {
 
 type tenantKey struct{}
 
-// tenantHook prefixes the key of each GET with the tenant of its context.
+// tenantHook prefixes the key of each GET with the tenant of its context, and restores it afterwards.
 type tenantHook struct{ commandHook }
 
 func (tenantHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		if cmd.Name() == "get" {
-			cmd.Args()[1] = fmt.Sprint(ctx.Value(tenantKey{}), ":", cmd.Args()[1])
+			key := cmd.Args()[1]
+			cmd.Args()[1] = fmt.Sprint(ctx.Value(tenantKey{}), ":", key)
+			defer func() { cmd.Args()[1] = key }()
 		}
 		return next(ctx, cmd)
 	}
@@ -59,7 +58,7 @@ func TestOneLookServesAllTriesThatWait(t *testing.T) {
 	s := redistest.Start(t, redistest.Redis8, 1)[0]
 	c := restartUnder(t, s)
 	plainlock.Idle(c, plainlock.MaxPause)
-	job := plainlock.Grant{Script: "return 1", Keys: []string{"job"}, Expiry: time.Hour}
+	job := grantOf("job")
 	wantPause(t, job.Run(t.Context(), c).Err())
 	c.AddHook(tenantHook{})
 	sendOneLook := plainlock.HoldLooks(c)
@@ -84,16 +83,85 @@ func TestOneLookServesAllTriesThatWait(t *testing.T) {
 
 func TestContextEndsALookThatGetsNoConnection(t *testing.T) {
 	s := redistest.Start(t, redistest.Redis8, 1)[0]
-	c := goredis.NewClient(&goredis.Options{Addr: s.Addr, PoolSize: 1, PoolTimeout: time.Hour})
-	defer c.Close()
-	mustSucceed(t, lockWithRedislock(c, "earlier", time.Hour, 1))
-	s.Restart()
-	wantPause(t, lockWithRedislock(c, "k", time.Hour, 1))
+	c := pausedClient(t, s, goredis.Options{PoolSize: 1, PoolTimeout: time.Hour})
 	only := c.Conn()
 	defer only.Close()
 	mustSucceed(t, only.Ping(t.Context()).Err())
 
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
-	wantPause(t, plainlock.Grant{Script: "return 1", Keys: []string{"k"}, Expiry: time.Hour}.Run(ctx, c).Err())
+	wantPause(t, grantOf("k").Run(ctx, c).Err())
+}
+
+// pausedClient returns a client with the given options, whose guard has begun a pause.
+func pausedClient(t *testing.T, s *redistest.Server, o goredis.Options) *goredis.Client {
+	o.Addr = s.Addr
+	c := goredis.NewClient(&o)
+	t.Cleanup(func() { c.Close() })
+	mustSucceed(t, lockWithRedislock(c, "earlier", time.Hour, 1))
+	s.Restart()
+	wantPause(t, lockWithRedislock(c, "k", time.Hour, 1))
+	return c
+}
+
+func TestLookWithoutAReplyGivesItsConnectionBack(t *testing.T) {
+	s := redistest.Start(t, redistest.Redis8, 1)[0]
+	c := pausedClient(t, s, goredis.Options{ReadTimeout: -1, ContextTimeoutEnabled: true, PoolSize: 1})
+	s.Freeze()
+	defer s.Thaw()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+	defer cancel()
+	wantPause(t, grantOf("k").Run(ctx, c).Err())
+	for deadline := time.Now().Add(time.Minute); c.PoolStats().TotalConns > 0; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("the look still has its connection")
+		}
+	}
+}
+
+func TestGetThatGivesUpIsNoFailureAndKeepsItsKey(t *testing.T) {
+	s := redistest.Start(t, redistest.Redis8, 1)[0]
+	c := pausedClient(t, s, goredis.Options{})
+	c.AddHook(commandHook(func(_ goredis.Cmder, send func() error) error {
+		err := send()
+		if err != nil {
+			t.Errorf("a hook got the error %v", err)
+		}
+		return err
+	}))
+	c.AddHook(tenantHook{})
+	mustSucceed(t, s.Look().Set(t.Context(), "1:k", "another host", time.Hour).Err())
+	sendOneLook := plainlock.HoldLooks(c)
+	wantPause(t, grantOf("k").Run(context.WithValue(t.Context(), tenantKey{}, 1), c).Err())
+	sendOneLook(1)
+	if stats := s.Look().Info(t.Context(), "stats").Val(); !strings.Contains(stats, "keyspace_hits:1\r") {
+		t.Error("the GET has not found its tenant's key")
+	}
+}
+
+func TestAllKeysOfATryShareALook(t *testing.T) {
+	s := redistest.Start(t, redistest.Redis8, 1)[0]
+	c := restartUnder(t, s)
+	plainlock.Idle(c, plainlock.MaxPause)
+	wantPause(t, grantOf("a").Run(t.Context(), c).Err())
+	mustSucceed(t, s.Look().Set(t.Context(), "c", "another host", time.Hour).Err())
+	go plainlock.HoldLooks(c)(3)
+	if reply, err := grantOf("a", "b", "c").Run(t.Context(), c).Result(); reply != int64(0) {
+		t.Errorf("got %v and the error %v, want a refusal", reply, err)
+	}
+}
+
+func TestClosingTheClientEndsAWait(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+		c := restartUnder(t, s)
+		plainlock.Idle(c, plainlock.MaxPause)
+		looks := beforeEachLook(c, func(int32) { c.Close() })
+		if err := lock(c, "k", time.Hour, 1); !errors.Is(err, goredis.ErrClosed) || looks.Load() != 1 {
+			t.Errorf("got %v after %d looks, want ErrClosed after one", err, looks.Load())
+		}
+	})
+}
+
+func grantOf(keys ...string) plainlock.Grant {
+	return plainlock.Grant{Script: "return 1", Keys: keys, Expiry: time.Hour}
 }

@@ -97,6 +97,28 @@ func TestSingleTryAfterIdlingWaitsForThePause(t *testing.T) {
 	})
 }
 
+// On a distant server, logging in and NOSCRIPT leave a try of redsync no time for the survey.
+func TestRareTryGoesAgainIfItHasNoTimeForTheSurvey(t *testing.T) {
+	for _, isRare := range []bool{true, false} {
+		c := restartUnder(t, redistest.Start(t, redistest.Redis8, 1)[0])
+		if isRare {
+			plainlock.Idle(c, plainlock.MaxPause)
+		}
+		isFirstSurvey := true
+		c.AddHook(commandHook(func(cmd goredis.Cmder, send func() error) error {
+			if isSurvey(cmd) && isFirstSurvey {
+				isFirstSurvey = false
+				return context.DeadlineExceeded
+			}
+			return send()
+		}))
+		beforeEachLook(c, func(int32) { plainlock.EndPause(c) })
+		if err := lockWithRedsync(c, "k", time.Hour, 1); (err == nil) != isRare {
+			t.Errorf("the try is rare: %v; got the error %v", isRare, err)
+		}
+	}
+}
+
 func TestContextEndsTheWaitOfASingleTry(t *testing.T) {
 	for name, try := range map[string]func(context.Context, *goredis.Client) error{
 		"redsync": func(ctx context.Context, c *goredis.Client) error {
