@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -27,12 +28,24 @@ return write and string.find(write.err or '', 'READONLY') and write or {field('r
 
 	// checkFormat ends a script unless the server has the given run ID, and was not promoted since it had the
 	// given replication ID. Before version 5, Redis lets a script write after INFO only after replicate_commands.
+	// The script then looks at its keys, since the first look of the pause is three round trips away. Its last
+	// argument is the Token.
 	checkFormat = `if redis.replicate_commands then redis.replicate_commands() end
 local function field(section, name) return string.match(tostring(redis.pcall('INFO', section)), '\n' .. name .. ':(%%w+)') or '' end
 if field('server', 'run_id') ~= '%s' or field('replication', 'master_replid') ~= '%s' and string.find(field('replication', 'master_replid2'), '[^0]') then
+  local token = ARGV[#ARGV]
+  for _, key in ipairs(KEYS) do
+    local holder = redis.pcall('GET', key)
+    if type(holder) == 'string' and (token == '' or string.sub(holder, 1, #token) ~= token) then
+      return redis.error_reply('` + changedAndTaken + `')
+    end
+  end
   return redis.error_reply('NOSCRIPT the server has changed')
 end
 `
+
+	// changedAndTaken has a code of its own, since go-redis replaces the text of each NOSCRIPT.
+	changedAndTaken = "TAKEN the server has changed, and has the key"
 )
 
 // parseSurvey takes the reply of surveyScript.
@@ -59,7 +72,7 @@ type Grant struct {
 }
 
 // Run runs the script, unless the server may have forgotten a lock with the same expiry. In that
-// pause it answers 0 if it sees that a key is taken, and otherwise fails with ErrPaused.
+// pause it fails with ErrSeenTaken if it sees that a key is taken, and otherwise with ErrPaused.
 //
 // It returns nil if the caller has to send the original library's command: if the server can't be
 // identified, or if the client is of another type, which may be a mock or lead to several servers.
@@ -74,10 +87,9 @@ func (r Grant) Run(ctx context.Context, client goredis.Scripter) *goredis.Cmd {
 	case cmd == nil || cmd.Err() == nil:
 		return cmd
 	case errors.Is(cmd.Err(), ErrPaused):
-		return r.lookInPause(ctx, c, &g.looker, cmd.Err())
-	case IsTimeout(cmd.Err()) && g.isSurveyingAfterIdling():
-		// The surveys have taken the time that a single request would have had, so a rare try goes again.
-		return goredis.NewCmdResult(nil, fmt.Errorf("%w: %w", ErrPausedAfterIdling, cmd.Err()))
+		return goredis.NewCmdResult(nil, r.lookInPause(ctx, c, &g.looker, cmd.Err()))
+	case IsTimeout(cmd.Err()):
+		return goredis.NewCmdResult(nil, g.timeoutError(cmd.Err(), r.Expiry))
 	}
 	return cmd
 }
@@ -90,11 +102,17 @@ func (r Grant) runUnlessPaused(ctx context.Context, c *goredis.Client, g *guard)
 	case err != nil:
 		return goredis.NewCmdResult(nil, err)
 	case server.runID != "" && !server.needsSurvey:
-		if cmd = r.runOnKnown(ctx, c, g, server); !goredis.HasErrorPrefix(cmd.Err(), "NOSCRIPT") && !isRefusal(cmd.Err()) {
+		cmd = r.runOnKnown(ctx, c, g, server)
+		isTaken := goredis.HasErrorPrefix(cmd.Err(), changedAndTaken)
+		if !isTaken && !goredis.HasErrorPrefix(cmd.Err(), "NOSCRIPT") && !isRefusal(cmd.Err()) {
 			return cmd
 		}
 		// ctx may be over by now. Then the next try has to begin with the survey, or no try would get to it.
 		g.update((*serverState).noteRefusedScript)
+		if isTaken {
+			r.Script = "return 0" // the try is refused, and only surveys for the sake of later ones
+			defer func() { cmd = goredis.NewCmdResult(nil, ErrSeenTaken) }()
+		}
 	}
 	for resends := c.Options().MaxRetries; ; resends-- {
 		// Without keys, Watch only lends a connection. Client.Conn would change the client's options without their mutex.
@@ -113,6 +131,7 @@ func (r Grant) runUnlessPaused(ctx context.Context, c *goredis.Client, g *guard)
 func (r Grant) runOnKnown(ctx context.Context, c *goredis.Client, g *guard, known serverState) *goredis.Cmd {
 	mayHaveFailedBack := time.Since(known.lastRun) >= minFailbackTime
 	if known.keepsScripts || mayHaveFailedBack {
+		r.Args = append(slices.Clip(r.Args), r.Token)
 		return r.send(ctx, g, c.Eval, fmt.Sprintf(checkFormat, known.runID, known.replID)+r.Script)
 	}
 	return r.send(ctx, g, c.EvalSha, redisclient.NewScript(r.textFor(known.runID)).Hash())

@@ -26,9 +26,9 @@ const (
 	replyGrace = 250 * time.Millisecond
 )
 
-// lookInPause answers 0 if it sees that a key is taken, and otherwise fails with pause. A caller that
+// lookInPause returns ErrSeenTaken if it sees that a key is taken, and otherwise pause. A caller that
 // only waited could outlast the key's holder, and then repeat its job.
-func (r Grant) lookInPause(ctx context.Context, c *goredis.Client, l *looker, pause error) *goredis.Cmd {
+func (r Grant) lookInPause(ctx context.Context, c *goredis.Client, l *looker, pause error) error {
 	gets := make([]*goredis.StringCmd, len(r.Keys))
 	// The transaction takes no connection. It is a copy of c, to which a hook can be added. So the
 	// program's hooks see each GET with the try's context, and may change its key, before it joins a look.
@@ -47,12 +47,12 @@ func (r Grant) lookInPause(ctx context.Context, c *goredis.Client, l *looker, pa
 		holder := get.Val()
 		isOwn := r.Token != "" && strings.HasPrefix(holder, r.Token)
 		if holder != "" && !isOwn {
-			return goredis.NewCmdResult(int64(0), nil)
+			return ErrSeenTaken
 		} else if errors.Is(get.Err(), goredis.ErrClosed) { // a try that waits must not hold up the program's end
-			return goredis.NewCmdResult(nil, get.Err())
+			return get.Err()
 		}
 	}
-	return goredis.NewCmdResult(nil, pause)
+	return pause
 }
 
 // looker sends the looks of one client. Paused calls pile up, and must not use up the program's pool.

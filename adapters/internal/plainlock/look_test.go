@@ -70,9 +70,9 @@ func TestOneLookServesAllTriesThatWait(t *testing.T) {
 			mustSucceed(t, s.Look().Set(t.Context(), fmt.Sprint(tenant, ":job"), "another host", time.Hour).Err())
 		}
 		tries.Go(func() {
-			reply, err := job.Run(context.WithValue(t.Context(), tenantKey{}, tenant), c).Result()
-			if isTaken && reply != int64(0) || !isTaken && !errors.Is(err, plainlock.ErrPausedAfterIdling) {
-				t.Errorf("tenant %d, whose key is taken: %v; got %v and the error %v", tenant, isTaken, reply, err)
+			err := job.Run(context.WithValue(t.Context(), tenantKey{}, tenant), c).Err()
+			if isTaken && err != plainlock.ErrSeenTaken || !isTaken && err != plainlock.ErrPausedAfterIdling {
+				t.Errorf("tenant %d, whose key is taken: %v; got the error %v", tenant, isTaken, err)
 			}
 		})
 	}
@@ -146,8 +146,8 @@ func TestAllKeysOfATryShareALook(t *testing.T) {
 	wantPause(t, grantOf("a").Run(t.Context(), c).Err())
 	mustSucceed(t, s.Look().Set(t.Context(), "c", "another host", time.Hour).Err())
 	go plainlock.HoldLooks(c)(3)
-	if reply, err := grantOf("a", "b", "c").Run(t.Context(), c).Result(); reply != int64(0) {
-		t.Errorf("got %v and the error %v, want a refusal", reply, err)
+	if err := grantOf("a", "b", "c").Run(t.Context(), c).Err(); err != plainlock.ErrSeenTaken {
+		t.Errorf("got %v, want a refusal", err)
 	}
 }
 

@@ -76,6 +76,37 @@ func TestPausedTrySendsOnlyItsLook(t *testing.T) {
 	})
 }
 
+func TestTryThatSeesItsKeyTakenSendsNoUndo(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+		c := restartUnder(t, s)
+		wantPause(t, lock(c, "k", time.Hour, 1))
+		mustSucceed(t, lock(s.Client(), "k", time.Hour, 1))
+		sent := recordCommands(c)
+		wantRefusal(t, lock(c, "k", time.Hour, 1))
+		if want := []string{"get"}; !slices.Equal(*sent, want) {
+			t.Errorf("got the commands %q, want %q", *sent, want)
+		}
+	})
+}
+
+func TestRareTrySeesARunThatEndsDuringItsSurvey(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+		c := restartUnder(t, s)
+		plainlock.Idle(c, plainlock.MaxPause)
+		mustSucceed(t, lock(s.Client(), "k", time.Hour, 1))
+		c.AddHook(commandHook(func(cmd goredis.Cmder, send func() error) error {
+			if isSurvey(cmd) {
+				s.Look().Del(t.Context(), "k")
+			}
+			return send()
+		}))
+		wantRefusal(t, lock(c, "k", time.Hour, 1))
+		if err := grantOf("k").Run(t.Context(), c).Err(); err != plainlock.ErrPausedAfterIdling {
+			t.Errorf("the next try got %v, want the pause of an idle client", err)
+		}
+	})
+}
+
 func TestSingleTryAfterIdlingWaitsForThePause(t *testing.T) {
 	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
 		c := restartUnder(t, s)
