@@ -36,6 +36,7 @@ type Finding struct {
 
 	preventsLocking bool // the server can't grant locks for this reason
 	loggedByBackend bool // the backend logs this too
+	hasCause        bool // the backend has logged this with an error
 	testLockDenied  bool // the user may take some locks, but not doctor's test lock
 }
 

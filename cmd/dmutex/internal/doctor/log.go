@@ -31,7 +31,7 @@ func (l *Log) Handle(_ context.Context, r slog.Record) error {
 			if err, ok := a.Value.Any().(error); ok {
 				cause = explain.Error(err)
 			}
-			f.Text += ": " + cause
+			f.Text, f.hasCause = f.Text+": "+cause, true
 		}
 		return true
 	})
@@ -53,10 +53,11 @@ func (r *Report) AddLog(l *Log) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	// Only an attempt to lock shows that a node is quarantined because its clock is ahead, or that
-	// it may not tell this user of a quarantine.
+	// it may not tell this user of a quarantine. Both come as errors. A node that is set aside
+	// without an error has only been slow, so its answer stands.
 	*r = slices.DeleteFunc(*r, func(known Finding) bool {
 		return known.Text == notQuarantined && slices.ContainsFunc(l.all, func(f Finding) bool {
-			isOutOfUse := strings.Contains(f.Text, "quarantined") || strings.Contains(f.Text, "set aside")
+			isOutOfUse := strings.Contains(f.Text, "quarantined") || strings.Contains(f.Text, "set aside") && f.hasCause
 			return f.Server == known.Server && isOutOfUse
 		})
 	})
