@@ -5,10 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -17,52 +15,24 @@ import (
 	"github.com/distmutex/distmutex/internal/redisclient"
 )
 
-const (
-	// surveyScript identifies the process that has KEYS[1]. On a replica it tries a write that can't
-	// succeed, since the error READONLY makes go-redis look for the primary.
-	surveyScript = `local info = redis.pcall('INFO')
-local function field(name) return type(info) == 'string' and string.match(info, '\n' .. name .. ':(%w+)') or '' end
-local write = field('role') == 'slave' and redis.pcall('SET', KEYS[1], '', 'NX', 'XX')
-return write and string.find(write.err or '', 'READONLY') and write or {field('run_id'), field('master_replid'),
-  field('master_replid2'), field('uptime_in_seconds'), field('redis_version'), field('dragonfly_version')}`
-
-	// checkFormat ends a script unless the server has the given run ID, and was not promoted since it had the
-	// given replication ID. Before version 5, Redis lets a script write after INFO only after replicate_commands.
-	// The script then looks at its keys, since the first look of the pause is three round trips away. Its last
-	// argument is the Token.
-	checkFormat = `if redis.replicate_commands then redis.replicate_commands() end
+// checkFormat goes before a lock's script, and takes the run ID and the replication ID of the known server.
+// If this is another process, or was promoted since, the lock's script does not run. The reply is then an
+// array with the value of each key, or "" for a missing one, which serves as the first look of the pause.
+//
+// Before version 5, Redis lets a script write after INFO only if it has called replicate_commands.
+const checkFormat = `if redis.replicate_commands then redis.replicate_commands() end
 local function field(section, name) return string.match(tostring(redis.pcall('INFO', section)), '\n' .. name .. ':(%%w+)') or '' end
 if field('server', 'run_id') ~= '%s' or field('replication', 'master_replid') ~= '%s' and string.find(field('replication', 'master_replid2'), '[^0]') then
-  local token = ARGV[#ARGV]
-  for _, key in ipairs(KEYS) do
-    local holder = redis.pcall('GET', key)
-    if type(holder) == 'string' and (token == '' or string.sub(holder, 1, #token) ~= token) then
-      return redis.error_reply('` + changedAndTaken + `')
-    end
+  local values = {}
+  for i, key in ipairs(KEYS) do
+    local value = redis.pcall('GET', key)
+    values[i] = type(value) == 'string' and value or ''
   end
-  return redis.error_reply('NOSCRIPT the server has changed')
+  return values
 end
 `
 
-	// changedAndTaken has a code of its own, since go-redis replaces the text of each NOSCRIPT.
-	changedAndTaken = "TAKEN the server has changed, and has the key"
-)
-
-// parseSurvey takes the reply of surveyScript.
-func parseSurvey(facts []string) process {
-	if len(facts) != 6 {
-		return process{}
-	}
-	runID, replID, formerReplID, dragonflyVersion := facts[0], facts[1], facts[2], facts[5]
-	uptime, _ := strconv.Atoi(facts[3])
-	majorVersion, _ := strconv.Atoi(facts[4])
-	return process{
-		runID: runID, replID: replID, uptime: time.Duration(max(uptime-1, 0)) * time.Second,
-		wasPromoted: strings.Trim(formerReplID, "0") != "", keepsScripts: majorVersion < 7 || dragonflyVersion != "",
-	}
-}
-
-// Grant is a script that takes a lock, and answers 0 if the lock is taken.
+// Grant is a script that takes a lock, and answers 0 if the lock is taken. It never answers an array.
 type Grant struct {
 	Script string
 	Keys   []string
@@ -103,15 +73,19 @@ func (r Grant) runUnlessPaused(ctx context.Context, c *goredis.Client, g *guard)
 		return goredis.NewCmdResult(nil, err)
 	case server.runID != "" && !server.needsSurvey:
 		cmd = r.runOnKnown(ctx, c, g, server)
-		isTaken := goredis.HasErrorPrefix(cmd.Err(), changedAndTaken)
-		if !isTaken && !goredis.HasErrorPrefix(cmd.Err(), "NOSCRIPT") && !isRefusal(cmd.Err()) {
+		values, hasChanged := cmd.Val().([]any)
+		if !hasChanged && !goredis.HasErrorPrefix(cmd.Err(), "NOSCRIPT") && !isRefusal(cmd.Err()) {
 			return cmd
 		}
 		// ctx may be over by now. Then the next try has to begin with the survey, or no try would get to it.
 		g.update((*serverState).noteRefusedScript)
-		if isTaken {
-			r.Script = "return 0" // the try is refused, and only surveys for the sake of later ones
-			defer func() { cmd = goredis.NewCmdResult(nil, ErrSeenTaken) }()
+		if slices.ContainsFunc(values, func(value any) bool { return r.isAnothers(fmt.Sprint(value)) }) {
+			// This try is refused. It surveys all the same, so that the pause begins now, and not with the next try.
+			_ = redisclient.Watch(ctx, c, func(conn *goredis.Tx) error {
+				_, err := g.survey(ctx, conn, server, r.Keys[0])
+				return err
+			})
+			return goredis.NewCmdResult(nil, ErrSeenTaken)
 		}
 	}
 	for resends := c.Options().MaxRetries; ; resends-- {
@@ -126,12 +100,17 @@ func (r Grant) runUnlessPaused(ctx context.Context, c *goredis.Client, g *guard)
 	}
 }
 
-// runOnKnown runs the script with one request, or gets NOSCRIPT if the server has changed. Usually
-// it is proof enough that the server knows the text with its run ID. Otherwise the script asks INFO.
+// isAnothers reports whether a key with this value has another holder than the caller. A missing key has the value "".
+func (r Grant) isAnothers(value string) bool {
+	isOwn := r.Token != "" && strings.HasPrefix(value, r.Token)
+	return value != "" && !isOwn
+}
+
+// runOnKnown runs the script with one request, unless the server has changed. Usually it is proof enough that
+// the server knows the text with its run ID, and a successor answers NOSCRIPT. Otherwise the script asks INFO.
 func (r Grant) runOnKnown(ctx context.Context, c *goredis.Client, g *guard, known serverState) *goredis.Cmd {
 	mayHaveFailedBack := time.Since(known.lastRun) >= minFailbackTime
 	if known.keepsScripts || mayHaveFailedBack {
-		r.Args = append(slices.Clip(r.Args), r.Token)
 		return r.send(ctx, g, c.Eval, fmt.Sprintf(checkFormat, known.runID, known.replID)+r.Script)
 	}
 	return r.send(ctx, g, c.EvalSha, redisclient.NewScript(r.textFor(known.runID)).Hash())
@@ -140,34 +119,20 @@ func (r Grant) runOnKnown(ctx context.Context, c *goredis.Client, g *guard, know
 // surveyAndRun needs a single connection. Otherwise a successor could get the text that names the
 // surveyed process, and would then pass for that process with all clients.
 func (r Grant) surveyAndRun(ctx context.Context, conn *goredis.Tx, g *guard, last serverState) *goredis.Cmd {
-	key := cmp.Or(last.surveyKey, r.Keys[0])
-	facts, err := conn.Eval(ctx, surveyScript, []string{key}).StringSlice()
-	found, isFirst := parseSurvey(facts), last.runID == ""
-	_, unreachable := errors.AsType[net.Error](err)
-	refusesOnlyFirstKey := isFirst && isRefusal(err) && !strings.Contains(err.Error(), " command")
-	hidesProcess := isRefusal(err) && !refusesOnlyFirstKey || err == nil && found.runID == ""
-	switch {
-	case hidesProcess:
-		g.update(func(s *serverState) { s.unguardedUntil = time.Now().Add(surveyRetryPause) })
+	runID, err := g.survey(ctx, conn, last, r.Keys[0])
+	if err == errUnidentified {
 		return nil
-	case isFirst && err != nil && !unreachable: // as for a refused key, or from a mock that expects no survey
-		return nil
-	case err != nil:
-		return goredis.NewCmdResult(nil, err)
-	case !isFirst && found.history() != last.history():
-		found.isDisposable = redisclient.NewScript(redisclient.DisposableScript(found.runID)).EvalSha(ctx, conn, []string{key}).Err() == nil
 	}
-	server := g.update(func(s *serverState) { s.noteSurvey(key, found) })
-	if err := server.pauseError(r.Expiry); err != nil {
+	if err := cmp.Or(err, g.pauseError(r.Expiry)); err != nil {
 		return goredis.NewCmdResult(nil, err)
 	}
-	return r.send(ctx, g, conn.Eval, r.textFor(found.runID))
+	return r.send(ctx, g, conn.Eval, r.textFor(runID))
 }
 
 // send calls Eval with a text of the script, or EvalSha with its hash, and tells g if it has run.
 func (r Grant) send(ctx context.Context, g *guard, eval func(context.Context, string, []string, ...any) *goredis.Cmd, script string) *goredis.Cmd {
 	sent, cmd := time.Now(), eval(ctx, script, r.Keys, r.Args...)
-	if cmd.Err() == nil {
+	if _, hasChanged := cmd.Val().([]any); cmd.Err() == nil && !hasChanged {
 		g.update(func(s *serverState) { s.noteRun(sent) })
 	}
 	return cmd

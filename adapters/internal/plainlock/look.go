@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -44,9 +43,7 @@ func (r Grant) lookInPause(ctx context.Context, c *goredis.Client, l *looker, pa
 		return nil
 	})
 	for _, get := range gets {
-		holder := get.Val()
-		isOwn := r.Token != "" && strings.HasPrefix(holder, r.Token)
-		if holder != "" && !isOwn {
+		if r.isAnothers(get.Val()) {
 			return ErrSeenTaken
 		} else if errors.Is(get.Err(), goredis.ErrClosed) { // a try that waits must not hold up the program's end
 			return get.Err()
