@@ -17,11 +17,12 @@ import (
 // go once go.mod requires 9.24.
 var forgetsStreams = strings.HasPrefix(goredis.Version(), "9.23.")
 
-// Watch is client.Watch, but also works with a StreamingCredentialsProvider in go-redis 9.23. There it
-// gives the transaction the manager before the first command, as later versions do.
+// Watch calls f with a transaction, like client.Watch. A cluster client or a Ring needs at least one key.
 //
-// It can't do that for a wrapper, unless Below finds a single client in it. Only the wrapper knows
-// where a key goes, and its Watch sends the first command itself. A cluster client or a Ring needs a key.
+// It avoids the panic of go-redis 9.23 by giving the transaction its client's manager of streaming
+// credentials. That has to happen before the first command, so Watch opens the transaction without keys, on
+// the client of the key's server, and sends WATCH itself. If client is a program's own wrapper, that
+// works only if Below finds a single client in it, since only the wrapper knows which server has a key.
 func Watch(ctx context.Context, client goredis.UniversalClient, f func(*goredis.Tx) error, keys ...string) error {
 	if !forgetsStreams {
 		return client.Watch(ctx, f, keys...)
