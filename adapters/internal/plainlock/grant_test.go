@@ -3,6 +3,7 @@ package plainlock_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -155,5 +156,19 @@ func TestLockFollowsASurveyThatHasOutlastedItsContext(t *testing.T) {
 			return send()
 		}))
 		mustSucceed(t, plainlock.Grant{Script: "return 1", Keys: []string{"k"}, Expiry: time.Hour}.Run(ctx, c).Err())
+	})
+}
+
+func TestDemotedPrimaryDoesNotRefuseFromStaleData(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+		c := newResendingClient(t, s.Addr)
+		mustSucceed(t, lock(c, "k", time.Hour, 1))
+		stayBusy(c)
+		host, port, _ := net.SplitHostPort(redistest.Unused(t))
+		mustSucceed(t, s.Client().Do(t.Context(), "replicaof", host, port).Err())
+		defer s.Kill() // or it would dial the address after its reservation has ended
+		if err := lock(c, "k", time.Hour, 1); !strings.Contains(fmt.Sprint(err), "READONLY") {
+			t.Errorf("got %v, want the replica's READONLY", err)
+		}
 	})
 }
