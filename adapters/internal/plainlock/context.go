@@ -41,3 +41,16 @@ func ForRelease(ctx context.Context) (context.Context, context.CancelFunc) {
 		cancel()
 	}
 }
+
+type tokenKey struct{}
+
+// WithToken returns a context that carries the Token of a Grant. redsync's Conn has no parameter for it.
+func WithToken(ctx context.Context, token string) context.Context {
+	return context.WithValue(ctx, tokenKey{}, token)
+}
+
+// TokenOf returns the token from WithToken, or "".
+func TokenOf(ctx context.Context) string {
+	token, _ := ctx.Value(tokenKey{}).(string)
+	return token
+}

@@ -52,26 +52,28 @@ func (r Grant) Run(ctx context.Context, client goredis.Scripter) *goredis.Cmd {
 		return nil
 	}
 	g := guardOf(c)
-	cmd := r.runUnlessPaused(ctx, c, g)
+	server := g.update((*serverState).noteTry)
+	if time.Now().Before(server.unguardedUntil) {
+		return nil
+	}
+	if pause := server.pauseError(r.Expiry); pause != nil {
+		return goredis.NewCmdResult(nil, r.lookInPause(ctx, c, &g.looker, pause, false))
+	}
+	cmd := r.runUnlessReplaced(ctx, c, g, server)
 	switch {
 	case cmd == nil || cmd.Err() == nil:
 		return cmd
 	case errors.Is(cmd.Err(), ErrPaused):
-		return goredis.NewCmdResult(nil, r.lookInPause(ctx, c, &g.looker, cmd.Err()))
-	case IsTimeout(cmd.Err()):
+		return goredis.NewCmdResult(nil, r.lookInPause(ctx, c, &g.looker, cmd.Err(), true))
+	case isTimeout(cmd.Err()):
 		return goredis.NewCmdResult(nil, g.timeoutError(cmd.Err(), r.Expiry))
 	}
 	return cmd
 }
 
-func (r Grant) runUnlessPaused(ctx context.Context, c *goredis.Client, g *guard) (cmd *goredis.Cmd) {
-	server := g.update((*serverState).noteTry)
-	switch err := server.pauseError(r.Expiry); {
-	case time.Now().Before(server.unguardedUntil):
-		return nil
-	case err != nil:
-		return goredis.NewCmdResult(nil, err)
-	case server.runID != "" && !server.needsSurvey:
+// runUnlessReplaced runs the script, unless it finds a successor of the known server that has to pause.
+func (r Grant) runUnlessReplaced(ctx context.Context, c *goredis.Client, g *guard, server serverState) (cmd *goredis.Cmd) {
+	if server.runID != "" && !server.needsSurvey {
 		cmd = r.runOnKnown(ctx, c, g, server)
 		values, hasChanged := cmd.Val().([]any)
 		if !hasChanged && !goredis.HasErrorPrefix(cmd.Err(), "NOSCRIPT") && !isRefusal(cmd.Err()) {
@@ -140,8 +142,8 @@ func (r Grant) send(ctx context.Context, g *guard, eval func(context.Context, st
 
 func (r Grant) textFor(runID string) string { return r.Script + "\n-- " + runID }
 
-// IsTimeout reports whether a try has run out of time. The server may have granted it all the same.
-func IsTimeout(err error) bool {
+// isTimeout reports whether a try has run out of time. The server may have granted it all the same.
+func isTimeout(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 

@@ -26,8 +26,9 @@ const (
 )
 
 // lookInPause returns ErrSeenTaken if it sees that a key is taken, and otherwise pause. A caller that
-// only waited could outlast the key's holder, and then repeat its job.
-func (r Grant) lookInPause(ctx context.Context, c *goredis.Client, l *looker, pause error) error {
+// only waited could outlast the key's holder, and then repeat its job. wasSent says that this try has
+// sent a request before the pause began, which the old server may have granted.
+func (r Grant) lookInPause(ctx context.Context, c *goredis.Client, l *looker, pause error, wasSent bool) error {
 	gets := make([]*goredis.StringCmd, len(r.Keys))
 	// The transaction takes no connection. It is a copy of c, to which a hook can be added. So the
 	// program's hooks see each GET with the try's context, and may change its key, before it joins a look.
@@ -42,12 +43,19 @@ func (r Grant) lookInPause(ctx context.Context, c *goredis.Client, l *looker, pa
 		all.Wait()
 		return nil
 	})
+	mayBeOwn := false
 	for _, get := range gets {
-		if r.isAnothers(get.Val()) {
+		switch {
+		case r.isAnothers(get.Val()):
 			return ErrSeenTaken
-		} else if errors.Is(get.Err(), goredis.ErrClosed) { // a try that waits must not hold up the program's end
+		case errors.Is(get.Err(), goredis.ErrClosed): // a try that waits must not hold up the program's end
 			return get.Err()
+		case get.Val() != "", wasSent && !redisclient.IsNil(get.Err()):
+			mayBeOwn = true
 		}
+	}
+	if mayBeOwn {
+		return unsettledError{pause}
 	}
 	return pause
 }

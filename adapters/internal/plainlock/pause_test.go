@@ -3,6 +3,7 @@ package plainlock_test
 import (
 	"context"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -184,5 +185,25 @@ func TestDisposableServerCausesNoPause(t *testing.T) {
 		mustSucceed(t, lock(c, "k", time.Hour, 1))
 		s.Restart()
 		wantPause(t, lock(c, "k", time.Hour, 1))
+	})
+}
+
+// The old server grants a lock and passes it on to its successor, to which go-redis resends the request.
+func TestPausedTryUndoesAGrantThatTheSuccessorHasInherited(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+		c := restartUnder(t, s)
+		stayBusy(c)
+		var inherit sync.Once
+		c.AddHook(commandHook(func(cmd goredis.Cmder, send func() error) error {
+			const valueIndex = 4 // after the command, the script, the number of keys and the key
+			inherit.Do(func() { s.Look().Set(t.Context(), "k", cmd.Args()[valueIndex], time.Hour) })
+			return send()
+		}))
+		wantPause(t, lock(c, "k", time.Hour, 1))
+		for deadline := time.Now().Add(time.Minute); s.Look().Exists(t.Context(), "k").Val() != 0; time.Sleep(time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatal("the failed try has left its key")
+			}
+		}
 	})
 }
