@@ -16,6 +16,11 @@ func EndPause(c *goredis.Client) {
 	guardOf(c).update(func(s *serverState) { s.tookOver = time.Time{} })
 }
 
+// EndBurst makes c's guard forget that c's idle time has only just ended.
+func EndBurst(c *goredis.Client) {
+	guardOf(c).update(func(s *serverState) { s.resumedAt = time.Time{} })
+}
+
 // HoldLooks takes all turns of c's looks. The function that it returns waits until the next look
 // has n keys, and then lets that look begin, but no other.
 func HoldLooks(c *goredis.Client) (sendOne func(n int)) {

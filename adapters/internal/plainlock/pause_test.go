@@ -207,3 +207,23 @@ func TestPausedTryUndoesAGrantThatTheSuccessorHasInherited(t *testing.T) {
 		}
 	})
 }
+
+func TestSingleTryThatWaitsOutlastsASecondRestart(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+		c := restartUnder(t, s)
+		plainlock.Idle(c, plainlock.MaxPause)
+		looks := beforeEachLook(c, func(look int32) {
+			switch look {
+			case 2:
+				s.Restart()
+				plainlock.EndBurst(c)
+				plainlock.EndPause(c)
+			case 4:
+				plainlock.EndPause(c)
+			}
+		})
+		if mustSucceed(t, lock(c, "k", time.Hour, 1)); looks.Load() != 4 {
+			t.Errorf("got the lock after %d looks, want 4", looks.Load())
+		}
+	})
+}
