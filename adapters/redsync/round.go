@@ -2,6 +2,7 @@ package redsync
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -137,6 +138,7 @@ func (l *requestQueue) send(ctx context.Context, r round) answer {
 	a := r.send(conn, l)
 	if a.vote != voteSkipped {
 		l.node.lagging.Store(a.vote == voteFailed || time.Since(began) > stragglerWait)
+		l.node.isDown.Store(a.vote == voteFailed && !errors.Is(a.err, plainlock.ErrPaused))
 	}
 	return a
 }

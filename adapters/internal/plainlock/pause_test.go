@@ -2,6 +2,8 @@ package plainlock_test
 
 import (
 	"context"
+	"errors"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -226,4 +228,39 @@ func TestSingleTryThatWaitsOutlastsASecondRestart(t *testing.T) {
 			t.Errorf("got the lock after %d looks, want 4", looks.Load())
 		}
 	})
+}
+
+// One server pauses and one is down, and another host's try has the third just as the pause ends.
+func TestSingleTryThatHasWaitedGoesAgainAfterATie(t *testing.T) {
+	servers := redistest.Start(t, redistest.Redis8, 3)
+	paused, healthy, dead := restartUnder(t, servers[0]), newResendingClient(t, servers[1].Addr), newResendingClient(t, servers[2].Addr)
+	plainlock.Idle(paused, plainlock.MaxPause)
+	var deadRequests atomic.Int32
+	dead.AddHook(commandHook(func(goredis.Cmder, func() error) error {
+		if deadRequests.Add(1) > 1 {
+			<-t.Context().Done() // the later tries must not wait for it
+		}
+		return &net.OpError{Op: "dial", Err: errors.New("connection refused")}
+	}))
+	var pauseIsOver atomic.Bool
+	beforeEachLook(paused, func(look int32) {
+		if look == 2 {
+			plainlock.EndPause(paused)
+			pauseIsOver.Store(true)
+		}
+	})
+	var triesAfterPause atomic.Int32
+	healthy.AddHook(commandHook(func(cmd goredis.Cmder, send func() error) error {
+		const argsOfATry = 6
+		if isTry := len(cmd.Args()) == argsOfATry; isTry && pauseIsOver.Load() && triesAfterPause.Add(1) <= 2 {
+			servers[1].Look().Set(t.Context(), "k", "value", time.Hour)
+			defer servers[1].Look().Del(t.Context(), "k")
+		}
+		return send()
+	}))
+	locks := redsync.New(pool.NewPool(paused), pool.NewPool(healthy), pool.NewPool(dead))
+	mustSucceed(t, locks.NewMutex("k", redsync.WithExpiry(time.Hour)).TryLock())
+	if got := triesAfterPause.Load(); got != 3 {
+		t.Errorf("got the lock with try %d after the pause, want the third", got)
+	}
 }
