@@ -18,6 +18,7 @@ import (
 // checkFormat goes before a lock's script, and takes the run ID and the replication ID of the known server.
 // If this is another process, or was promoted since, the lock's script does not run. The reply is then an
 // array with the value of each key, or "" for a missing one, which serves as the first look of the pause.
+// On a key that exists it tries a write that can't succeed, so that a replica answers READONLY instead.
 //
 // Before version 5, Redis lets a script write after INFO only if it has called replicate_commands.
 const checkFormat = `if redis.replicate_commands then redis.replicate_commands() end
@@ -27,6 +28,7 @@ if field('server', 'run_id') ~= '%s' or field('replication', 'master_replid') ~=
   for i, key in ipairs(KEYS) do
     local value = redis.pcall('GET', key)
     values[i] = type(value) == 'string' and value or ''
+    if values[i] ~= '' then redis.call('SET', key, '', 'NX') end
   end
   return values
 end

@@ -164,11 +164,25 @@ func TestDemotedPrimaryDoesNotRefuseFromStaleData(t *testing.T) {
 		c := newResendingClient(t, s.Addr)
 		mustSucceed(t, lock(c, "k", time.Hour, 1))
 		stayBusy(c)
-		host, port, _ := net.SplitHostPort(redistest.Unused(t))
-		mustSucceed(t, s.Client().Do(t.Context(), "replicaof", host, port).Err())
-		defer s.Kill() // or it would dial the address after its reservation has ended
-		if err := lock(c, "k", time.Hour, 1); !strings.Contains(fmt.Sprint(err), "READONLY") {
-			t.Errorf("got %v, want the replica's READONLY", err)
-		}
+		wantReadOnlyAfterDemotion(t, s, func() error { return lock(c, "k", time.Hour, 1) })
 	})
+}
+
+func TestDemotedPrimaryDoesNotRefuseAnIdleClientFromStaleData(t *testing.T) {
+	withEachAdapter(t, func(t *testing.T, lock lockFunc, s, _ *redistest.Server) {
+		c := restartUnder(t, s)
+		plainlock.Idle(c, plainlock.MaxPause)
+		mustSucceed(t, s.Client().Set(t.Context(), "k", "value", time.Hour).Err())
+		wantReadOnlyAfterDemotion(t, s, func() error { return lock(c, "k", time.Hour, 1) })
+	})
+}
+
+func wantReadOnlyAfterDemotion(t *testing.T, s *redistest.Server, try func() error) {
+	t.Helper()
+	host, port, _ := net.SplitHostPort(redistest.Unused(t))
+	mustSucceed(t, s.Client().Do(t.Context(), "replicaof", host, port).Err())
+	defer s.Kill() // or it would dial the address after its reservation has ended
+	if err := try(); !strings.Contains(fmt.Sprint(err), "READONLY") {
+		t.Errorf("got %v, want the replica's READONLY", err)
+	}
 }
