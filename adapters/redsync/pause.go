@@ -33,9 +33,22 @@ func (c *claim) outlastPause(ctx context.Context, s *settings, err error) error 
 		if !sleep.For(ctx, delay) {
 			break
 		}
+		c.awaitUndo(ctx)
 		err = c.try(ctx, s, c.settledWithoutDeadServers)
 	}
 	return err
+}
+
+// awaitUndo gives the undo of the last try time to end, which would otherwise use up the next try's time.
+func (c *claim) awaitUndo(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, plainlock.ReleaseTime)
+	defer cancel()
+	for i := range c.queues {
+		if q := &c.queues[i]; !q.node.isDown.Load() {
+			done, _ := q.lastDone.Load().(chan struct{})
+			awaitTurn(ctx, done)
+		}
+	}
 }
 
 // settledWithoutDeadServers reports whether a try that waits for a pause can stop waiting for answers. Once

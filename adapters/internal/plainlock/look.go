@@ -29,12 +29,13 @@ const (
 // only waited could outlast the key's holder, and then repeat its job. wasSent says that this try has
 // sent a request before the pause began, which the old server may have granted.
 func (r Grant) lookInPause(ctx context.Context, c *goredis.Client, l *looker, pause error, wasSent bool) error {
+	willWait := errors.Is(pause, ErrPausedAfterIdling)
 	gets := make([]*goredis.StringCmd, len(r.Keys))
 	// The transaction takes no connection. It is a copy of c, to which a hook can be added. So the
 	// program's hooks see each GET with the try's context, and may change its key, before it joins a look.
 	_ = c.Watch(ctx, func(hooked *goredis.Tx) error {
 		hooked.AddHook(&lastHook{process: func(ctx context.Context, get goredis.Cmder) error {
-			return l.join(ctx, c, get, errors.Is(pause, ErrPausedAfterIdling))
+			return l.join(ctx, c, get, willWait)
 		}})
 		var all sync.WaitGroup
 		for i, key := range r.Keys {
@@ -43,6 +44,7 @@ func (r Grant) lookInPause(ctx context.Context, c *goredis.Client, l *looker, pa
 		all.Wait()
 		return nil
 	})
+	isLastChance := wasSent && !willWait // a try that waits will look again
 	mayBeOwn := false
 	for _, get := range gets {
 		switch {
@@ -50,7 +52,7 @@ func (r Grant) lookInPause(ctx context.Context, c *goredis.Client, l *looker, pa
 			return ErrSeenTaken
 		case errors.Is(get.Err(), goredis.ErrClosed): // a try that waits must not hold up the program's end
 			return get.Err()
-		case get.Val() != "", wasSent && !redisclient.IsNil(get.Err()):
+		case get.Val() != "", isLastChance && !redisclient.IsNil(get.Err()):
 			mayBeOwn = true
 		}
 	}
