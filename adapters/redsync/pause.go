@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// maxTies is how often a try that has waited goes again after a tie. More could outlast a holder
-// that has only a minority left, and then repeat its job.
+// maxTies is how often in a row a try that waits goes again after a tie. A tie that lasts means that
+// another host holds the lock, partly on a server that is down. To outlast it would repeat its job.
 const maxTies = 3
 
 // outlastPause repeats a rare single try that has failed with err because a server pauses. Otherwise
@@ -20,13 +20,14 @@ func (c *claim) outlastPause(ctx context.Context, s *settings, err error) error 
 	giveUpAt := time.Now().Add(plainlock.MaxWait(s.expiry))
 	for ties := 0; time.Now().Before(giveUpAt); {
 		delay := plainlock.LookInterval
-		// Hosts that wait for the same job take the other servers with each try, and so can split a quorum.
-		_, isRefusedByMinority := errors.AsType[*ErrNodeTaken](err)
-		switch {
-		case errors.Is(err, plainlock.ErrPaused):
-		case isRefusedByMinority && ties < maxTies:
+		switch isTie := c.lastFailure.isTie(); {
+		case err == nil, isTie && ties == maxTies:
+			return err
+		case isTie: // hosts that wait for the same job take the healthy servers with each try
 			ties++
 			delay = rand.N(2 * delay)
+		case errors.Is(err, plainlock.ErrPaused):
+			ties = 0
 		default:
 			return err
 		}
@@ -37,6 +38,17 @@ func (c *claim) outlastPause(ctx context.Context, s *settings, err error) error 
 		err = c.try(ctx, s, c.settledWithoutDeadServers)
 	}
 	return err
+}
+
+// isTie reports whether a minority has refused, and the try would have lost even without a pause.
+func (all answers) isTie() bool {
+	free := 0
+	for _, a := range all {
+		if a.vote == voteAgreed || errors.Is(a.err, plainlock.ErrPaused) {
+			free++
+		}
+	}
+	return all.count(voteRefused) > 0 && !all.hasMajority(voteRefused) && free <= len(all)/2
 }
 
 // awaitUndo gives the undo of the last try time to end, which would otherwise use up the next try's time.

@@ -264,3 +264,17 @@ func TestSingleTryThatHasWaitedGoesAgainAfterATie(t *testing.T) {
 		t.Errorf("got the lock with try %d after the pause, want the third", got)
 	}
 }
+
+func TestSingleTryDoesNotOutlastAHolderWhoseOtherServerIsDown(t *testing.T) {
+	servers := redistest.Start(t, redistest.Redis8, 3)
+	paused := restartUnder(t, servers[0])
+	plainlock.Idle(paused, plainlock.MaxPause)
+	mustSucceed(t, servers[1].Look().Set(t.Context(), "k", "value", time.Hour).Err())
+	servers[2].Kill()
+	looks := beforeEachLook(paused, func(int32) {})
+	locks := redsync.New(pool.NewPool(paused), pool.NewPool(servers[1].Client()), pool.NewPool(servers[2].Client()))
+	err := locks.NewMutex("k", redsync.WithExpiry(time.Hour)).TryLock()
+	if _, isTaken := errors.AsType[*redsync.ErrNodeTaken](err); !isTaken || looks.Load() != 4 {
+		t.Errorf("got %v after %d looks, want the refusal of one node after 4", err, looks.Load())
+	}
+}
