@@ -42,13 +42,18 @@ func (c *claim) outlastPause(ctx context.Context, s *settings, err error) error 
 
 // isTie reports whether a minority has refused, and the try would have lost even without a pause.
 func (all answers) isTie() bool {
+	return all.count(voteRefused) > 0 && !all.hasMajority(voteRefused) && !all.isMostlyFree()
+}
+
+// isMostlyFree reports whether a majority has granted the try, or has refused it only because of a pause.
+func (all answers) isMostlyFree() bool {
 	free := 0
 	for _, a := range all {
 		if a.vote == voteAgreed || errors.Is(a.err, plainlock.ErrPaused) {
 			free++
 		}
 	}
-	return all.count(voteRefused) > 0 && !all.hasMajority(voteRefused) && free <= len(all)/2
+	return free > len(all)/2
 }
 
 // awaitUndo gives the undo of the last try time to end, which would otherwise use up the next try's time.
@@ -70,7 +75,8 @@ func (c *claim) settledWithoutDeadServers(got answers) bool {
 	isHindered := false
 	for i, a := range got {
 		if a.vote == votePending && !c.queues[i].node.isDown.Load() {
-			return got.settled()
+			mayBeTie := !got.isMostlyFree() && !got.hasMajority(voteRefused)
+			return got.settled() && !mayBeTie
 		}
 		isHindered = isHindered || a.vote == voteRefused || errors.Is(a.err, plainlock.ErrPaused)
 	}

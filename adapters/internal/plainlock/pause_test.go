@@ -274,7 +274,8 @@ func TestSingleTryDoesNotOutlastAHolderWhoseOtherServerIsDown(t *testing.T) {
 	looks := beforeEachLook(paused, func(int32) {})
 	locks := redsync.New(pool.NewPool(paused), pool.NewPool(servers[1].Client()), pool.NewPool(servers[2].Client()))
 	err := locks.NewMutex("k", redsync.WithExpiry(time.Hour)).TryLock()
-	if _, isTaken := errors.AsType[*redsync.ErrNodeTaken](err); !isTaken || looks.Load() != 4 {
-		t.Errorf("got %v after %d looks, want the refusal of one node after 4", err, looks.Load())
+	// The first try does not wait for a slow refusal, and may thus not count as a tie.
+	if _, isTaken := errors.AsType[*redsync.ErrNodeTaken](err); !isTaken || looks.Load() < 4 || looks.Load() > 5 {
+		t.Errorf("got %v after %d looks, want the refusal of one node after 4 or 5", err, looks.Load())
 	}
 }
