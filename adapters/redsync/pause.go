@@ -57,11 +57,12 @@ func (all answers) isMostlyFree() bool {
 }
 
 // awaitUndo gives the undo of the last try time to end, which would otherwise use up the next try's time.
+// It waits only for servers that have answered that try, since nothing looks at the key meanwhile.
 func (c *claim) awaitUndo(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, plainlock.ReleaseTime)
 	defer cancel()
-	for i := range c.queues {
-		if q := &c.queues[i]; !q.node.isDown.Load() {
+	for i, a := range c.lastFailure {
+		if q := &c.queues[i]; a.vote != votePending && !q.node.isDown.Load() {
 			done, _ := q.lastDone.Load().(chan struct{})
 			awaitTurn(ctx, done)
 		}
